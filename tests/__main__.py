@@ -34,10 +34,10 @@ def create_parser() -> argparse.ArgumentParser:
 
 
 def parse_part(text: str) -> tuple[int, int]:
-    found = re.fullmatch(r"(\d+)/(\d+)", text)
-    if not found or not 1 <= int(found[1]) <= int(found[2]):
+    match = re.fullmatch(r"(\d+)/(\d+)", text)
+    if not match or not 1 <= int(match[1]) <= int(match[2]):
         raise argparse.ArgumentTypeError("expected K/N with K from 1 to N, such as 2/4")
-    return int(found[1]), int(found[2])
+    return int(match[1]), int(match[2])
 
 
 def select_batches(parser: argparse.ArgumentParser, options: argparse.Namespace) -> list[Batch]:
@@ -46,9 +46,9 @@ def select_batches(parser: argparse.ArgumentParser, options: argparse.Namespace)
     except InvalidDeclaration as error:
         parser.error(str(error))
     for subject in options.subjects:
-        if not any(each.is_about(subject) for each in modules):
+        if not any(module.is_about(subject) for module in modules):
             parser.error(f"no test has the subject {subject}; name a folder or module below tests/")
-    chosen = [each for each in modules if not options.subjects or any(map(each.is_about, options.subjects))]
+    chosen = [module for module in modules if not options.subjects or any(map(module.is_about, options.subjects))]
     return part_of(batches_of(chosen, options.tier or TIERS), *options.part) or parser.error("no test is selected")
 
 
@@ -70,9 +70,9 @@ def run_and_report(batches: list[Batch], options: argparse.Namespace) -> int:
     """Run the batches, and return the number of tests that failed or were skipped."""
     folder, checkout = ResultFolder(options.logs), checkout_state()
     results = folder.passed(batches) if options.resume else {}
-    if any(each.tier == "full" for each in batches):
+    if any(built.tier == "full" for built in batches):
         print(f"To repeat this run's new seeds, set {VARIABLE}={new_seed()}")
-    for batch, result in run_batches([each for each in batches if each not in results], folder, options.cores):
+    for batch, result in run_batches([built for built in batches if built not in results], folder, options.cores):
         results[batch] = result
         outcome = f"{result.failed} FAILED" if result.failed else f"{result.passed} ok"
         print(f"[{len(results):3}/{len(batches)}] {describe(batch, result.cost)}  {outcome}", flush=True)
@@ -80,7 +80,7 @@ def run_and_report(batches: list[Batch], options: argparse.Namespace) -> int:
             print(folder.log_of(batch).read_text(errors="replace"), flush=True)
     if options.record:
         record_costs({batch: result.cost for batch, result in results.items() if not result.failed})
-    for batch in (each for each in batches if results[each].failed):
+    for batch in (built for built in batches if results[built].failed):
         print(f"FAILED: {batch.name}; see {folder.log_of(batch)}")
     if outdated := sum(each.passed for each in results.values() if each.checkout != checkout):
         print(f"The checkout has changed since {outdated} of these tests ran.")

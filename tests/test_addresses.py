@@ -1,4 +1,4 @@
-"""Addresses as people type and read them, with IPv6 in brackets, wherever that is."""
+"""Parsing and formatting addresses, with IPv6 in brackets, in all places that use them."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ TIER = "quick"
 
 
 class AddressTests(SynchronousTestCase):
-    """`nebula.addresses`, and who uses it."""
+    """`nebula.addresses` and its callers."""
 
     def test_both_ways(self) -> None:
         """If this failed, an address that Nebula prints could not be typed."""
@@ -44,16 +44,16 @@ class AddressTests(SynchronousTestCase):
             self.assertIn("needs brackets, as in [::1]:7001", str(error))
             self.assertIn("needs brackets, as in [::1]:7001", nebula("members", "-b", text).err)
 
-    def test_other_slips(self) -> None:
+    def test_other_mistakes(self) -> None:
         """If this failed, whoever types a URL, or a list with other marks than commas,
         would not learn what is wrong."""
-        for text, said in (
+        for text, message in (
             ("http://a:7001", "omit http://."),
             ("kafka://a", "omit kafka://."),
             ("a:7001;b:7001", "separate several addresses with commas"),
             ("a:7001 b:7001", "separate several addresses with commas"),
         ):
-            self.assertIn(said, str(self.assertRaises(InvalidArgument, addresses_of, text)))
+            self.assertIn(message, str(self.assertRaises(InvalidArgument, addresses_of, text)))
 
     def test_loopback(self) -> None:
         """If this failed, a node could be open to others and not know it."""

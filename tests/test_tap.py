@@ -71,8 +71,8 @@ class OptionTests(TapCase):
     def test_the_flags_of_twistd_are_kept(self):
         """If this failed, two nodes would share a PID file, or a named one or a log would be ignored."""
         for log in ({"logger": "own"}, {"syslog": True}, {"logfile": "-"}):
-            for given, used in (("twistd.pid", ""), ("own.pid", "own.pid")):
-                self.assertEqual(self.options(parent=log | {"pidfile": given}).parent, log | {"pidfile": used})
+            for pidfile, used in (("twistd.pid", ""), ("own.pid", "own.pid")):
+                self.assertEqual(self.options(parent=log | {"pidfile": pidfile}).parent, log | {"pidfile": used})
 
     def test_the_cloud_role_needs_its_flag(self):
         """If this failed, a node would use its machine's role unasked, or ignore the flag."""
@@ -108,7 +108,7 @@ class ServiceTests(TapCase):
 
     def attached(self, text=""):
         self.start(text)
-        return [type(each) for each in self.children()]
+        return [type(child) for child in self.children()]
 
     def test_the_exit_status_is_that_of_the_service(self):
         """If this failed, a node whose disk has failed would look like one that was stopped."""
@@ -173,11 +173,11 @@ class ServiceTests(TapCase):
             self.node.listeners.trust = listener.tls = trust
             self.start(f"--console {console}")
             http.return_value.setServiceParent.assert_called_with(self.node)
-            (_observer, listen, *_rest), given = http.call_args
+            (_observer, listen, *_rest), kwargs = http.call_args
             listen("factory")
-            self.assertEqual((given["has_tls"](), given["console"] is None), (bool(trust), console == "off"))
+            self.assertEqual((kwargs["has_tls"](), kwargs["console"] is None), (bool(trust), console == "off"))
         listener.secure.assert_called_once_with("a CA", plain_too=True)
         for name, method, arguments in (("check", "admit", "abc"), ("prove", "prove", "ab")):
             guard = getattr(self.node.console, method)
-            self.assertIs(given[name](*arguments), guard.return_value)
+            self.assertIs(kwargs[name](*arguments), guard.return_value)
             guard.assert_called_once_with(*arguments)

@@ -37,7 +37,7 @@ def table() -> Iterator[Case]:
             name: TopicSubscription(m["topics"], list(map(_place, m["owned"])), m["generation"], m["instance"])
             for name, m in row["members"].items()
         }
-        java = {name: sorted(map(_place, places)) for name, places in row["java"].items()}
+        java = {name: sorted(map(_place, partitions)) for name, partitions in row["java"].items()}
         yield Case(row["assignor"], row["topics"], members, java)
 
 
@@ -48,25 +48,25 @@ def _place(name: str) -> TopicPartition:
 
 def _groups() -> Iterator[tuple[str, dict[str, int], dict[str, TopicSubscription]]]:
     """All assignors on fresh groups; the cooperative one also after a member has come or gone."""
-    chance = random.Random(20)
+    rng = random.Random(20)
     for number in range(GROUPS):
         members = {}
-        for n in range(chance.randrange(1, 6)):
-            wanted = (
-                ["t0", "t1", "t2"] if number % 2 else sorted(chance.sample(["t0", "t1", "t2"], chance.randrange(1, 4)))
+        for n in range(rng.randrange(1, 6)):
+            subscribed = (
+                ["t0", "t1", "t2"] if number % 2 else sorted(rng.sample(["t0", "t1", "t2"], rng.randrange(1, 4)))
             )
-            members[f"m{n}"] = TopicSubscription(wanted, [], -1, f"static{9 - n}" if chance.random() < 0.3 else None)
-        topics = {topic: chance.randrange(1, 9) for each in members.values() for topic in each.topics}
+            members[f"m{n}"] = TopicSubscription(subscribed, [], -1, f"static{9 - n}" if rng.random() < 0.3 else None)
+        topics = {topic: rng.randrange(1, 9) for subscription in members.values() for topic in subscription.topics}
         for assignor in ("range", "roundrobin"):
             yield assignor, topics, members
-        plain = {name: each._replace(instance=None) for name, each in members.items()}
+        plain = {name: subscription._replace(instance=None) for name, subscription in members.items()}
         yield "cooperative-sticky", topics, plain
         before = ASSIGNORS["sticky"](topics, plain)
-        now = {name: each._replace(owned=before[name], generation=3) for name, each in plain.items()}
+        now = {name: subscription._replace(owned=before[name], generation=3) for name, subscription in plain.items()}
         now["new"] = TopicSubscription(sorted(topics), [])
         yield "cooperative-sticky", topics, now
         left = {name: now[name] for name in sorted(plain)[1:]}
-        read = {topic: topics[topic] for each in left.values() for topic in each.topics}
+        read = {topic: topics[topic] for subscription in left.values() for topic in subscription.topics}
         if left:
             yield "cooperative-sticky", read, left
 
@@ -75,12 +75,12 @@ def _asked() -> Iterator[dict[str, Any]]:
     for assignor, topics, members in _groups():
         rows = {
             name: {
-                "topics": list(each.topics),
-                "instance": each.instance,
-                "generation": each.generation,
-                "owned": [f"{place.topic}-{place.partition}" for place in each.owned],
+                "topics": list(subscription.topics),
+                "instance": subscription.instance,
+                "generation": subscription.generation,
+                "owned": [f"{tp.topic}-{tp.partition}" for tp in subscription.owned],
             }
-            for name, each in members.items()
+            for name, subscription in members.items()
         }
         yield {"assignor": assignor, "topics": topics, "members": rows}
 
@@ -91,8 +91,8 @@ def main() -> None:
 
     rows = list(_asked())
     argv = ["java", "-cp", f"{jars()}/*", str(POMS / "Assign.java")]
-    done = subprocess.run(argv, input="\n".join(map(json.dumps, rows)), stdout=subprocess.PIPE, text=True, check=True)
-    answers = [{**row, "java": json.loads(line)} for row, line in zip(rows, done.stdout.splitlines(), strict=True)]
+    result = subprocess.run(argv, input="\n".join(map(json.dumps, rows)), stdout=subprocess.PIPE, text=True, check=True)
+    answers = [{**row, "java": json.loads(line)} for row, line in zip(rows, result.stdout.splitlines(), strict=True)]
     TABLE.write_text("".join(json.dumps(row) + "\n" for row in answers))
 
 

@@ -1,4 +1,4 @@
-"""A whole simulated node: what it reports, and how it stops in order or after a failure."""
+"""A whole simulated node: its reports, and its shutdown, both orderly and after a failure."""
 
 import re
 from dataclasses import replace
@@ -50,7 +50,7 @@ class LifecycleCase(SynchronousTestCase):
         self.member = cluster.members["n1"]
         self.node, self.feature = self.member.node, RecordingService()
         self.feature.setServiceParent(self.node)
-        cluster.wait("all are ready", lambda: all(each.node.ready.called for each in cluster.members.values()))
+        cluster.wait("all are ready", lambda: all(peer.node.ready.called for peer in cluster.members.values()))
 
     def settings(self):
         return {}
@@ -111,7 +111,7 @@ class SingleNodeTests(LifecycleCase):
         self.assertIn("hangs", self.result(client.report("ready"))["missing"][0])
         now = self.result(self.node.reports.reporter.report("", 0, 0, 0, 0))["now"]
         self.assertEqual(
-            [[each["kind"] for each in now[key]] for key in ("troubles", "minor_troubles", "lost_jobs")],
+            [[problem["kind"] for problem in now[key]] for key in ("troubles", "minor_troubles", "lost_jobs")],
             [["fitness", "mirror"], ["file_system"], ["lost_jobs"]],
         )
         self.assertEqual((now["persists"], now["disk_full"], now["limits"]), (False, False, self.node.fitness.limits))
@@ -166,7 +166,7 @@ class SingleNodeTests(LifecycleCase):
         self.node.log = Mock()  # the simulator fails at a logged error
         claim = self.node.peers.hello() | {"node": "n2", "cluster": "other"}
         self.assertFalse(self.node.peers.accepts(claim, None))
-        self.assertEqual([each["kind"] for each in self.node.health_checks.all()], ["peer"])
+        self.assertEqual([problem["kind"] for problem in self.node.health_checks.all()], ["peer"])
         self.assertIn("counts it as a member", self.successResultOf(self.node.health.ready())[0])
         self.assertEqual(self.wait_for_exit()[0], StartRefused.exit_status)
 
@@ -180,8 +180,8 @@ class SingleNodeTests(LifecycleCase):
     def test_only_a_death_in_gossip_counts(self):
         """If this failed, a mere suspicion would start elections."""
         self.node.host.gossip_lost = lost = Mock()
-        for name, what in (("n2", "suspect"), ("n3", "dead"), ("n4", "alive")):
-            self.node.getServiceNamed("gossip")._member_changed(name, what)
+        for name, status in (("n2", "suspect"), ("n3", "dead"), ("n4", "alive")):
+            self.node.getServiceNamed("gossip")._member_changed(name, status)
         lost.assert_called_once_with("n3")
 
     def test_links_and_a_full_disk_reach_the_report(self):
@@ -202,8 +202,10 @@ class TreeTests(LifecycleCase):
     def test_the_manual_shows_the_tree(self):
         """If this failed, the manual would name other children, or another order of starting and stopping."""
         page = (Path(nebula.__file__).parent.parent / "docs/architecture.md").read_text()
-        shown = re.findall(r"^[├└]── (\w+)", page, re.MULTILINE)
-        self.assertEqual([each.name for each in self.node if each is not self.feature], shown[: shown.index("http")])
+        listed = re.findall(r"^[├└]── (\w+)", page, re.MULTILINE)
+        self.assertEqual(
+            [service.name for service in self.node if service is not self.feature], listed[: listed.index("http")]
+        )
 
     def test_an_applications_service_stops_first(self):
         """If this failed, a node would not wait for an application's service, or would refuse its last record."""
@@ -228,11 +230,11 @@ class TreeTests(LifecycleCase):
         slow.setServiceParent(self.node)
         stops = [self.node.stopService(), self.node.stopService()]
         self.cluster.run_for(10)
-        for each in stops:
-            self.assertNoResult(each)
+        for pending in stops:
+            self.assertNoResult(pending)
         self.assertTrue(self.node.getServiceNamed("storage").running)
         closed.callback(None)
-        self.assertEqual([self.result(each) for each in stops], [None, None])
+        self.assertEqual([self.result(deferred) for deferred in stops], [None, None])
         self.assertEqual(self.feature.calls.count("stopService"), 1)
 
     def test_a_failing_child_does_not_keep_the_others_running(self):

@@ -22,9 +22,17 @@ class SettingLimitTests(SynchronousTestCase):
     def test_defaults_are_safe(self):
         """If this failed, a node would be open to other machines, or its console could change the cluster, without
         being told."""
-        found = load()
+        settings = load()
         self.assertEqual(
-            (found.host, found.insecure, found.console, found.auth, found.client_tls, found.http_data, found.audit_log),
+            (
+                settings.host,
+                settings.insecure,
+                settings.console,
+                settings.auth,
+                settings.client_tls,
+                settings.http_data,
+                settings.audit_log,
+            ),
             ("127.0.0.1", False, "read", "auto", "auto", "auto", "log"),
         )
         self.assertEqual(
@@ -66,12 +74,13 @@ class SettingLimitTests(SynchronousTestCase):
 
     def test_flags_that_are_false_or_deprecated(self):
         """If this failed, a variable would overrule a flag, or an old name would lose its effect."""
-        found = load_settings(
+        settings = load_settings(
             {"node": "n1", "insecure": False, "login": "on", "port": None},
             {"NEBULA_INSECURE": "1", "NEBULA_AUTH": "off", "NEBULA_PORT": "9"},
         )
         self.assertEqual(
-            (found.insecure, found.auth, found.port, NodeSettings(node="n1", login="on").auth), (False, "on", 9, "on")
+            (settings.insecure, settings.auth, settings.port, NodeSettings(node="n1", login="on").auth),
+            (False, "on", 9, "on"),
         )
         self.assertRaisesRegex(StartRefused, "values differ", load, login="on", auth="off")
         self.assertFalse(load(lanes="off", fast_path=False).fast_path)

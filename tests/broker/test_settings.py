@@ -29,27 +29,29 @@ class SettingsTests(SynchronousTestCase):
         Path(path).write_text(text)
         return {"config": path}
 
-    def test_who_wins(self) -> None:
-        """Broken: a flag is overruled by a forgotten variable, or a variable by the file."""
+    def test_precedence(self) -> None:
+        """If this fails, a flag is overruled by a forgotten variable, or a variable by the file."""
         file = self.toml('id = "n1"\nport = 5011\npartitions = 4\nheartbeat = 0.2\n')
         environ = {"NEBULA_PORT": "5012", "NEBULA_PARTITIONS": "5"}
-        found = load_settings({**file, "port": "5013"}, environ)
-        self.assertEqual((found.port, found.partitions, found.heartbeat, found.election_timeout), (5013, 5, 0.2, 1.0))
+        settings = load_settings({**file, "port": "5013"}, environ)
+        self.assertEqual(
+            (settings.port, settings.partitions, settings.heartbeat, settings.election_timeout), (5013, 5, 0.2, 1.0)
+        )
         self.assertEqual(load_settings({}, {**environ, "NEBULA_CONFIG": file["config"]}).port, 5012)
 
     def test_peers(self) -> None:
-        """Broken: peers written the way TOML has it are a traceback, or a node that finds nobody."""
-        wanted = {"n2": ("127.0.0.1", 5002), "n3": ("b", 5003)}
+        """If this fails, peers written the way TOML has it are a traceback, or a node that finds nobody."""
+        expected = {"n2": ("127.0.0.1", 5002), "n3": ("b", 5003)}
         for text in (
             'peers = "n2:127.0.0.1:5002,n3:b:5003"',
             'peers = ["n2:127.0.0.1:5002", "n3:b:5003"]',
             '[peers]\nn2 = "127.0.0.1:5002"\nn3 = "b:5003"',
         ):
-            self.assertEqual(load_settings(self.toml(f'id = "n1"\n{text}\n'), {}).peers, wanted, text)
+            self.assertEqual(load_settings(self.toml(f'id = "n1"\n{text}\n'), {}).peers, expected, text)
 
     def test_refused(self) -> None:
-        """Broken: a value that cannot be is taken for another, or ends in a traceback."""
-        for text, said in (
+        """If this fails, a value that cannot be is taken for another, or ends in a traceback."""
+        for text, message in (
             ("peers = 5", "peers"),
             ('peers = "n2:a:5002,n2:b:5003"', "listed twice"),
             ("partitions = inf", "not an integer"),
@@ -71,21 +73,21 @@ class SettingsTests(SynchronousTestCase):
         ):
             refused = self.assertRaises(StartRefused, load_settings, self.toml(f'id = "n1"\n{text}\n'), {})
             self.assertIn("NEB-1206", str(refused))
-            self.assertIn(said, str(refused), text)
+            self.assertIn(message, str(refused), text)
         for name in ("", "a b", "a/b", "..", "ü", "x" * 65):
             self.assertRaises(StartRefused, load_settings, {"node": name}, {})
 
     def test_spellings(self) -> None:
-        """Broken: a word that was typed in capitals is a file's name, or a super user who is none."""
-        found = load_settings(
+        """If this fails, a word that was typed in capitals is a file's name, or a super user who is none."""
+        settings = load_settings(
             {"node": "n1"}, {"NEBULA_AUDIT_LOG": "OFF", "NEBULA_AUTO_CREATE": "False", "NEBULA_PARTITIONS": " 7 "}
         )
-        self.assertEqual((found.audit_log, found.auto_create, found.partitions), ("off", False, 7))
+        self.assertEqual((settings.audit_log, settings.auto_create, settings.partitions), ("off", False, 7))
         self.assertEqual(
             parse_principals("user:root; User:a b;User:CN=x,O=y"), ("User:root", "User:a b", "User:CN=x,O=y")
         )
 
     def test_page_is_the_code_s(self) -> None:
-        """Broken: the manual lacks a setting, or tells another default: generate the page again."""
+        """If this fails, the manual lacks a setting, or tells another default: generate the page again."""
         self.assertEqual(set(setting_descriptions()), set(NodeSettings.__dataclass_fields__))
         self.assertEqual(PAGE.read_text(), page())

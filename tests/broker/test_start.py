@@ -1,4 +1,4 @@
-"""Starts that must be refused, and stops that must be clean: what an operator sees of one process."""
+"""Refused starts and clean stops of one process, as an operator sees them."""
 
 from __future__ import annotations
 
@@ -20,14 +20,15 @@ class StartTests(SynchronousTestCase):
         self.cluster = ProcessCluster(1)
         self.addCleanup(self.cluster.close)
 
-    def refused(self, *more: str) -> str:
-        """What a start with `more` flags says before it ends by itself, non-zero and without a traceback."""
-        argv = [*self.cluster.command("n1"), *more]
-        done = subprocess.run(argv, cwd=self.cluster.directory, capture_output=True, text=True, timeout=START_S)
-        said = done.stdout + done.stderr
-        self.assertNotEqual(done.returncode, 0, said)
-        self.assertNotIn("Traceback", said)
-        return said
+    def refused(self, *extra: str) -> str:
+        """Start a node with extra flags, and return its output.
+        It must exit with an error status and without a traceback."""
+        argv = [*self.cluster.command("n1"), *extra]
+        result = subprocess.run(argv, cwd=self.cluster.directory, capture_output=True, text=True, timeout=START_S)
+        output = result.stdout + result.stderr
+        self.assertNotEqual(result.returncode, 0, output)
+        self.assertNotIn("Traceback", output)
+        return output
 
     def test_ports_in_use(self) -> None:
         """If this failed, a node would run half: alive for its peers, absent for clients, or the other way round."""
@@ -43,19 +44,19 @@ class StartTests(SynchronousTestCase):
                 holder.bind(("127.0.0.1", taken))
                 if kind == socket.SOCK_STREAM:
                     holder.listen()
-                said = self.refused()
-                self.assertIn("NEB-1202", said)
-                self.assertIn(str(taken), said)
+                output = self.refused()
+                self.assertIn("NEB-1202", output)
+                self.assertIn(str(taken), output)
 
-    def test_wrong_words(self) -> None:
+    def test_mistyped_flags(self) -> None:
         """If this failed, a mistyped flag would be answered by a page of flags, or by the wrong way out."""
-        for more, said in (
+        for extra, message in (
             (["--prot", "5001"], "option --prot not recognized. Did you mean --port?"),
             (["--port", "x"], "NEB-1206 --port: 'x' is not a port"),
             (["n2"], "unexpected argument 'n2'"),
         ):
-            first, second = self.refused(*more).splitlines()
-            self.assertTrue(first.startswith(f"nebula: {said}"), first)
+            first, second = self.refused(*extra).splitlines()
+            self.assertTrue(first.startswith(f"nebula: {message}"), first)
             self.assertEqual(second, "Try: twistd nebula --help")
         (line,) = self.refused(
             "--insecure", "--host", "203.0.113.1"
@@ -66,10 +67,10 @@ class StartTests(SynchronousTestCase):
     def test_a_second_process_on_one_directory(self) -> None:
         """If this failed, two processes would write one log."""
         self.cluster.start()
-        said = self.refused("--port", str(self.cluster.port("n1") + 1))
-        self.assertIn("NEB-1207", said)
-        self.assertIn("in use by process", said)
-        self.assertIn(str(self.cluster.processes["n1"].pid), said)
+        output = self.refused("--port", str(self.cluster.port("n1") + 1))
+        self.assertIn("NEB-1207", output)
+        self.assertIn("in use by process", output)
+        self.assertIn(str(self.cluster.processes["n1"].pid), output)
         self.cluster.wait_ready("n1")
 
     def test_a_file_where_the_directory_should_be(self) -> None:
@@ -77,8 +78,8 @@ class StartTests(SynchronousTestCase):
         path = os.path.join(self.cluster.directory, "a-file")
         with open(path, "w") as file:
             file.write("precious")
-        for place in (path, os.path.join(path, "below")):
-            self.assertIn("NEB-1201", self.refused("--data-dir", place))
+        for data_dir in (path, os.path.join(path, "below")):
+            self.assertIn("NEB-1201", self.refused("--data-dir", data_dir))
         with open(path) as file:
             self.assertEqual(file.read(), "precious")
 
@@ -91,8 +92,7 @@ class StartTests(SynchronousTestCase):
         self.assertIn("NEB-1204", self.refused())
 
     def test_a_directory_of_another_cluster(self) -> None:
-        """If this failed, a node on the wrong disk would serve records of its own beside its
-        cluster, without a word."""
+        """If this failed, a node on the wrong disk would serve records of its own beside its cluster silently."""
         self.cluster.start()
         other = ProcessCluster(1)
         self.addCleanup(other.close)
@@ -120,10 +120,10 @@ class StartTests(SynchronousTestCase):
         base = self.cluster.port("n1")
         self.cluster.flags["n1"] = ["--peers", f"n2:127.0.0.1:{base + 1},n3:127.0.0.1:{base + 2}"]
         self.cluster.spawn("n1")
-        told = (
+        message = (
             "n1 has not joined a cluster yet: its first start requires all of --peers, and n2, n3 cannot be reached yet"
         )
-        eventually("word of what it waits for", lambda: told in self.cluster.log("n1"))
+        eventually("word of what it waits for", lambda: message in self.cluster.log("n1"))
 
     def test_stop_and_start_again(self) -> None:
         """If this failed, a planned restart would lose records, or be refused by what the last run left behind."""

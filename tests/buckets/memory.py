@@ -30,7 +30,7 @@ class MemoryBucket:
         return [StoredObject(name, len(self.objects[name]), self.modified_ms.get(name, 0)) for name in names]
 
     def folders(self, prefix):
-        below = (each.name[len(prefix) + 1 :] for each in self.list(prefix))
+        below = (entry.name[len(prefix) + 1 :] for entry in self.list(prefix))
         return sorted({name.partition("/")[0] for name in below if "/" in name})
 
     def get(self, name):

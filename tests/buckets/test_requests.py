@@ -29,7 +29,7 @@ class RequestTests(SynchronousTestCase):
         return self.connect.call_args.kwargs[name]
 
     def names(self, *arguments):
-        return [each.name for each in self.bucket.list(*arguments)]
+        return [entry.name for entry in self.bucket.list(*arguments)]
 
     def test_objects(self):
         """If this failed, the wrong objects or bytes would be listed, read or deleted."""
@@ -37,7 +37,7 @@ class RequestTests(SynchronousTestCase):
         for name, data in ("a/2/z", b"abcd"), ("a/1/x", large), ("a/1/y", b""), ("ab/x", b""):
             self.bucket.put(name, data)
         self.assertEqual((self.bucket.folders("a"), self.names("a/", "a/1/x", 1)), (["1", "2"], ["a/1/y"]))
-        self.assertEqual([each.size for each in self.bucket.list("a")], [len(large), 0, 4])
+        self.assertEqual([entry.size for entry in self.bucket.list("a")], [len(large), 0, 4])
         self.assertEqual((self.bucket.get("a/1/x"), self.bucket.get_range("a/2/z", 1, 3)), (large, b"bc"))
         for names in [], ["a/1/x", "a/2/z"]:
             self.bucket.delete(names)

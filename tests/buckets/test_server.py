@@ -34,15 +34,15 @@ class BucketTests(SynchronousTestCase):
         """If this failed, a listing would miss objects, or include those of a folder with a similar name."""
         for name, data in {"1/b/x": b"abc", "1/a/y": bytearray(), "1/z": memoryview(b"abc")[1:], "10/z": b"z"}.items():
             self.store.put(name, data)
-        self.assertEqual([each[:2] for each in self.store.list("1")], [("1/a/y", 0), ("1/b/x", 3), ("1/z", 2)])
+        self.assertEqual([entry[:2] for entry in self.store.list("1")], [("1/a/y", 0), ("1/b/x", 3), ("1/z", 2)])
         self.assertEqual(self.store.list("1/"), self.store.list("1"))
         self.assertEqual((self.store.folders(""), self.store.folders("1")), (["1", "10"], ["a", "b"]))
-        self.assertEqual([each.name for each in self.store.list("1", "1/a/y")], ["1/b/x", "1/z"])
-        self.assertEqual([each.name for each in self.store.list("1", "1/b", 1)], ["1/b/x"])
+        self.assertEqual([entry.name for entry in self.store.list("1", "1/a/y")], ["1/b/x", "1/z"])
+        self.assertEqual([entry.name for entry in self.store.list("1", "1/b", 1)], ["1/b/x"])
         self.assertEqual(self.store.get("1/z"), b"bc")
         self.store.delete(["1/z", "absent", "1/a/y"])
         self.store.delete(["absent"])
-        self.assertEqual([each.name for each in self.store.list("")], ["1/b/x", "10/z"])
+        self.assertEqual([entry.name for entry in self.store.list("")], ["1/b/x", "10/z"])
         self.assertRaises(ObjectMissing, self.store.get, "1/z")
 
     def test_missing_bucket(self) -> None:
@@ -102,7 +102,7 @@ class BucketTests(SynchronousTestCase):
 
 
 class RealStoreTests(SynchronousTestCase):
-    """What real stores do and the suite's server does not, imitated by a proxy."""
+    """A proxy imitates the behavior of real stores that the suite's server lacks."""
 
     def setUp(self) -> None:
         self.url = shared_server().new_url()
@@ -120,7 +120,7 @@ class RealStoreTests(SynchronousTestCase):
         self.assertEqual(self.proxy.requests["list"], 132 + self.proxy.refusals["list"])
         self.proxy.rules.pop(0)
         self.proxy.requests.clear()
-        self.assertEqual([each.name for each in self.store.list("a", "a/000400", 1)], ["a/000401"])
+        self.assertEqual([entry.name for entry in self.store.list("a", "a/000400", 1)], ["a/000401"])
         self.assertEqual(self.proxy.requests["list"], 1)
 
     def test_object_lock(self) -> None:
@@ -147,7 +147,7 @@ class RealStoreTests(SynchronousTestCase):
 
     def test_an_unexpected_response(self) -> None:
         """If this failed, a panic of obstore would end one of a node's threads,
-        and its partition would wait for ever."""
+        and its partition would wait indefinitely."""
         row = b"<Error><Key>other</Key><Code>AccessDenied</Code><Message>No</Message></Error>"
         self.proxy.rules = [lambda _request: s3_proxy.Response(200, b"<DeleteResult>%s</DeleteResult>" % row)]
         self.assertRaises(StoreError, self.store.delete, ["a"])
@@ -174,4 +174,4 @@ class RealStoreTests(SynchronousTestCase):
         """If this failed, an upload that takes longer than the timeout for a response would never finish."""
         self.proxy.upload_rate = 250_000
         open_bucket(self.url, self.proxy.keys_file, timeout_s=1).put("a", bytes(400_000))
-        self.assertEqual([each.size for each in self.store.list("")], [400_000])
+        self.assertEqual([entry.size for entry in self.store.list("")], [400_000])

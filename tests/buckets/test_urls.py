@@ -116,7 +116,7 @@ class ValidationTests(SynchronousTestCase):
             store.put("a", b"")
             Path(bundle).write_text("# second")
             store.put("a", b"")
-        used = [each.kwargs["client_options"]["root_certificate"] for each in client.call_args_list]
+        used = [call.kwargs["client_options"]["root_certificate"] for call in client.call_args_list]
         self.assertEqual(used, [b"# first", b"# second"])
 
     def test_missing_library(self) -> None:

@@ -23,11 +23,11 @@ SETTINGS = "TEST_CELERY_SETTINGS"
 
 
 def create_app(**settings: Any) -> Celery:
-    made = Celery(set_as_current=False)
-    made.conf.update(
+    app = Celery(set_as_current=False)
+    app.conf.update(
         {"result_backend": "rpc://", "timezone": "Asia/Tokyo", "accept_content": ["json", "pickle"], **settings}
     )
-    return made
+    return app
 
 
 # Only workers know these queues, so senders depend on the bindings in the cluster.

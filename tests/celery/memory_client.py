@@ -90,9 +90,9 @@ class MemoryConsumer:
         low, high = self._client.offsets(self._topic)[0]
         if not low <= self._position <= high:
             raise OffsetOutOfRange(low=low, high=high)
-        found = self._client.logs[self._topic][self._position : self._position + count]
-        self._position += len(found)
-        return found
+        records = self._client.logs[self._topic][self._position : self._position + count]
+        self._position += len(records)
+        return records
 
     def close(self):
         pass
@@ -113,7 +113,7 @@ class MemoryClient:
             loop=loop,
             cluster=SimpleNamespace(
                 metadata=SimpleNamespace(partitions=self.configs.get),
-                missing_topics=lambda names, _deadline: succeed([each for each in names if each not in self.logs]),
+                missing_topics=lambda names, _deadline: succeed([name for name in names if name not in self.logs]),
             ),
             admin=SimpleNamespace(create=self._create),
             settings=SimpleNamespace(timeout=30),
@@ -166,7 +166,7 @@ class MemoryClient:
             self.publish(topic, key, value, headers={name: text.decode() for name, text in dict(*headers).items()})
 
     def pending_schedules(self, topic, ids):
-        last = {each.key: each for each in self.logs[topic]}
+        last = {record.key: record for record in self.logs[topic]}
         return {each: last[each] for each in ids if each in last and last[each].value is not None}
 
     def publish_later(self, topic, key, value, partition=0, headers=None):
@@ -176,8 +176,8 @@ class MemoryClient:
         if topic in self.feeds:
             self.feeds[topic].acquire(log[-1])
         waiting, self.waiting = self.waiting, []
-        for each in waiting:
-            each.callback(None)
+        for pending in waiting:
+            pending.callback(None)
 
     def consume(self, topic, until_end):
         return nullcontext(self.logs[topic][self.starts[topic] :])
@@ -228,10 +228,10 @@ class TransportCase(SynchronousTestCase):
         before = len(self.received)
         while self.channel.deliver_one():
             pass
-        return [each.payload for each in self.received[before:]]
+        return [message.payload for message in self.received[before:]]
 
     def get_all(self, queue):
-        return [each.payload for each in iter(lambda: self.channel.basic_get(queue), None)]
+        return [message.payload for message in iter(lambda: self.channel.basic_get(queue), None)]
 
     def length(self, queue="q"):
         return self.channel.queue_declare(queue, passive=True).message_count

@@ -143,12 +143,12 @@ class AcknowledgementTests(WorkerCase):
     def test_basic_get_waits_only_for_messages_of_other_consumers(self):
         """If this failed, `basic_get` would call a queue empty too early, or wait 10 s for its own messages."""
         self.send("a", "other")
-        began, message = self.time.now, self.channel.basic_get("other")
+        started_at, message = self.time.now, self.channel.basic_get("other")
         self.assertIsNone(self.channel.basic_get("other"))
-        self.assertLess(self.time.now - began, 1)
+        self.assertLess(self.time.now - started_at, 1)
         message.requeue()
         self.assertIsNone(self.channel.basic_get("other"))
-        self.assertApproximates(self.time.now - began, 10, 1)
+        self.assertApproximates(self.time.now - started_at, 10, 1)
 
     def test_closing_leaves_the_groups_of_all_queues(self):
         """If this failed, tasks of a second queue, or those of basic_get, would stay locked."""
@@ -158,8 +158,8 @@ class AcknowledgementTests(WorkerCase):
         self.drain()
         self.channel.basic_get("b")
         self.channel.close()
-        found = [(feed.acknowledgements, feed.has_left) for feed in self.client.feeds.values()]
-        self.assertEqual(found, [([(0, "return")], True)] * 3)
+        observed = [(feed.acknowledgements, feed.has_left) for feed in self.client.feeds.values()]
+        self.assertEqual(observed, [([(0, "return")], True)] * 3)
 
     def test_basic_get_accepts_only_with_no_ack(self):
         """If this failed, a message of basic_get would be lost in a crash, or be delivered twice."""
@@ -169,7 +169,7 @@ class AcknowledgementTests(WorkerCase):
         self.assertEqual(self.client.feeds["celery.other"].acknowledgements, [(1, "accept")])
 
     def test_interruption_affects_only_its_task(self):
-        """If this failed, an interrupted task would be rejected for good, or a finished one would run again."""
+        """If this failed, an interrupted task would be rejected permanently, or a finished one would run again."""
         interrupted, finished = self.deliver(2)
         self.channel.interrupt(interrupted.delivery_tag)
         finished.ack()
@@ -223,7 +223,7 @@ class PoolTests(WorkerCase):
         return self.request.execute_using_pool if pool == "prefork" else self.request.on_accepted
 
     def outcomes(self):
-        return [how for _offset, how in self.acknowledgements]
+        return [acknowledgement for _offset, acknowledgement in self.acknowledgements]
 
     def test_early_acknowledgement_at_the_start(self):
         """If this failed, a crash would lose a task with `acks_late`, or repeat one without it."""

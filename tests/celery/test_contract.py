@@ -79,7 +79,7 @@ class ContractTests(CeleryCase):
         deployment.start_worker("idle", "-c", "2", queues=",".join(pools))
         for result in sent:
             result.get(TIMEOUT_S)
-        self.assertEqual(sorted(self.runs.ids()), sorted(each.id for each in sent))
+        self.assertEqual(sorted(self.runs.ids()), sorted(task.id for task in sent))
 
     def test_priorities(self):
         """If this failed, a task would pass a more urgent one that waits, or the order of `-Q` would not count."""
@@ -96,7 +96,7 @@ class ContractTests(CeleryCase):
             self.assertEqual(connection.default_channel.queue_declare("mail:high", passive=True).message_count, 6)
         held.release()
         ids = [run["id"] for run in self.runs.wait(12)]
-        self.assertEqual([set(ids[at : at + 3]) for at in range(0, 12, 3)], sent[::-1])
+        self.assertEqual([set(ids[index : index + 3]) for index in range(0, 12, 3)], sent[::-1])
 
 
 class SettingTests(CeleryCase):
@@ -118,7 +118,7 @@ class SettingTests(CeleryCase):
         self.wait_for_schedules()
         inspect = deployment.app.control.inspect(["only@test"], timeout=TIMEOUT_S)
         self.assertEqual(sorted(inspect.revoked()["only@test"]), sorted(revoked))
-        topics = [each for each in self.client.topics() if f"{self.namespace}." in each and "pidbox" in each]
+        topics = [topic for topic in self.client.topics() if f"{self.namespace}." in topic and "pidbox" in topic]
         self.assertEqual(topics, [f"{self.namespace}._exchange.{name}celery.pidbox" for name in ("", "reply.")])
 
     def test_a_deleted_topic_of_events(self):
@@ -198,5 +198,5 @@ class SettingTests(CeleryCase):
         self.deploy().task("add", 1, 2).delay()
         command = [sys.executable, "-m", "celery", "-b", broker_url(self.cluster, self.namespace), "purge", "-f"]
         environ = os.environ | {"PYTHONPATH": os.pathsep.join([str(ROOT), str(installed.parent)])}
-        ran = subprocess.run(command, env=environ, capture_output=True, text=True, timeout=TIMEOUT_S)
-        self.assertIn("Purged 1 message", ran.stdout, ran.stderr)
+        result = subprocess.run(command, env=environ, capture_output=True, text=True, timeout=TIMEOUT_S)
+        self.assertIn("Purged 1 message", result.stdout, result.stderr)

@@ -28,8 +28,8 @@ class QueueFetcher:
 
 
 def start_fetches(capacity, *queues, is_stalled=False):
-    slots, fetchers = PrefetchSlots(lambda: capacity, int), [QueueFetcher(**each) for each in queues]
-    slots.ranks.update({each: (each.rank,) for each in fetchers})
+    slots, fetchers = PrefetchSlots(lambda: capacity, int), [QueueFetcher(**queue) for queue in queues]
+    slots.ranks.update({fetcher: (fetcher.rank,) for fetcher in fetchers})
     slots.is_stalled = is_stalled
     slots.start_fetches(fetchers, 0.0, WITH_OTHERS)
     return fetchers
@@ -53,15 +53,15 @@ class PrefetchTests(SynchronousTestCase):
             (5, [{"is_starting": True}, low], [None, None]),
             (5, [{"is_starting": True, "stopping": True}, low], [None, 5]),
         ):
-            self.assertEqual([each.jobs for each in start_fetches(capacity, *queues)], expected, queues)
+            self.assertEqual([fetch.jobs for fetch in start_fetches(capacity, *queues)], expected, queues)
         self.assertIsNone(start_fetches(5, {}, is_stalled=True)[0].jobs)
 
     def test_waits_of_fetches(self):
         """If this failed, an acknowledgement would wait behind a long fetch, or an idle worker would spin."""
         fetchers = start_fetches(5, {}, {"epoch": 0}, {"had_jobs": False}, {"had_jobs": False, "is_idle": False})
-        self.assertEqual([each.wait_s for each in fetchers], [0, FIRST_FETCH_S, math.inf, PROBE_S])
-        self.assertEqual([each.session.is_watching for each in fetchers], [False, False, True, True])
+        self.assertEqual([fetcher.wait_s for fetcher in fetchers], [0, FIRST_FETCH_S, math.inf, PROBE_S])
+        self.assertEqual([fetcher.session.is_watching for fetcher in fetchers], [False, False, True, True])
 
     def test_an_unwatched_queue_may_have_tasks(self):
         """If this failed, an urgent task that arrives while the worker is busy would be passed over."""
-        self.assertEqual([each.session.had_jobs for each in start_fetches(0, {"had_jobs": False}, {})], [None, True])
+        self.assertEqual([fetch.session.had_jobs for fetch in start_fetches(0, {"had_jobs": False}, {})], [None, True])

@@ -196,7 +196,7 @@ class PrivateQueueTests(TransportCase):
         self.patch(messages, "PART_BYTES", 50)
         self.send_all(["abc" * 100])
         self.send_task("task")
-        self.assertEqual(max(len(each.value) for each in self.client.logs[self.topic]), 50)
+        self.assertEqual(max(len(record.value) for record in self.client.logs[self.topic]), 50)
         self.assertEqual((self.get_all("p"), self.get_all("q"), self.logged), (["abc" * 100], ["task"], []))
 
     def test_parts_wait_ten_minutes_for_the_rest(self):
@@ -205,7 +205,7 @@ class PrivateQueueTests(TransportCase):
             self.client.publish(self.topic, "k", value, headers={"part": label})
             self.time.sleep(pause_s)
         queue = self.connection.transport.namespace.private_queues["p"]
-        self.assertEqual([each.record.value for each in iter(queue.get, None)], [b"bB"])
+        self.assertEqual([delivery.record.value for delivery in iter(queue.get, None)], [b"bB"])
 
     def test_reading_continues_after_retention_and_restore(self):
         """If this failed, a queue would skip retained messages, or repeat old ones."""
@@ -229,7 +229,7 @@ class PrivateQueueTests(TransportCase):
         self.assertEqual(self.length("p"), 1)
 
     def test_a_reader_wakes_its_connection_and_reports_errors(self):
-        """If this failed, a caller would wait for ever for its result."""
+        """If this failed, a caller would wait indefinitely for its result."""
         wakes, queue = [], self.connection.transport.namespace.private_queues["p"]
         reader = private_queues.PrivateReader(queue, lambda: wakes.append(1))
         self.send_all("a")
@@ -253,4 +253,4 @@ class PrivateQueueTests(TransportCase):
         for _ in range(11):
             self.client.publish(self.topic, "k", "x", headers={"part": "a 11"})
         queue = self.connection.transport.namespace.private_queues["p"]
-        self.assertEqual([each.record.value for each in iter(queue.get, None)], [b"x" * 11])
+        self.assertEqual([delivery.record.value for delivery in iter(queue.get, None)], [b"x" * 11])

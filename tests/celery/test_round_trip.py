@@ -26,6 +26,6 @@ class RoundTripTests(SynchronousTestCase):
             connection.Producer().publish("reply", "k", exchange="x")
             connection.drain_events(timeout=30)
             received[1].ack()
-        found = [(each.payload, each.delivery_info["redelivered"]) for each in received]
-        self.assertEqual(found, [("task", False), ("task", True), ("reply", False)])
+        observed = [(message.payload, message.delivery_info["redelivered"]) for message in received]
+        self.assertEqual(observed, [("task", False), ("task", True), ("reply", False)])
         broker.wait_until_consumed("celery.q")

@@ -167,7 +167,7 @@ class PriorityTests(TransportCase):
 class DueTimeTests(TransportCase):
     def scheduled(self, topic="celery.q"):
         """The IDs of the tasks whose schedules are neither deleted nor replaced."""
-        keys = [each.key for each in self.client.logs[schedule_topic(topic)]]
+        keys = [record.key for record in self.client.logs[schedule_topic(topic)]]
         return [key for key in live_keys(self.client, schedule_topic(topic)) if keys.count(key) == 1]
 
     def revoke(self, ids, exchange="celery.pidbox", kind="fanout"):
@@ -198,7 +198,7 @@ class DueTimeTests(TransportCase):
         self.assertNotIn(schedule_topic("celery.unscheduled"), self.client.logs)
 
     def test_a_revoked_task_expires_at_once(self):
-        """If this failed, a revoked task would run, or its caller would wait for ever."""
+        """If this failed, a revoked task would run, or its caller would wait indefinitely."""
         self.send_task("1", eta=FUTURE)
         self.revoke("1")
         before, after = self.client.logs[schedule_topic("celery.q")]
@@ -251,9 +251,9 @@ class DueTimeTests(TransportCase):
         self.send("1", priority=5, headers={"task": "add", "id": "1", "eta": FUTURE})
         topics = "mycelery.q", "shop.celery.q", "celery.a", "celery.b", "celery._priority5.q"
         self.revoke("1", "celery.pidbox.copy")
-        self.assertEqual([len(self.scheduled(each)) for each in topics], [1] * 5)
+        self.assertEqual([len(self.scheduled(topic)) for topic in topics], [1] * 5)
         self.revoke("1")
-        self.assertEqual([len(self.scheduled(each)) for each in topics], [1, 1, 0, 0, 0])
+        self.assertEqual([len(self.scheduled(topic)) for topic in topics], [1, 1, 0, 0, 0])
 
     def test_revoking_continues_after_a_denied_queue(self):
         """If this failed, one missing ACL would leave a revoked task scheduled in the other queues."""

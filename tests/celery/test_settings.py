@@ -20,9 +20,11 @@ class ConnectionTests(TransportCase):
     def test_parts_of_the_url(self):
         """If this failed, an application would use other nodes, credentials or topics than it names."""
         self.connect("nebula://ann:secret@127.0.0.2:9/shop;nebula://127.0.0.3")
-        found = [(each["addresses"], each["user"], each["password"]) for each in self.client_arguments]
+        observed = [
+            (argument["addresses"], argument["user"], argument["password"]) for argument in self.client_arguments
+        ]
         nodes = [("127.0.0.2", 9), ("127.0.0.3", 7001)]
-        self.assertEqual(found, [([("127.0.0.1", 7001)], "", ""), (nodes, "ann", "secret")])
+        self.assertEqual(observed, [([("127.0.0.1", 7001)], "", ""), (nodes, "ann", "secret")])
         self.send("a")
         self.assertEqual(self.client.topics(), ["shop.q"])
 
@@ -71,7 +73,7 @@ class ConnectionTests(TransportCase):
         for acks, expected in ((0, None), ("0", None), ("all", "all")):
             self.connect(transport_options={"client": {"acks": acks}})
             self.assertEqual(self.client_arguments[-1].get("acks"), expected)
-        self.assertEqual(["acks=0" in each for each in self.logged], [True])
+        self.assertEqual(["acks=0" in line for line in self.logged], [True])
 
     def test_ignored_settings_are_logged(self):
         """If this failed, a setting without an effect would go unnoticed."""
@@ -84,7 +86,7 @@ class ConnectionTests(TransportCase):
         self.send("a")
         self.send("a", immediate=True, priority=3)
         self.assertEqual(
-            " ".join(each.split("'")[1] for each in self.logged),
+            " ".join(line.split("'")[1] for line in self.logged),
             "visibility_timeout broker_login_method of-exchange x-message-ttl of-binding of-consumer "
             "immediate priority",
         )

@@ -60,11 +60,11 @@ class CeleryCase(SynchronousTestCase):
         eventually("an empty queue", lambda: [row.lag for row in self.client.group_lag(self.topic)] == [0], TIMEOUT_S)
 
     def wait_for_schedules(self, *ids: str) -> None:
-        def found() -> bool:
+        def has_schedules() -> bool:
             (status,) = self.client.schedules(self.topic)
-            return status.pending == len(ids) and {each.id for each in status.next} == set(ids)
+            return status.pending == len(ids) and {schedule.id for schedule in status.next} == set(ids)
 
-        eventually(f"the schedules {ids}", found, TIMEOUT_S)
+        eventually(f"the schedules {ids}", has_schedules, TIMEOUT_S)
 
 
 class FeatureTests(CeleryCase):
@@ -155,7 +155,7 @@ class FeatureTests(CeleryCase):
 
     def test_remote_control(self) -> None:
         """If this failed, a worker would not respond to commands,
-        or would go on reading a queue after `cancel_consumer`."""
+        or would keep reading a queue after `cancel_consumer`."""
         self.assertEqual(self.inspect.ping(), {"shared@test": {"ok": "pong"}})
         options = {"destination": ["shared@test"], "reply": True, "timeout": TIMEOUT_S}
         self.mark.apply_async(queue="added")
@@ -198,11 +198,11 @@ class WorkerTests(CeleryCase):
         deployment = self.deploy()
         first = deployment.start_worker("first", "-P", "solo")
         result = deployment.task("hold", self.runs.path).delay()
-        (began,) = self.runs.wait(1)
+        (first_run,) = self.runs.wait(1)
         waiting = deployment.task("add", 1, 2).delay()
         deployment.start_worker("second", "-P", "threads")
         self.assertEqual(waiting.get(TIMEOUT_S), 3)
-        eventually("the first lock's end", lambda: time.time() > began["at"] + lock_s + 2)
+        eventually("the first lock's end", lambda: time.time() > first_run["at"] + lock_s + 2)
         self.assertEqual(len(self.runs.read()), 1)
         kill(first)
         self.runs.release()
@@ -368,8 +368,8 @@ class WorkerTests(CeleryCase):
         self.assertEqual(worker.wait(TIMEOUT_S), 0)
         waiting, soon, later = (mark.apply_async(countdown=countdown).id for countdown in (None, 4, 3600))
         for command, cluster in (("create", source), ("restore", target)):
-            ran = nebula("backup", command, backup, "-b", cluster.bootstrap)
-            self.assertEqual(ran.code, 0, ran)
+            result = nebula("backup", command, backup, "-b", cluster.bootstrap)
+            self.assertEqual(result.code, 0, result)
         self.cluster, self.client = target, target.client()
         self.deploy().start_worker("after", "-P", "solo")
         self.runs.wait(3)

@@ -70,8 +70,8 @@ class AssigningCoordinator(Coordinator):
     def metadata(self, request: wire.Request) -> dict[str, Any]:
         """Topics with their ids, also asked for by these."""
         names = {self.topic_id(topic): topic for topic, _ in self.world.logs}
-        asked = request.body["topics"]
-        rows = asked and [row if row["name"] else {"name": names.get(bytes(row["topic_id"]))} for row in asked]
+        topics = request.body["topics"]
+        rows = topics and [row if row["name"] else {"name": names.get(bytes(row["topic_id"]))} for row in topics]
         body = self.world._metadata(1, {"topics": rows and [row for row in rows if row["name"]]})
         for row in body["topics"]:
             row["topic_id"] = self.topic_id(row["name"])
@@ -81,19 +81,19 @@ class AssigningCoordinator(Coordinator):
         """Answer a fetch or a commit as one that names its topics. The partitions of an unknown ID are refused."""
         names = {self.topic_id(topic): topic for topic, _ in self.world.logs}
         key, rows = ("topic", "responses") if request.api_key == FETCH else ("name", "topics")
-        asked = request.body["topics"]
-        request.body["topics"] = [each | {key: names[each["topic_id"]]} for each in asked if each["topic_id"] in names]
+        topics = request.body["topics"]
+        request.body["topics"] = [row | {key: names[row["topic_id"]]} for row in topics if row["topic_id"] in names]
         if request.api_key == FETCH:
             body = self.world.body(link.address.port - 9000, request)
         else:
             self.calls.append((request.api_key, request.body))
             body = self._offsets(request, self.group(request.body["group_id"]))
-        body[rows] = [each | {"topic_id": self.topic_id(each[key])} for each in body[rows]]
+        body[rows] = [row | {"topic_id": self.topic_id(row[key])} for row in body[rows]]
         refusal = {"error_code": errors.UNKNOWN_TOPIC_ID, "high_watermark": -1, "records": b""}
-        for each in (each for each in asked if each["topic_id"] not in names):
-            numbers = [part.get("partition", part.get("partition_index")) for part in each["partitions"]]
-            body[rows].append(each | {"partitions": [refusal | {"partition_index": number} for number in numbers]})
-        parts = [part for each in body[rows] for part in each["partitions"]]
+        for entry in (row for row in topics if row["topic_id"] not in names):
+            numbers = [part.get("partition", part.get("partition_index")) for part in entry["partitions"]]
+            body[rows].append(entry | {"partitions": [refusal | {"partition_index": number} for number in numbers]})
+        parts = [part for row in body[rows] for part in row["partitions"]]
         is_empty = not any(part.get("records") or part["error_code"] for part in parts)
         link.answer(request, body, request.body["max_wait_ms"] / 1000 if is_empty and key == "topic" else LATENCY)
         return True
@@ -122,8 +122,8 @@ class AssigningCoordinator(Coordinator):
         )
         asked(self.members.heartbeat, ask, self.world.loop.now, lambda answer: link.answer(request, _answered(answer)))
         if ask.pattern:
-            found = frozenset(topic for topic, _ in self.world.logs if topic.startswith(ask.pattern.strip("^.*")))
-            self.members.resolved(ask.pattern, found, self.world.loop.now)
+            topics = frozenset(topic for topic, _ in self.world.logs if topic.startswith(ask.pattern.strip("^.*")))
+            self.members.resolved(ask.pattern, topics, self.world.loop.now)
         return True
 
     def _commit_code(self, body: dict[str, Any], version: int) -> int:
@@ -134,18 +134,18 @@ class AssigningCoordinator(Coordinator):
             )
         except GroupError as refused:
             return refused.kafka_code
-        places = [
+        partitions = [
             TopicIdPartition(self.topic_id(topic["name"]), part["partition_index"])
             for topic in body["topics"]
             for part in topic["partitions"]
         ]
-        return 0 if member and all(may_commit(member, each, epoch) for each in places) else errors.STALE_MEMBER_EPOCH
+        return 0 if member and all(may_commit(member, tp, epoch) for tp in partitions) else errors.STALE_MEMBER_EPOCH
 
 
 def _answered(answer: MembershipResult[TopicIdPartition] | GroupError) -> dict[str, Any]:
     if isinstance(answer, GroupError):
         return {"error_code": answer.kafka_code, "error_message": str(answer), "member_id": None, "assignment": None}
-    rows = [{"topic_id": place.topic_id, "partitions": [place.partition]} for place in answer.assigned or ()]
+    rows = [{"topic_id": tp.topic_id, "partitions": [tp.partition]} for tp in answer.assigned or ()]
     return {
         "error_code": 0,
         "error_message": None,

@@ -64,7 +64,7 @@ class Coordinator:
         """All groups are ticked all the time."""
 
     def grown(self, group: Group, nbytes: int, client_host: str = "") -> None:
-        """Nobody counts."""
+        """Ignore a group's growth."""
 
     def has_space(self, nbytes: int, client_host: str = "") -> bool:
         return True

@@ -45,8 +45,8 @@ TIMED_OUT = re.compile(r"the commit failed|still running|still being handled|has
 class Deployments:
     """Two workers for each group protocol, which are replaced at random while records are published."""
 
-    def __init__(self, cluster, dice):
-        self._cluster, self._dice, self._directory = cluster, dice, Path(cluster.directory)
+    def __init__(self, cluster, rng):
+        self._cluster, self._dice, self._directory = cluster, rng, Path(cluster.directory)
         self._client = NebulaClient(cluster.bootstrap, delivery_timeout=CALM_S)
         self._stop, self._threads = Event(), ThreadPoolExecutor(2)
         self._workers = {protocol: [] for protocol in PROTOCOLS}
@@ -78,9 +78,11 @@ class Deployments:
         while not self._stop.wait(self._dice.uniform(4, 12)):
             protocol = self._dice.choice(PROTOCOLS)
             worker = self._workers[protocol].pop(0)
-            self._signals[worker] = how = self._dice.choice((signal.SIGTERM, signal.SIGTERM, signal.SIGKILL))
-            world.timeline.note(f"{how.name} for process {worker.pid} of g-{protocol} ({self._logs[worker].name})")
-            worker.send_signal(how)
+            self._signals[worker] = signal_number = self._dice.choice((signal.SIGTERM, signal.SIGTERM, signal.SIGKILL))
+            world.timeline.note(
+                f"{signal_number.name} for process {worker.pid} of g-{protocol} ({self._logs[worker].name})"
+            )
+            worker.send_signal(signal_number)
             self._start(protocol)
 
     def rest(self):
@@ -98,12 +100,12 @@ class Deployments:
             eventually(
                 "all records are handled", lambda: time.sleep(1) or not any(map(self._missing, PROTOCOLS)), CALM_S
             )
-        found = []
+        violations = []
         for worker, log in self._logs.items():
             worker.terminate()
             if (code := worker.wait(CALM_S)) not in (0, -self._signals.get(worker, signal.SIGTERM)):
-                found.append(Violation("exit code", log.name, str(code)))
-        killed = {worker.pid for worker, how in self._signals.items() if how == signal.SIGKILL}
+                violations.append(Violation("exit code", log.name, str(code)))
+        killed = {worker.pid for worker, signal_number in self._signals.items() if signal_number == signal.SIGKILL}
         timed_out = {worker.pid for worker, log in self._logs.items() if TIMED_OUT.search(log.read_text())}
         world.timeline.note(
             f"{len(self._signals)} workers were replaced: {len(killed)} killed; {len(timed_out)} timed out"
@@ -112,10 +114,10 @@ class Deployments:
             rows = handled(self._directory / protocol)
             world.timeline.note(f"g-{protocol} has handled {self._published:,} records {len(rows):,} times")
             if missing := self._missing(protocol):
-                found.append(Violation("lost", protocol, f"{len(missing)} records, from {min(missing)} on"))
+                violations.append(Violation("lost", protocol, f"{len(missing)} records, from {min(missing)} on"))
             if protocol != "share" and (wrong := out_of_order(rows, killed | timed_out)):
-                found.append(Violation("order", protocol, f"{len(wrong)} records, such as: {wrong[0]}"))
-        return found
+                violations.append(Violation("order", protocol, f"{len(wrong)} records, such as: {wrong[0]}"))
+        return violations
 
 
 class DueRecords:
@@ -146,16 +148,16 @@ class DueRecords:
             lambda: time.sleep(1) or client.schedules("reminders", limit=0)[0].pending == 0,
             CALM_S,
         )
-        arrivals = [(int(each.value), each.timestamp / 1000) for each in client.consume("reminders", timeout=25)]
+        arrivals = [(int(record.value), record.timestamp / 1000) for record in client.consume("reminders", timeout=25)]
         counts = Counter(number for number, _at in arrivals)
-        late_s = [at - self._due[number] for number, at in arrivals]
+        late_s = [arrived_at - self._due[number] for number, arrived_at in arrivals]
         world.timeline.note(
             f"{len(arrivals):,} of {self._count:,} scheduled records arrived, up to {max(late_s):.1f} s late"
         )
         wrong = {
             "lost": self._count - len(counts),
             "duplicate": len(arrivals) - len(counts),
-            "early": sum(each < 0 for each in late_s),
+            "early": sum(delay_s < 0 for delay_s in late_s),
         }
         return [Violation(rule, "reminders", f"{count} records") for rule, count in wrong.items() if count]
 

@@ -58,7 +58,7 @@ async def play(broker, jobs):
         while len(outage.done) < jobs and time.monotonic() < outage.attempted_at + STALLED_S:
             await client.publish("others", None, str(time.monotonic()))
             await asyncio.sleep(0.3)
-            waiting = sum(each.pending - each.due for each in await client.schedules() if each.pending)
+            waiting = sum(schedule.pending - schedule.due for schedule in await client.schedules() if schedule.pending)
             if waiting + len(outage.done) >= jobs:
                 print(f"at {outage.elapsed_s:.0f} s: {outage.failures} failures, {len(outage.done)} done", flush=True)
                 outage.began -= STEP_S

@@ -17,16 +17,16 @@ class MemoryRegistry(RegistryClient):
     def request(self, method, path, body, deadline):
         match path.partition("?")[0].split("/"):
             case "schemas", "ids", number:
-                found = [each for each in self.schemas if each["id"] == int(number)]
+                matching = [schema for schema in self.schemas if schema["id"] == int(number)]
             case "subjects", subject, "versions", version:
-                found = [each for each in self.subjects[subject] if version in ("latest", str(each["version"]))]
+                matching = [entry for entry in self.subjects[subject] if version in ("latest", str(entry["version"]))]
             case "subjects", subject, *registers:
-                found = [each for each in self.subjects[subject] if each["schema"] == body["schema"]]
-                if registers and not found:
+                matching = [entry for entry in self.subjects[subject] if entry["schema"] == body["schema"]]
+                if registers and not matching:
                     return self._add(self.subjects[subject], body)
-        if not found:
+        if not matching:
             raise SchemaRefused(registry_code=NOT_FOUND)
-        return found[-1]
+        return matching[-1]
 
     def _add(self, versions, body):
         if versions and parse(self.text_of(body, 0)).cannot_read(parse(self.text_of(versions[-1], 0))):

@@ -115,7 +115,7 @@ class ScriptedCase(SynchronousTestCase):
 
     def append(self, *values, topic="stars", partition=0, key=None, headers=(), time_ms=0):
         """Store one batch."""
-        self.world.logs[topic, partition].append(build_batch([(key, each, headers, time_ms) for each in values]))
+        self.world.logs[topic, partition].append(build_batch([(key, value, headers, time_ms) for value in values]))
 
     def stored(self, topic="stars", partition=0):
         return [record for batch in self.world.logs[topic, partition].batches for record in read_records(batch)]
@@ -124,7 +124,7 @@ class ScriptedCase(SynchronousTestCase):
         return self.world.logs[topic, partition].values()
 
     def warnings(self, text):
-        """How many lines of the client's log have this text."""
+        """Count the lines of the client's log that contain this text."""
         return sum(text in line for line in self.world.log)
 
 

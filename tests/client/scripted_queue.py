@@ -30,18 +30,25 @@ class RecordingLeaders(SharingLeaders):
 
     def _shared(self, link, api_key, body):
         self.link = link
-        batches = [each for t in body["topics"] for row in t["partitions"] for each in row["acknowledgement_batches"]]
+        batches = [
+            acknowledged
+            for topic in body["topics"]
+            for row in topic["partitions"]
+            for acknowledged in row["acknowledgement_batches"]
+        ]
         for batch in batches:
             own = {key: batch[key] for key in ("delay_ms", "not_started", "interrupted", "lock_lost") if batch.get(key)}
             offsets = range(batch["first_offset"], batch["last_offset"] + 1)
             self.acknowledged += [(offset, *batch["acknowledge_types"], own) for offset in offsets]
         count = body.get("max_records", 0)
-        given, self.offered = self.offered[:count], self.offered[count:]
+        taken, self.offered = self.offered[:count], self.offered[count:]
         field = "acknowledge_error_code" if api_key == apis.SHARE_FETCH else "error_code"
         row = {
             field: self.refusals.pop(0) if batches and self.refusals else 0,
-            "records": b"".join(self.world.logs["stars", 0].batches) if given else b"",
-            "acquired_records": [{"first_offset": at, "last_offset": at, "delivery_count": n} for at, n in given],
+            "records": b"".join(self.world.logs["stars", 0].batches) if taken else b"",
+            "acquired_records": [
+                {"first_offset": offset, "last_offset": offset, "delivery_count": n} for offset, n in taken
+            ],
             "current_leader": {"leader_id": -1, "leader_epoch": -1},
         }
         responses = [{"topic_id": self.topic_id("stars"), "partitions": [row]}]
@@ -66,8 +73,8 @@ class QueueCase(ScriptedCase):
     def acknowledged(self, seconds=0.5):
         """Let time pass, and return the acknowledgements since the last call."""
         self.world.run(seconds)
-        found, self.leaders.acknowledged = self.leaders.acknowledged, []
-        return found
+        acknowledged, self.leaders.acknowledged = self.leaders.acknowledged, []
+        return acknowledged
 
 
 class ManualHandler:

@@ -27,7 +27,7 @@ def certificate(folder: str) -> str:
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "node")])
     now = datetime.datetime.now(datetime.UTC)
     host = x509.SubjectAlternativeName([x509.IPAddress(ipaddress.ip_address("127.0.0.1"))])
-    made = (
+    certificate = (
         x509.CertificateBuilder()
         .subject_name(name)
         .issuer_name(name)
@@ -42,7 +42,7 @@ def certificate(folder: str) -> str:
     path = os.path.join(folder, "node.pem")
     kinds = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     with open(path, "wb") as file:
-        file.write(key.private_bytes(*kinds) + made.public_bytes(serialization.Encoding.PEM))
+        file.write(key.private_bytes(*kinds) + certificate.public_bytes(serialization.Encoding.PEM))
     return path
 
 
@@ -100,9 +100,9 @@ class Server:
                 with self._lock:
                     body = self.world.body(self.number, request)
                 chunks = wire.encode_response(request.api_key, request.version, request.correlation_id, body)
-                answer = b"".join(chunks)
-                if self.mischief is None or not self.mischief(connection, request, answer):
-                    connection.sendall(answer)
+                response = b"".join(chunks)
+                if self.mischief is None or not self.mischief(connection, request, response):
+                    connection.sendall(response)
 
     def close(self) -> None:
         if self._socket.fileno() < 0:

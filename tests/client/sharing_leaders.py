@@ -23,7 +23,7 @@ class SharingLeaders(AssigningCoordinator):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self.shares = {place: SharePartition(0) for place in world.logs}
+        self.shares = {tp: SharePartition(0) for tp in world.logs}
         self.links: dict[tuple[str, int], FakeLink] = {}
         """By member and node."""
         self.epochs: dict[tuple[str, int], int] = {}
@@ -41,9 +41,9 @@ class SharingLeaders(AssigningCoordinator):
         for key, link in list(self.links.items()):
             if not link.open:
                 del self.links[key], self.epochs[key]
-                for place, log in self.world.logs.items():
+                for tp, log in self.world.logs.items():
                     if log.leader == key[1]:
-                        self.shares[place].release(key[0], SETTINGS)
+                        self.shares[tp].release(key[0], SETTINGS)
         for share in self.shares.values():
             share.expire(self.world.loop.now, SETTINGS)
         self.world.loop.at(self.world.loop.now + 0.05, self._look)
@@ -91,31 +91,33 @@ class SharingLeaders(AssigningCoordinator):
             for row in topic["partitions"]:
                 self.named[key].add(row["partition_index"])
                 answers = parse_acknowledgements(row["acknowledgement_batches"], True)
-                answers = [each._replace(not_started=each.not_started and self.reports_limit) for each in answers]
+                answers = [answer._replace(not_started=answer.not_started and self.reports_limit) for answer in answers]
                 try:
                     self.shares["stars", row["partition_index"]].acknowledge(key[0], answers, now, SETTINGS)
                 except ShareRefused as refused:
                     codes[row["partition_index"]] = refused.kafka_code
         left, last_try = body.get("max_records", 0), False
         for (_topic, number), log in self.world.logs.items():
-            share, given = self.shares["stars", number], []
+            share, acquired = self.shares["stars", number], []
             portion = (
                 share.next_delivery(SETTINGS) if log.leader == node and left and number in self.named[key] else None
             )
             if portion is not None and portion.first < log.end:
                 last_try = last_try or portion.last_attempt
                 if not portion.last_attempt or (body["last_tries"] == ALONE and left == body["max_records"]):
-                    given = share.acquire(key[0], portion.first, min(portion.end, log.end), left, now, SETTINGS)
-                    left = 0 if portion.last_attempt else left - sum(end - low for low, end, _count in given)
-            if given or number in codes:
+                    acquired = share.acquire(key[0], portion.first, min(portion.end, log.end), left, now, SETTINGS)
+                    left = 0 if portion.last_attempt else left - sum(end - low for low, end, _count in acquired)
+            if acquired or number in codes:
                 rows.append({
                     "partition_index": number, "error_code": 0 if api_key == Api.ShareFetch else codes.get(number, 0),
                     "error_message": None, "acknowledge_error_code": codes.get(number, 0),
                     "acknowledge_error_message": None, "current_leader": {"leader_id": -1, "leader_epoch": -1},
-                    "records": b"".join(log.read(at) for at in range(given[0][0], given[-1][1], 2)) if given else b"",
+                    "records": b"".join(log.read(index) for index in range(acquired[0][0], acquired[-1][1], 2))
+                    if acquired
+                    else b"",
                     "acquired_records": [
                         {"first_offset": low, "last_offset": end - 1, "delivery_count": count} for low, end,
-                        count in given
+                        count in acquired
                     ],
                 })  # fmt: skip
         return {

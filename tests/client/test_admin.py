@@ -1,4 +1,4 @@
-"""Changes to topics whose answers get lost: the client asks again, and takes "it is so already" for success."""
+"""Changes to topics whose responses are lost: the client retries, and treats "already done" as success."""
 
 from __future__ import annotations
 
@@ -86,7 +86,7 @@ class DoubtTests(SynchronousTestCase):
             self.assertRaises(expected, world.call, call)
 
     def test_a_coordinator_that_is_refused(self) -> None:
-        """If this failed, who has not finished an upgrade would not hear the broker's own words of it."""
+        """If this failed, a user who has not finished an upgrade would not hear the broker's own words of it."""
         world = World()
         row = {
             "error_code": errors.UNSUPPORTED_VERSION,
@@ -148,7 +148,7 @@ class DoubtTests(SynchronousTestCase):
 
 
 class EndsTests(SynchronousTestCase):
-    """Where a group's partitions end."""
+    """The end offsets of a group's partitions."""
 
     def test_topics_that_are_gone(self) -> None:
         """If this failed, the lag of a group that has read a topic which was deleted since could not be
@@ -157,13 +157,13 @@ class EndsTests(SynchronousTestCase):
         world.topic("t")
         world.topic("young")
         here, gone, young = (TopicPartition(name, 0) for name in ("t", "gone", "young"))
-        began, cluster = world.loop.now, world.core.cluster
-        self.assertEqual(world.call(ends(cluster, [here, gone], began + 30)), {here: 0})
-        self.assertLess(world.loop.now, began + 1)
+        started_at, cluster = world.loop.now, world.core.cluster
+        self.assertEqual(world.call(ends(cluster, [here, gone], started_at + 30)), {here: 0})
+        self.assertLess(world.loop.now, started_at + 1)
         world.loop.at(world.loop.now + 0.0025, world.logs.pop, ("young", 0))  # behind the answer that names it
-        self.assertEqual(world.call(ends(cluster, [here, young], began + 30)), {here: 0})
-        self.assertLess(world.loop.now, began + 10)
-        self.assertEqual(world.call(ends(cluster, [], began + 30)), {})
+        self.assertEqual(world.call(ends(cluster, [here, young], started_at + 30)), {here: 0})
+        self.assertLess(world.loop.now, started_at + 10)
+        self.assertEqual(world.call(ends(cluster, [], started_at + 30)), {})
 
 
 class DescribeTests(SynchronousTestCase):
@@ -172,5 +172,7 @@ class DescribeTests(SynchronousTestCase):
         world = World()
         world.topic("t", 3)
         world.silent.add(world.nodes[2])
-        found = world.call(world.core.admin.describe("t", world.loop.now + 30))
-        self.assertEqual([(each.low, each.high) for each in found.partitions], [(0, 0), (-1, -1), (0, 0)])
+        description = world.call(world.core.admin.describe("t", world.loop.now + 30))
+        self.assertEqual(
+            [(partition.low, partition.high) for partition in description.partitions], [(0, 0), (-1, -1), (0, 0)]
+        )

@@ -1,4 +1,4 @@
-"""Admin calls for topics, configs, replicas, quotas, users and ACLs: what they ask for, and what they report."""
+"""Admin calls for topics, configs, replicas, quotas, users and ACLs: their requests and results."""
 
 import json
 from hashlib import pbkdf2_hmac
@@ -164,8 +164,10 @@ class TopicTests(ScriptedCase):
         self.always(apis.METADATA, {"brokers": [{"node_id": 1, **self.world.nodes[1]._asdict()}], "topics": rows})
         for internal, names in ((False, ["a"]), (True, ["a", "b"])):
             self.assertEqual(self.result(self.client.topics(internal=internal)), names)
-            self.assertEqual([each.name for each in self.result(self.client.describe_topics(internal=internal))], names)
-        self.assertEqual([each.name for each in self.result(self.client.describe_topics(["b", "c"]))], ["b"])
+            self.assertEqual(
+                [topic.name for topic in self.result(self.client.describe_topics(internal=internal))], names
+            )
+        self.assertEqual([topic.name for topic in self.result(self.client.describe_topics(["b", "c"]))], ["b"])
         self.assertEqual(self.result(self.client.describe_topics([])), [])
         self.assertEqual(self.world.call(self.core.cluster.missing_topics(list("acd"), self.core.deadline(1))), ["d"])
         self.fails(raised.NotAuthorised, self.client.describe_topic("c"))
@@ -183,7 +185,7 @@ class TopicTests(ScriptedCase):
             body = self.sent(apis.ALTER_CONFIGS)[-1]
             (row,) = body["resources"]
             self.assertEqual((row["resource_type"], row["resource_name"], body["validate_only"]), (*resource, False))
-            changes = [(each["name"], each["config_operation"], each["value"]) for each in row["configs"]]
+            changes = [(config["name"], config["config_operation"], config["value"]) for config in row["configs"]]
             self.assertEqual(changes, [(prefix + "a", admin.SET, "0"), (prefix + "b", admin.DELETE, None)])
 
     def test_which_configs_are_defaults(self):
@@ -191,7 +193,7 @@ class TopicTests(ScriptedCase):
         for source, *defaults in ((1, False, True), (3, False, True), (5, True, True), (8, True, False)):
             self.always(apis.DESCRIBE_CONFIGS, config_response("a", "1", source))
             calls = self.client.topic_configs("stars"), self.client.group_configs("g")
-            self.assertEqual([self.result(each)["a"].default for each in calls], defaults)
+            self.assertEqual([self.result(call)["a"].default for call in calls], defaults)
 
 
 class ReplicaTests(ScriptedCase):
@@ -208,12 +210,15 @@ class ReplicaTests(ScriptedCase):
     def test_quorums(self):
         """If this failed, a node would seem safe to stop although a quorum needs it."""
         self.result(self.client.topics())
-        voters = [{"replica_id": n, "last_caught_up_timestamp": at} for n, at in ((1, 5), (2, 0), (3, -1), (4, -1))]
+        voters = [
+            {"replica_id": n, "last_caught_up_timestamp": timestamp}
+            for n, timestamp in ((1, 5), (2, 0), (3, -1), (4, -1))
+        ]
         for tp in (STARS, admin.CONTROLLER):
             described = one_partition(topic=tp.topic, current_voters=voters)
             self.respond(apis.DESCRIBE_QUORUM, described, one_partition(errors.NOT_LEADER_OR_FOLLOWER), DISCONNECT)
-            found = [self.result(self.client.quorums([tp, ("leaderless", 0)])) for _ in range(3)]
-            self.assertEqual((found, found[0][tp].needed), ([{tp: ([1, 2, 3, 4], [1, 2])}, {}, {}], 3))
+            quorums = [self.result(self.client.quorums([tp, ("leaderless", 0)])) for _ in range(3)]
+            self.assertEqual((quorums, quorums[0][tp].needed), ([{tp: ([1, 2, 3, 4], [1, 2])}, {}, {}], 3))
 
     def test_quorums_of_all_leaders_that_respond(self):
         """If this failed, one failing leader, or a second request, would hide the quorums of other partitions."""
@@ -221,15 +226,17 @@ class ReplicaTests(ScriptedCase):
         self.patch(admin, "PARTITIONS_PER_REQUEST", 2)
         self.result(self.client.topics())
         self.respond(apis.DESCRIBE_QUORUM, DISCONNECT, *[lambda body: body] * 3)
-        found = self.result(self.client.quorums(list(self.world.logs)))
-        self.assertEqual(sorted(tp.partition for tp in found), [1, 3, 4, 5])
+        quorums = self.result(self.client.quorums(list(self.world.logs)))
+        self.assertEqual(sorted(tp.partition for tp in quorums), [1, 3, 4, 5])
 
     def test_order_reaches_its_node_once(self):
         """If this failed, an order would go to another node, be only validated, or be carried out twice."""
         self.begin(nodes=3)
         self.respond(apis.ALTER_CONFIGS, one_row(errors.REQUEST_TIMED_OUT))
         self.fails(raised.TimedOut, self.client.order(2, "stop", "now"))
-        ((node, body),) = [(n, each.body) for n, each in self.world.requests if each.api_key == apis.ALTER_CONFIGS]
+        ((node, body),) = [
+            (n, request.body) for n, request in self.world.requests if request.api_key == apis.ALTER_CONFIGS
+        ]
         self.assertEqual((node, body["validate_only"], body["resources"][0]["configs"][0]["value"]), (2, False, "now"))
 
 
@@ -239,7 +246,7 @@ class SecurityTests(ScriptedCase):
         self.respond(apis.ALTER_QUOTAS, one_row())
         self.result(self.client.alter_quota({"user": None}, {"a": 5, "b": 0, "c": None}))
         (body,) = self.sent(apis.ALTER_QUOTAS)
-        changes = [(each["value"], each["remove"]) for each in body["entries"][0]["ops"]]
+        changes = [(op["value"], op["remove"]) for op in body["entries"][0]["ops"]]
         self.assertEqual((changes, body["validate_only"]), ([(5, False), (0, False), (0, True)], False))
 
     def test_password_is_set_for_both_mechanisms(self):
@@ -291,11 +298,11 @@ class SecurityTests(ScriptedCase):
         """If this failed, more ACLs would be removed than the filter matches."""
         self.always(apis.DELETE_ACLS, one_row())
         fields = "principal_filter", "operation", "resource_type_filter", "resource_name_filter", "pattern_type_filter"
-        for wanted, expected in (
+        for acl_filter, expected in (
             (AclFilter(), [None, 1, 1, None, 1, 1, None]),
             (AclFilter("User:a", "write", "topic", "", "literal", False, "*"), ["User:a", 4, 2, "", 3, 2, "*"]),
         ):
-            self.result(self.client.remove_acls(wanted))
+            self.result(self.client.remove_acls(acl_filter))
             (row,) = self.sent(apis.DELETE_ACLS)[-1]["filters"]
             self.assertEqual([row[name] for name in (*fields, "permission_type", "host_filter")], expected)
 

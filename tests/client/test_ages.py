@@ -30,9 +30,9 @@ class AgeTests(SynchronousTestCase):
         self.world.call(self.world.core.topics(self.world.core.deadline(None)))
 
     def ask(self, *offsets: int) -> list[int | None]:
-        wanted = {TopicPartition("stars", index): offset for index, offset in enumerate(offsets)}
-        found = self.world.call(timestamps(self.world.core.cluster, wanted, self.world.core.deadline(None)))
-        return [found.get(place) for place in wanted]
+        requested = {TopicPartition("stars", index): offset for index, offset in enumerate(offsets)}
+        times = self.world.call(timestamps(self.world.core.cluster, requested, self.world.core.deadline(None)))
+        return [times.get(tp) for tp in requested]
 
     def fetches(self) -> int:
         return sum(1 for _node, request in self.world.requests if request.api_key == FETCH)
@@ -42,7 +42,7 @@ class AgeTests(SynchronousTestCase):
         self.assertEqual(self.ask(0, 1, 2, 3), [1000, 1001, 2000, 2001])
         self.assertEqual(self.fetches(), 3, "one for each leader")
 
-    def test_who_cannot_say(self) -> None:
+    def test_partitions_without_an_age(self) -> None:
         """If this failed, one partition out of range or without a leader would hide the others' lag."""
         self.world.logs["stars", 1].leader = 3  # it has moved; we do not know yet
         self.world.logs["stars", 2].start = 4
@@ -65,8 +65,7 @@ class AgeTests(SynchronousTestCase):
         self.assertGreaterEqual(at_end, began_ms)
 
     def crowded(self, link: FakeLink, request: wire.Request) -> bool:
-        """Only the first partition of a request has room in its answer,
-        as with batches larger than asked for (KIP-74)."""
+        """Serve only the first partition of a request, as with batches larger than the requested maximum (KIP-74)."""
         if request.api_key != FETCH:
             return False
         body = self.world.body(link.address.port - 9000, request)

@@ -26,7 +26,7 @@ class AsyncioTests(SynchronousTestCase):
         return Client(self.broker.bootstrap, heartbeat_interval=0.3, **settings)
 
     def test_publish_and_consume(self) -> None:
-        """Broken: the first lines of an asyncio program would not work."""
+        """If this failed, the first lines of an asyncio program would not work."""
 
         async def main() -> list[Any]:
             async with self.client() as client:
@@ -40,7 +40,8 @@ class AsyncioTests(SynchronousTestCase):
         self.assertEqual(asyncio.run(main()), [{"n": 0}, [0], [1], [2]])
 
     def test_a_client_made_before_the_loop(self) -> None:
-        """Broken: a web server could not make its client where its module is loaded, or use it from a second loop."""
+        """If this failed, a web server could not make its client where its module is loaded,
+        or use it from a second loop."""
         client = self.client()
         for number in range(2):
             where = asyncio.run(client.publish(self.topic, "key", "x", partition=0))
@@ -50,18 +51,18 @@ class AsyncioTests(SynchronousTestCase):
             asyncio.run(client.publish(self.topic, "key", "x"))
 
     def test_many_at_once_with_little_room(self) -> None:
-        """Broken: a server under load would lose records or get errors when the buffer is full,
+        """If this failed, a server under load would lose records or get errors when the buffer is full,
         or change their order."""
 
         async def main() -> list[Any]:
             async with self.client(buffer_bytes=2000) as client:
                 rows = [client.publish(self.topic, None, str(n) + "x" * 300, partition=0) for n in range(100)]
-                return [each["offset"] for each in await asyncio.gather(*rows)]
+                return [row["offset"] for row in await asyncio.gather(*rows)]
 
         self.assertEqual(asyncio.run(main()), list(range(100)))
 
     def test_cancelled(self) -> None:
-        """Broken: a worker that is cancelled would hang, lose the record that came just then,
+        """If this failed, a worker that is cancelled would hang, lose the record that came just then,
         or keep its partitions."""
 
         async def main() -> list[int]:
@@ -97,15 +98,16 @@ class AsyncioTests(SynchronousTestCase):
         self.assertEqual(asyncio.run(main()), list(range(40)))
 
     def test_ends(self) -> None:
-        """Broken: a read with a timeout would go on for ever, or a closed consumer would raise in its loop."""
+        """If this failed, a read with a timeout would continue indefinitely,
+        or a closed consumer would raise in its loop."""
 
         async def main() -> None:
             async with self.client() as client:
                 await client.publish(self.topic, None, "0")
-                found: list[Any] = []
-                while not found:  # each read ends, and on a busy machine the first ones before the record has come
-                    found = [r.value async for r in client.consume(self.topic, timeout=0.2)]
-                self.assertEqual(found, [b"0"])
+                received: list[Any] = []
+                while not received:  # each read ends, and on a busy machine the first ones before the record has come
+                    received = [record.value async for record in client.consume(self.topic, timeout=0.2)]
+                self.assertEqual(received, [b"0"])
                 records = client.consume(self.topic)
                 self.assertEqual(len(await records.poll(60.0)), 1)
                 self.assertEqual(await records.poll(), [])
@@ -117,7 +119,7 @@ class AsyncioTests(SynchronousTestCase):
         asyncio.run(main())
 
     def test_errors(self) -> None:
-        """Broken: an address that is wrong would not be named in what the program gets."""
+        """If this failed, an address that is wrong would not be named in what the program gets."""
 
         async def main() -> None:
             async with Client("127.0.0.1:1", first_contact=0.1) as client:

@@ -75,12 +75,14 @@ class ValueTests(SynchronousTestCase):
             self.assertIn(f"of type {type(value).__name__}; it should be", str(caught.exception))
 
     def test_whole_numbers(self) -> None:
-        """Broken: a number from a DataFrame would be refused, or text and truth values would count as numbers."""
-        self.assertEqual([check_integer("size", each) for each in (7, 7.0, Whole(), Decimal(7).__int__())], [7] * 4)
+        """If this failed, a number from a DataFrame would be refused,
+        or text and truth values would count as numbers."""
+        self.assertEqual([check_integer("size", value) for value in (7, 7.0, Whole(), Decimal(7).__int__())], [7] * 4)
         self.refused(check_integer, "7", 7.5, True, None, math.nan, math.inf, 1 << 40, [7])
 
     def test_acls(self) -> None:
-        """Broken: a mistyped ACL or filter would raise a KeyError that names neither the field nor its valid values."""
+        """If this failed, a mistyped ACL or filter would raise a KeyError that names neither the field nor its valid
+        values."""
         admin, acl = self.enterContext(NebulaClient(NOBODY)), Acl("User:alice", "read", "topic", "orders")
         wrong = {"operation": "ALL", "kind": "queue", "allow": "deny", "principal": 7, "name": ["a"], "host": 1}
         for name, value in wrong.items():
@@ -92,53 +94,53 @@ class ValueTests(SynchronousTestCase):
         self.assertRaisesRegex(InvalidArgument, "should be an AclFilter", admin.remove_acls, acl)
 
     def test_seconds(self) -> None:
-        """Broken: a timeout that is over would be refused, or one of a wrong type would be noticed
-        in another thread."""
-        given = (3, 2.5, timedelta(minutes=1), -4)
-        self.assertEqual([check_seconds("size", each) for each in given], [3.0, 2.5, 60.0, 0.0])
+        """If this failed, a timeout that is over would be refused,
+        or one of a wrong type would be noticed in another thread."""
+        values = (3, 2.5, timedelta(minutes=1), -4)
+        self.assertEqual([check_seconds("size", value) for value in values], [3.0, 2.5, 60.0, 0.0])
         self.assertLess(check_seconds("size", math.inf), 1e9)
         self.refused(check_seconds, "3", True, math.nan, None)
 
     def test_text_and_truth(self) -> None:
-        """Broken: a topic from an Enum would be looked up under the name that it has in the program."""
-        self.assertEqual([(each, type(each)) for each in (check_text("size", Topic.ORDERS),)], [("orders", str)])
+        """If this failed, a topic from an Enum would be looked up under the name that it has in the program."""
+        self.assertEqual([(value, type(value)) for value in (check_text("size", Topic.ORDERS),)], [("orders", str)])
         self.refused(check_text, b"orders", 5, "\ud800", None, "x" * 40_000)
-        self.assertEqual([check_flag("size", each) for each in (True, 1, 0)], [True, True, False])
+        self.assertEqual([check_flag("size", value) for value in (True, 1, 0)], [True, True, False])
         self.refused(check_flag, "yes", 2)
 
     def test_times(self) -> None:
-        """Broken: the commonest slip, time.time() * 1000, would be refused,
+        """If this failed, the commonest mistake, time.time() * 1000, would be refused,
         and time.time() would be taken for milliseconds."""
-        moment = datetime(2026, 12, 21, 12, tzinfo=timezone(timedelta(hours=2)))
-        self.assertEqual(time_ms("size", moment), 1_797_847_200_000)
+        instant = datetime(2026, 12, 21, 12, tzinfo=timezone(timedelta(hours=2)))
+        self.assertEqual(time_ms("size", instant), 1_797_847_200_000)
         self.assertEqual(time_ms("size", datetime(2026, 12, 21, 12, 0, 0, 123_000).astimezone()) % 1000, 123)
         self.assertEqual(time_ms("size", datetime(2026, 12, 21)), time_ms("size", datetime(2026, 12, 21).astimezone()))
-        self.assertEqual([time_ms("size", each) for each in (1000, NOW + 0.75)], [1000, NOW])
+        self.assertEqual([time_ms("size", value) for value in (1000, NOW + 0.75)], [1000, NOW])
         self.refused(time_ms, 1_797_811_200.5, "1797811200000", -1, math.nan, datetime(1, 1, 1))
 
     def test_times_in_seconds(self) -> None:
-        """Broken: a record whose time was given in seconds would lie in January 1970,
+        """If this failed, a record whose time was given in seconds would lie in January 1970,
         and retention would delete it at once."""
         self.refused(time_ms, 1_797_811_200, 1_010_000_000)
         with self.assertRaisesRegex(InvalidArgument, "size is 1797811200, .*multiply it by 1000"):
             time_ms("size", 1_797_811_200)
         on_purpose = [0, 1, 5_000, 10**9, (1 << 31) - 1, 10**12]
-        self.assertEqual([time_ms("size", each) for each in on_purpose], on_purpose)
+        self.assertEqual([time_ms("size", value) for value in on_purpose], on_purpose)
         self.assertEqual(time_ms("size", datetime(1970, 1, 20, tzinfo=UTC)), 1_641_600_000)
 
     def test_settings_of_topics(self) -> None:
-        """Broken: True would be sent as "True", which brokers take for false."""
-        given: list[Any] = [True, 5.0, ["compact", "delete"], timedelta(days=1), "3d", 0.5]
+        """If this failed, True would be sent as "True", which brokers take for false."""
+        values: list[Any] = [True, 5.0, ["compact", "delete"], timedelta(days=1), "3d", 0.5]
         self.assertEqual(
-            [setting_text(each) for each in given], ["true", "5", "compact,delete", "86400000", "3d", "0.5"]
+            [setting_text(value) for value in values], ["true", "5", "compact,delete", "86400000", "3d", "0.5"]
         )
 
 
 class StartTests(SynchronousTestCase):
-    """Where reading begins and ends."""
+    """The start and end positions of reading."""
 
     def test_forms(self) -> None:
-        """Broken: a moment or an age would lead to another record than the one that is meant."""
+        """If this failed, a moment or an age would lead to another record than the one that is meant."""
         morning = datetime(2026, 12, 21, tzinfo=UTC)
         local = int(datetime(2026, 12, 21).timestamp() * 1000)
         for where, start in (
@@ -163,8 +165,9 @@ class StartTests(SynchronousTestCase):
         ):
             self.assertEqual(start_of("offset", where, NOW), start, where)
 
-    def test_what_is_none(self) -> None:
-        """Broken: a slip would be read as the beginning of the topic, or would be noticed only while reading."""
+    def test_invalid_positions(self) -> None:
+        """If this failed, a mistake would be read as the beginning of the topic,
+        or would be noticed only while reading."""
         for wrong in ("yesterday", "10 minutes", "@x", "", None, 2.5, True, b"earliest", "²", "@" + "9" * 30):
             with self.assertRaisesRegex(InvalidArgument, "offset is .* it should be"):
                 start_of("offset", wrong, NOW)
@@ -174,7 +177,8 @@ class RecordTests(SynchronousTestCase):
     """Records as programs give them."""
 
     def test_rows(self) -> None:
-        """Broken: one row that is none would fail all others, or "ab" would be published as key a with value b."""
+        """If this failed, one row that is none would fail all others,
+        or "ab" would be published as key a with value b."""
         read = Message("old", 3, 9, 1000, b"k", b"v", (("h", b"x"),))
         rows = outgoing_rows(
             [("k", "v"), ["k", "v", {"a": "b"}, 5, 2], read, "ab", {"key": 1}, ("k",), 5, ("k", {1})], None, NOW
@@ -191,24 +195,24 @@ class RecordTests(SynchronousTestCase):
         self.assertIn("record 5: it has 1 parts", str(rows[5]))
 
     def test_a_copy_keeps_its_time(self) -> None:
-        """Broken: a topic in which somebody once gave a time in seconds could not be copied,
-        or new records could get such a time."""
+        """If this failed, a topic in which somebody once gave a time in seconds could not be copied, or new records
+        could get such a time."""
         seconds = NOW // 1000
         stored = Message("old", 3, 9, seconds, b"k", b"v", ())
-        kept, slip, given = outgoing_rows([stored, ("k", "v", (), seconds), ("k", "v", (), NOW)], None, NOW)
+        kept, in_seconds, given = outgoing_rows([stored, ("k", "v", (), seconds), ("k", "v", (), NOW)], None, NOW)
         assert isinstance(kept, tuple) and isinstance(given, tuple)
         self.assertEqual((kept[0][3], given[0][3]), (seconds, NOW))
-        self.assertIn(f"record 1: timestamp_ms is {seconds}", str(slip))
+        self.assertIn(f"record 1: timestamp_ms is {seconds}", str(in_seconds))
 
-    def test_what_is_given_cannot_change(self) -> None:
-        """Broken: a dict that a program uses again would be stored with what was put into it later."""
+    def test_arguments_are_copied(self) -> None:
+        """If this failed, a dict that a program uses again would be stored with what was put into it later."""
         value = {"n": 1}
         row, _size, _partition = outgoing(bytearray(b"k"), value, None, (), None, NOW)
         value["n"] = 2
         self.assertEqual(row[:2], (b"k", b'{"n":1}'))
 
     def test_headers(self) -> None:
-        """Broken: text in the place of headers would be taken apart into letters."""
+        """If this failed, text in the place of headers would be taken apart into letters."""
         for wrong in ("ab", ["ab"], 5, {"a": 1}, [(b"a", b"b")], [("a", "b", "c")]):
             self.assertRaises(InvalidRecord, outgoing, None, b"v", None, wrong, None, NOW)
 
@@ -218,39 +222,45 @@ class FaceTests(SynchronousTestCase):
 
     def methods(self, cls: type) -> dict[str, list[str]]:
         """Public methods, and the names of their arguments."""
-        found = inspect.getmembers(cls, inspect.isfunction)
-        return {name: list(inspect.signature(each).parameters)[1:] for name, each in found if name[0] != "_"}
+        functions = inspect.getmembers(cls, inspect.isfunction)
+        return {name: list(inspect.signature(method).parameters)[1:] for name, method in functions if name[0] != "_"}
 
     def test_same_methods(self) -> None:
-        """Broken: a program that moves from one client to another would miss a call,
+        """If this failed, a program that moves from one client to another would miss a call,
         or pass an argument to another place."""
         ours, readers = self.methods(NebulaClient), self.methods(Records)
         for other, other_reader in ((aio.Client, aio.Records), (deferred.Client, deferred.Subscription)):
-            theirs = self.methods(other)
-            self.assertEqual(set(ours), set(theirs), other)
+            other_methods = self.methods(other)
+            self.assertEqual(set(ours), set(other_methods), other)
             for name, arguments in ours.items():
-                self.assertEqual(sorted(arguments), sorted(theirs[name]), name)
+                self.assertEqual(sorted(arguments), sorted(other_methods[name]), name)
                 positional = [
-                    each for each in arguments if each in ("topic", "key", "value", "partition", "offset", "group")
+                    argument
+                    for argument in arguments
+                    if argument in ("topic", "key", "value", "partition", "offset", "group")
                 ]
-                self.assertEqual(positional, [each for each in theirs[name] if each in positional], name)
-            theirs = self.methods(other_reader)
-            self.assertEqual(set(readers), set(theirs), other_reader)
-            self.assertEqual(readers["poll"], theirs["poll"])
+                self.assertEqual(
+                    positional, [parameter for parameter in other_methods[name] if parameter in positional], name
+                )
+            other_methods = self.methods(other_reader)
+            self.assertEqual(set(readers), set(other_methods), other_reader)
+            self.assertEqual(readers["poll"], other_methods["poll"])
             self.assertEqual(readers["poll"], ["timeout", "max_records"])
 
     def test_every_argument_is_checked(self) -> None:
-        """Broken: a new method would hand its arguments on unchecked, and a slip would be noticed in another thread."""
+        """If this failed, a new method would hand its arguments on unchecked,
+        and a mistake would be noticed in another thread."""
         for cls in (NebulaClient, Records, aio.Client, aio.Records, deferred.Client, deferred.Subscription):
             for name, method in inspect.getmembers(cls, inspect.isfunction):
-                for each in list(inspect.signature(method).parameters.values())[1:] if name[0] != "_" else ():
+                for parameter in list(inspect.signature(method).parameters.values())[1:] if name[0] != "_" else ():
                     known = (
-                        check_of(each.annotation) is not None
-                        or each.annotation in FREE
+                        check_of(parameter.annotation) is not None
+                        or parameter.annotation in FREE
                         or hasattr(method, "checks_itself")
                     )
                     self.assertTrue(
-                        known or each.annotation == "Time | None", f"{cls}.{name}({each.name}: {each.annotation})"
+                        known or parameter.annotation == "Time | None",
+                        f"{cls}.{name}({parameter.name}: {parameter.annotation})",
                     )
         for name, annotation in Settings.__annotations__.items():
             self.assertTrue(annotation.removesuffix(" | None") in CHECKS or name.endswith("token"), name)
@@ -258,17 +268,17 @@ class FaceTests(SynchronousTestCase):
             self.assertTrue(annotation.removesuffix(" | None") in CHECKS or name == "listener", name)
 
     def test_editors_know_every_keyword(self) -> None:
-        """Broken: editors would not complete a setting, and type checkers would take it for misspelt."""
-        for given, kind, apart in (
+        """If this failed, editors would not complete a setting, and type checkers would treat it as misspelt."""
+        for given, kind, excluded in (
             (SettingArguments, Settings, {"host", "acks", "patience"}),
             (ConsumeArguments, client.Consume, {"partitions", "start", "end", "until_end", "group"}),
         ):
-            found = {name: each.__forward_arg__ for name, each in given.__annotations__.items()}
-            wanted = {name: each.replace("Start", "Where") for name, each in kind.__annotations__.items()}
-            self.assertEqual(dict(found.items() - wanted.items()).keys() | wanted.keys() - found.keys(), apart)
+            hints = {name: hint.__forward_arg__ for name, hint in given.__annotations__.items()}
+            expected = {name: hint.replace("Start", "Where") for name, hint in kind.__annotations__.items()}
+            self.assertEqual(dict(hints.items() - expected.items()).keys() | expected.keys() - hints.keys(), excluded)
 
     def test_refused_by_all(self) -> None:
-        """Broken: a slip would raise struct.error, hang, or be blamed on the nodes."""
+        """If this failed, a mistake would raise struct.error, hang, or be blamed on the nodes."""
         calls: list[tuple[str, dict[str, Any], str]] = [
             ("create_topic", {"name": "t", "partitions": "3"}, "partitions is '3', of type str"),
             ("add_partitions", {"name": "t", "total": None}, "total is None"),
@@ -281,17 +291,19 @@ class FaceTests(SynchronousTestCase):
         ]
         twisted: Any = deferred.Client(MemoryReactorClock(), NOBODY)
         with NebulaClient(NOBODY) as blocking:
-            for name, given, said in calls:
-                with self.assertRaisesRegex(InvalidArgument, said):
-                    getattr(blocking, name)(**given)
-                self.assertIn(said, str(self.failureResultOf(getattr(twisted, name)(**given), InvalidArgument).value))
-                waiting = getattr(aio.Client(NOBODY), name)(**given)
-                with self.assertRaisesRegex(InvalidArgument, said):
+            for name, arguments, message in calls:
+                with self.assertRaisesRegex(InvalidArgument, message):
+                    getattr(blocking, name)(**arguments)
+                self.assertIn(
+                    message, str(self.failureResultOf(getattr(twisted, name)(**arguments), InvalidArgument).value)
+                )
+                waiting = getattr(aio.Client(NOBODY), name)(**arguments)
+                with self.assertRaisesRegex(InvalidArgument, message):
                     waiting.send(None)
 
     def test_settings(self) -> None:
-        """Broken: a setting of a wrong type would be noticed at the first call, in another thread, or never."""
-        for wrong, said in (
+        """If this failed, a setting of a wrong type would be noticed at the first call, in another thread, or never."""
+        for wrong, message in (
             ({"timeout": "5"}, "timeout is '5'"),
             ({"max_in_flight": 0}, "max_in_flight is 0"),
             ({"acks": 2}, "acks is 2"),
@@ -299,14 +311,14 @@ class FaceTests(SynchronousTestCase):
             ({"patience": 0}, "at least 0.001 s"),
             ({"port": 0}, "port is 0"),
         ):
-            for make in (NebulaClient, aio.Client, lambda **more: deferred.Client(MemoryReactorClock(), **more)):
-                with self.assertRaisesRegex(InvalidArgument, said):
+            for make in (NebulaClient, aio.Client, lambda **options: deferred.Client(MemoryReactorClock(), **options)):
+                with self.assertRaisesRegex(InvalidArgument, message):
                     make(**wrong)  # type: ignore[arg-type]
         self.assertEqual(aio.Client(acks="all", linger=timedelta(milliseconds=5))._core.settings.acks, -1)
 
     @in_tier("gate")
     def test_help(self) -> None:
-        """Broken: `help(Settings)` would print names and defaults, and no explanation;
+        """If this failed, `help(Settings)` would print names and defaults, and no explanation;
         that of a record would not name its fields."""
         offered = [each for name in client.__all__ if hasattr(each := getattr(client, name), "__annotations__")]
         self.assertLessEqual({Settings, Message}, set(offered))
@@ -325,5 +337,5 @@ class LocalTimeTests(SynchronousTestCase):
         self.addCleanup(time.tzset)
         self.enterContext(mock.patch.dict(os.environ, TZ="EST5EDT,M3.2.0,M11.1.0"))
         time.tzset()
-        early, skipped = (of_datetime("at", datetime(2037, 3, 8, *at)) for at in ((1, 45), (2, 30, 0, 7000)))
+        early, skipped = (of_datetime("at", datetime(2037, 3, 8, *args)) for args in ((1, 45), (2, 30, 0, 7000)))
         self.assertEqual(skipped - early, 45 * 60_000 + 7)

@@ -80,11 +80,11 @@ class AtLeastOnce:
         """If this failed, stopping a service would lose the records that it was handling, or repeat more than those."""
 
         async def every_way() -> None:
-            dice = Random(type(self).__name__)
+            rng = Random(type(self).__name__)
             for stop, close in product(self.stops, CLOSES):
-                await self.check(stop, close, dice.choice(PROTOCOLS), dice.choice(BATCH_SIZES), dice.randrange(RECORDS))
+                await self.check(stop, close, rng.choice(PROTOCOLS), rng.choice(BATCH_SIZES), rng.randrange(RECORDS))
             for protocol, size in product(PROTOCOLS, BATCH_SIZES):
-                await self.check(dice.choice(self.stops), dice.choice(CLOSES), protocol, size, dice.randrange(RECORDS))
+                await self.check(rng.choice(self.stops), rng.choice(CLOSES), protocol, size, rng.randrange(RECORDS))
 
         return self.start(every_way())
 
@@ -130,12 +130,12 @@ class AtLeastOnce:
 
     def backlog(self: Any, group: str) -> set[tuple[int, int]]:
         """Partition and offset of each record that the group has yet to deliver."""
-        each = RECORDS // PARTITIONS
+        per_partition = RECORDS // PARTITIONS
         lags = {row.partition: row.lag for row in self.other.group_lag(group) if row.lag >= 0}
         return {
             (partition, offset)
             for partition in range(PARTITIONS)
-            for offset in range(each - lags.get(partition, each), each)
+            for offset in range(per_partition - lags.get(partition, per_partition), per_partition)
         }
 
     def test_the_next_member_receives_the_unfinished_record(self: Any) -> Any:

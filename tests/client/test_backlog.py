@@ -40,7 +40,7 @@ class BacklogTests(SynchronousTestCase):
             self.backlog.settle(item, JobOutcome.FINISHED)
 
     def test_idle_handlers(self):
-        """If this failed, a handler would sleep beside a ready record or after a stop, or be woken for nothing."""
+        """If this failed, a handler would sleep beside a ready record or after a stop, or be woken needlessly."""
         self.add()
         woken = []
         for number in range(4):
@@ -65,7 +65,7 @@ class BacklogTests(SynchronousTestCase):
         self.backlog.resume(running)
         self.assertCountEqual(self.backlog.settled, dropped)
         self.assertEqual(self.take_all(), [kept])
-        self.assertEqual([each.outcome.name for each in dropped], ["INTERRUPTED"] * 2 + ["RETURNED"] * 2)
+        self.assertEqual([job.outcome.name for job in dropped], ["INTERRUPTED"] * 2 + ["RETURNED"] * 2)
 
     def test_a_job_is_settled_once_and_only_by_its_holder(self):
         """If this failed, a bug could commit a job that has not run, or acknowledge one twice."""
@@ -133,8 +133,10 @@ class ProgressTests(SynchronousTestCase):
     def test_retries_fit_into_a_commit(self):
         """If this failed, an outage would have commits refused, or the finished records repeated."""
         self.fetch(range(3000))
-        retries = [CommittedRetry(at, 20, at % 7 * 40_000, (1 << 41) + at % 5 * 50_000) for at in self.admit()]
-        self.progress.retries = {each.offset: each for each in retries}
+        retries = [
+            CommittedRetry(offset, 20, offset % 7 * 40_000, (1 << 41) + offset % 5 * 50_000) for offset in self.admit()
+        ]
+        self.progress.retries = {retry.offset: retry for retry in retries}
         self.assertEqual(self.left_after(1), [0, *range(2, 8)])
         commit = self.progress.to_commit()
         self.assertEqual((len(commit.metadata) <= 4096, count_retries(*commit)), (True, 2999))

@@ -1,4 +1,4 @@
-"""Calls as newcomers write them: the natural forms work, and the usual slips are answered with the right call."""
+"""Calls as newcomers write them: the natural forms work, and the errors for common mistakes show the right call."""
 
 from __future__ import annotations
 
@@ -35,10 +35,11 @@ def twisted(*args: Any, **settings: Any) -> Client:
 
 
 class AddressTests(SynchronousTestCase):
-    """Where the cluster is."""
+    """The cluster's address."""
 
     def test_every_form(self) -> None:
-        """Broken: an address as another library, a config file or the test broker writes it would be refused."""
+        """If this failed, an address as another library,
+        a config file or the test broker writes it would be refused."""
         forms: list[Any] = [
             "127.0.0.1:7001,127.0.0.1:7002",
             ["127.0.0.1:7001", "127.0.0.1:7002"],
@@ -54,14 +55,14 @@ class AddressTests(SynchronousTestCase):
         self.assertEqual(addresses_of("::1", 7001), [Address("::1", 7001)])
 
     def test_not_an_address(self) -> None:
-        """Broken: a slip in an address would be looked up as a name, and the advice would lead astray."""
+        """If this failed, a mistake in an address would be looked up as a name, and the advice would lead astray."""
         wrong: list[Any] = ["", [], "a:b", "http://127.0.0.1:8001", ("127.0.0.1", 0)]
         for form in wrong:
             self.assertRaises(InvalidRequest, addresses_of, form)
         self.assertRaises(InvalidRequest, addresses_of, "127.0.0.1:7001", 7001)
 
     def test_both_clients_take_them(self) -> None:
-        """Broken: the two clients would want their addresses in different forms."""
+        """If this failed, the two clients would want their addresses in different forms."""
         forms: list[Any] = ["127.0.0.1:7001,127.0.0.1:7002", ["127.0.0.1:7001", ("127.0.0.1", 7002)]]
         for form in forms:
             with NebulaClient(form) as client:
@@ -70,64 +71,65 @@ class AddressTests(SynchronousTestCase):
 
 
 class SlipTests(SynchronousTestCase):
-    """What a person sees who calls it wrongly."""
+    """The errors for incorrect calls."""
 
-    def said(self, kind: type[Exception], call: Any, *args: Any, **more: Any) -> str:
-        return str(self.assertRaises(kind, call, *args, **more))
+    def said(self, kind: type[Exception], call: Any, *args: Any, **options: Any) -> str:
+        return str(self.assertRaises(kind, call, *args, **options))
 
     def test_a_value_left_out(self) -> None:
-        """Broken: publish("greetings", "Hello, world") would store a deletion of the key "Hello, world"."""
+        """If this failed, publish("greetings", "Hello, world") would store a deletion of the key "Hello, world"."""
         with NebulaClient(NOBODY) as client:
             faces: list[Any] = [client.publish, client.publish_later, twisted().publish]
             for publish in faces:
-                said = self.said(TypeError, publish, "greetings", "Hello, world")
-                self.assertIn("missing 1 required positional argument: 'value'", said)
-                self.assertIn("(topic, key, value)", said)
+                text = self.said(TypeError, publish, "greetings", "Hello, world")
+                self.assertIn("missing 1 required positional argument: 'value'", text)
+                self.assertIn("(topic, key, value)", text)
 
     def test_names_of_other_clients(self) -> None:
-        """Broken: who comes from another Kafka client would have to search for the names of settings."""
+        """If this failed, a user who comes from another Kafka client would have to search for the names of settings."""
         for make in (NebulaClient, twisted):
             self.assertIn("first argument", self.said(TypeError, make, bootstrap_servers=NOBODY))
             self.assertIn("use linger, which is in seconds", self.said(TypeError, make, linger_ms=5))
             self.assertIn("did you mean 'client_id'?", self.said(TypeError, make, clientid="me"))
             self.assertIn("the valid arguments are client_id,", self.said(TypeError, make, xyz=1))
-            for name, said in (
+            for name, message in (
                 ("linger.ms", "use linger, which is in seconds"),
                 ("ssl.ca.location", "pass ssl_context"),
                 ("isolation_level", "use isolation"),
                 ("retries", "until delivery_timeout expires"),
                 ("enable.auto.commit", "use auto_commit; it is an argument of consume"),
             ):
-                self.assertIn(said, self.said(TypeError, make, **{name: 1}))
+                self.assertIn(message, self.said(TypeError, make, **{name: 1}))
         with NebulaClient(NOBODY) as client:
-            for name, said in (
+            for name, message in (
                 ("group_id", 'consume(topic, group="mailers")'),
                 ("since", "use offset"),
                 ("isolation_level", "use isolation; it is an argument of the client"),
                 ("partitions", "did you mean 'partition'?"),
                 ("xyz", "the valid arguments are partition, offset, until, until_end"),
             ):
-                self.assertIn(said, self.said(TypeError, client.consume, "a", **{name: 1}))
-            for name, said in (
+                self.assertIn(message, self.said(TypeError, client.consume, "a", **{name: 1}))
+            for name, message in (
                 ("timestamp", "use timestamp_ms"),
                 ("header", "did you mean 'headers'?"),
                 ("callback", "publish_later returns a future"),
                 ("xyz", "the valid arguments are topic, key, value, partition"),
             ):
-                self.assertIn(said, self.said(TypeError, client.publish, "a", "k", "v", **{name: 1}))
+                self.assertIn(message, self.said(TypeError, client.publish, "a", "k", "v", **{name: 1}))
             self.assertIn("use replicas", self.said(TypeError, client.create_topic, "a", replication_factor=1))
             self.assertIn("call publish(topic, key, value)", self.said(TypeError, client.publish))
 
     def test_methods_of_other_clients(self) -> None:
-        """Broken: who types the name of another client's method would learn only that there is no such method."""
+        """If this failed, a user who types the name of another client's method would learn only that there is no such
+        method."""
         with NebulaClient(NOBODY) as client:
             for each in (client, aio.Client(NOBODY), twisted()):
                 self.assertIn("; use publish,", self.said(AttributeError, lambda each=each: each.send))
                 self.assertIn("; use consume(topic,", self.said(AttributeError, lambda each=each: each.subscribe))
                 self.assertFalse(hasattr(each, "xyz"))
 
-    def test_what_is_no_kind_of_argument(self) -> None:
-        """Broken: the name of a file in the place of a TLS context would be noticed at the first connection,
+    def test_arguments_of_the_wrong_type(self) -> None:
+        """If this failed, the name of a file in the place of a TLS context would be noticed at the first connection,
         in another thread."""
         for make in (NebulaClient, aio.Client):
             self.assertIn("it should be an ssl.SSLContext", self.said(InvalidArgument, make, ssl_context="ca.pem"))
@@ -137,22 +139,22 @@ class SlipTests(SynchronousTestCase):
             for wrong in (7001, b"127.0.0.1:7001", {"bootstrap.servers": NOBODY}):
                 self.assertIn(f"of type {type(wrong).__name__}", self.said(InvalidArgument, make, wrong))
         with NebulaClient(NOBODY) as client:
-            for topic, more, said in (
+            for topic, extra, message in (
                 (["t"], {}, "topic is ['t'], of type list"),
                 ("t", {"partition": -1}, "partition is -1"),
             ):
-                self.assertIn(said, self.said(InvalidRecord, client.publish, topic, "k", "v", **more))
+                self.assertIn(message, self.said(InvalidRecord, client.publish, topic, "k", "v", **extra))
             self.assertIn("records is of type NoneType", self.said(InvalidRecord, client.publish_many, "t", None))
 
-    def test_nobody_answers(self) -> None:
-        """Broken: of three addresses that refuse, the error names one, and people look at the wrong node."""
-        for count, named in (
+    def test_no_node_responds(self) -> None:
+        """If this fails, of three addresses that refuse, the error names one, and users look at the wrong node."""
+        for count, expected in (
             (3, "127.0.0.1:1, 127.0.0.1:2 and 127.0.0.1:3."),
             (7, "127.0.0.1:1, 127.0.0.1:2, 127.0.0.1:3, 127.0.0.1:4, 127.0.0.1:5 and 2 more."),
         ):
             seeds = [f"127.0.0.1:{port}" for port in range(1, count + 1)]
             with NebulaClient(seeds, first_contact=0.1) as client:
-                self.assertIn(f"nothing is listening on {named}", self.said(ConnectionRefused, client.topics))
+                self.assertIn(f"nothing is listening on {expected}", self.said(ConnectionRefused, client.topics))
 
     def test_a_short_timeout(self) -> None:
         """If this failed, a web handler would not learn why its publish failed, and would answer 500 in an outage."""
@@ -164,7 +166,7 @@ class SlipTests(SynchronousTestCase):
         self.assertTrue(error.retriable)
 
     def test_with_and_without_await(self) -> None:
-        """If this failed, who mixes up the clients would get Python's own words,
+        """If this failed, a user who mixes up the clients would get Python's own words,
         and only after a record was published."""
 
         async def slips(blocking: Any, awaited: Any) -> None:
@@ -181,7 +183,7 @@ class SlipTests(SynchronousTestCase):
             asyncio.run(slips(client, aio.Client(NOBODY)))
 
     def test_a_short_traceback(self) -> None:
-        """Broken: a newcomer would look for their own line among fifty of the library's."""
+        """If this failed, a newcomer would look for their own line among fifty of the library's."""
         with NebulaClient(NOBODY, first_contact=0.1) as client:
             try:
                 client.topics()
@@ -191,7 +193,8 @@ class SlipTests(SynchronousTestCase):
         self.assertEqual(sum(line.startswith("  File ") for line in lines), 2, lines)
 
     def test_import_from_nebula(self) -> None:
-        """Broken: `from nebula import NebulaClient` would fail, or make every start of the command line slower."""
+        """If this failed, `from nebula import NebulaClient` would fail,
+        or make every start of the command line slower."""
         self.assertIs(nebula.NebulaClient, NebulaClient)
         self.assertRaises(AttributeError, getattr, nebula, "NebulaServer")
         loaded = "import sys, nebula; print([name for name in sys.modules if name.startswith('nebula.')])"
@@ -210,8 +213,8 @@ class Cell:
 class JSONTests(SynchronousTestCase):
     """Values that are JSON."""
 
-    def test_there_and_back(self) -> None:
-        """Broken: a dict would be refused, or come back as another."""
+    def test_round_trip(self) -> None:
+        """If this failed, a dict would be refused, or come back as another."""
         for value in ({"order": 7, "name": "Zoë", "more": [1.5, None]}, [1, {"a": True}], {}):
             self.assertEqual(Message("t", 0, 0, 0, None, encoded(value, "value"), ()).json(), value)
         self.assertIsNone(Message("t", 0, 0, 0, None, None, ()).json())
@@ -243,12 +246,12 @@ class JSONTests(SynchronousTestCase):
         for value in (float("nan"), datetime.now(UTC), Cell(7)):
             with self.assertRaisesRegex(InvalidRecord, "cannot be encoded as JSON"):
                 encoded([Cell(value)], "value")
-        for value, said in ((float("nan"), "use None"), (1j, "default=str")):
-            with self.assertRaisesRegex(InvalidRecord, said):
+        for value, message in ((float("nan"), "use None"), (1j, "default=str")):
+            with self.assertRaisesRegex(InvalidRecord, message):
                 encoded({"x": value}, "value")
 
     def test_what_cannot_be_json(self) -> None:
-        """Broken: a person would not learn which value, key or record is at fault."""
+        """If this failed, a person would not learn which value, key or record is at fault."""
         with self.assertRaisesRegex(InvalidRecord, "cannot be encoded as JSON: Object of type range"):
             encoded({"a": range(1)}, "value")
         with self.assertRaisesRegex(

@@ -19,8 +19,8 @@ class ClockTests(TestCase):
     timeout = 120
 
     def test_set_back(self) -> Deferred[None]:
-        """Broken: after NTP or a resumed machine has set the clock back by an hour,
-        heartbeats and timeouts would stop for an hour."""
+        """If this failed, after NTP or a resumed machine has set the clock back by an hour, heartbeats and timeouts
+        would stop for an hour."""
         from twisted.internet import reactor
 
         server = Server()
@@ -29,11 +29,11 @@ class ClockTests(TestCase):
         async def program() -> None:
             client = Client(reactor, *server.address)
             records = await client.consume("stars")
-            began, waiting = time.monotonic(), records.poll(timeout=1.0)
+            started_at, waiting = time.monotonic(), records.poll(timeout=1.0)
             self.patch(reactor, "seconds", lambda: time.time() - 3600.0)
             self.assertEqual(await waiting, [], "a timer from before the change")
             self.assertEqual(await records.poll(timeout=0.2), [], "one from after it")
-            self.assertLess(time.monotonic() - began, 100.0)
+            self.assertLess(time.monotonic() - started_at, 100.0)
             await client.close()
 
         return Deferred.fromCoroutine(program())

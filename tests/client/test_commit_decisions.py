@@ -1,4 +1,4 @@
-"""Which records a consumer commits, and when a loop may end normally, on simulated time."""
+"""The records that a consumer commits, and the normal end of a loop, on simulated time."""
 
 from types import SimpleNamespace
 
@@ -192,7 +192,9 @@ class CompletenessTests(ScriptedCase):
     def test_reactor_shutdown_ends_only_an_endless_loop(self):
         """If this failed, an interrupted export would seem complete."""
         self.append(b"0")
-        endless, bounded = (self.result(self.client.consume("stars", until_end=each)) for each in (False, True))
+        endless, bounded = (
+            self.result(self.client.consume("stars", until_end=until_end)) for until_end in (False, True)
+        )
         self.result(self.client._host._reactor_stops())
         self.fails(StopAsyncIteration, anext(endless))
         self.fails(raised.ClientClosed, anext(bounded))
@@ -220,7 +222,7 @@ class CompletenessTests(ScriptedCase):
             self.assertEqual({body["allow_auto_topic_creation"] for body in self.sent(apis.METADATA)}, {False})
 
     def test_unreadable_offsets_are_not_taken_for_none(self):
-        """If this failed, a member would begin anew, or wait in silence."""
+        """If this failed, a member would start over, or wait in silence."""
         for protocol in ("classic", "consumer"):
             self.begin()
             AssigningCoordinator(self.world)
@@ -253,9 +255,9 @@ class CompletenessTests(ScriptedCase):
         """If this failed, a tool would wait for a deleted topic, or get no offset and no error."""
 
         def ends(topic):
-            wanted = {TopicPartition(topic, 0): LATEST}
+            requested = {TopicPartition(topic, 0): LATEST}
             return self.world.call(
-                list_offsets(self.core.cluster, wanted, self.core.deadline(9), await_topics=False), 1
+                list_offsets(self.core.cluster, requested, self.core.deadline(9), await_topics=False), 1
             )
 
         self.assertEqual(ends("stars")["stars", 0][0], 0)

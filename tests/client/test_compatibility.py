@@ -49,9 +49,9 @@ class RowTests(SynchronousTestCase):
         number, _host, _port, running = node
         *_, last = node
         _number, _host, _port, _running, rack = node
-        said = [(each["category"], each["message"], each["filename"]) for each in self.flushWarnings()]
+        messages = [(warning["category"], warning["message"], warning["filename"]) for warning in self.flushWarnings()]
         self.assertEqual(
-            said, [(DeprecationWarning, "unpacking Node into 5 names is deprecated: read rack by name", __file__)]
+            messages, [(DeprecationWarning, "unpacking Node into 5 names is deprecated: read rack by name", __file__)]
         )
         self.assertEqual((number, running, last, rack, node.rack, node[4]), (1, True, True, "a", "a", "a"))
         self.assertEqual(("%s %s %s %s" % node, len(node), len(node._fields)), ("1 h 7001 True", 4, 4))
@@ -68,7 +68,7 @@ class RowTests(SynchronousTestCase):
     def test_no_further_long_rows(self) -> None:
         """If this failed, another type would depend on its caller's bytecode. New result types are dataclasses."""
         self.assertEqual(
-            {each.__name__ for each in LongRow.__subclasses__()}, {"Node", "GroupRow", "GroupInfo", "MemberInfo"}
+            {cls.__name__ for cls in LongRow.__subclasses__()}, {"Node", "GroupRow", "GroupInfo", "MemberInfo"}
         )
 
 
@@ -78,7 +78,10 @@ class NameTests(SynchronousTestCase):
     def test_moved_modules(self) -> None:
         """If this failed, a former import path would lead to a name that has moved again."""
         for name in MOVED:
-            self.assertTrue([each for each in vars(import_module(f"nebula.{name}")) if not each.startswith("_")], name)
+            self.assertTrue(
+                [attribute for attribute in vars(import_module(f"nebula.{name}")) if not attribute.startswith("_")],
+                name,
+            )
         self.assertRaises(ModuleNotFoundError, import_module, "nebula.client.core.nothing")
 
     def test_moved_script(self) -> None:
@@ -99,9 +102,9 @@ class NameTests(SynchronousTestCase):
 
     def test_stall_timeout(self) -> None:
         """If this failed, one of the setting's two names would be refused, or ignored."""
-        for given in ({"patience": 7}, {"stall_timeout": 7}):
-            with NebulaClient(**given) as client:
-                for settings in (client._core.settings, Settings(**given), replace(Settings(), **given)):
+        for options in ({"patience": 7}, {"stall_timeout": 7}):
+            with NebulaClient(**options) as client:
+                for settings in (client._core.settings, Settings(**options), replace(Settings(), **options)):
                     self.assertEqual((settings.stall_timeout, settings.patience), (7, 7))
         self.assertRaises(TypeError, NebulaClient, patience=1, stall_timeout=2)
 
@@ -115,13 +118,13 @@ class NameTests(SynchronousTestCase):
         methods: list[Any] = [aio.Client.consume]
         for kind in NebulaClient, Records, deferred.Client, deferred.Subscription:
             methods += [getattr(kind, name) for name in dir(kind) if not name.startswith("_")]
-        self.assertEqual([each for each in methods if inspect.iscoroutinefunction(inspect.unwrap(each))], [])
+        self.assertEqual([method for method in methods if inspect.iscoroutinefunction(inspect.unwrap(method))], [])
         self.assertTrue(inspect.iscoroutinefunction(aio.Client.topics))
         self.assertIs(typing.get_type_hints(NebulaClient.describe_topic)["return"], TopicInfo)
 
 
 class ShareGroupTests(SynchronousTestCase):
-    """Where a new share group begins, and its offsets."""
+    """The start position and the offsets of a new share group."""
 
     def setUp(self) -> None:
         self.client = self.enterContext(Broker()).client(fetch_max_wait=0.01)
@@ -152,7 +155,7 @@ class ShareGroupTests(SynchronousTestCase):
         self.assertIn("starts at the beginning of 'mails', with a backlog of 5 records", line)
 
     def test_the_name_of_a_consumer_group(self) -> None:
-        """If this failed, a worker would wait for jobs for ever, without a line in its log."""
+        """If this failed, a worker would wait for jobs indefinitely, without a line in its log."""
         with self.client.consume("mails", group="g", offset="earliest", timeout=PATIENCE) as records:
             next(records)
             records.commit()

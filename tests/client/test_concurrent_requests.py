@@ -21,8 +21,8 @@ class LookupTests(ScriptedCase):
         self.begin(nodes=3, partitions=3)
         self.result(self.client.describe_topic("stars", offsets=False))
         self.always(apis.LIST_OFFSETS, SILENCE)
-        wanted = {TopicPartition("stars", number): LATEST for number in range(3)}
-        lookup = self.world.loop.spawn(list_offsets(self.core.cluster, wanted, self.world.loop.now + 10))
+        requested = {TopicPartition("stars", number): LATEST for number in range(3)}
+        lookup = self.world.loop.spawn(list_offsets(self.core.cluster, requested, self.world.loop.now + 10))
         self.world.run(0.2)
         self.assertEqual(len(self.sent(apis.LIST_OFFSETS)), 3)
         lookup.cancel()

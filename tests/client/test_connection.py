@@ -1,4 +1,4 @@
-"""One connection: versions agreed on, strangers recognised, silence noticed."""
+"""One connection: version negotiation, servers of other protocols, and timeouts."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ WHERE = Address("node", 9001)
 
 
 class NodesTests(SynchronousTestCase):
-    """What a cluster says of its nodes."""
+    """The nodes that a cluster reports."""
 
-    def test_one_that_is_away(self) -> None:
-        """If this failed, people could not see which node is missing: Metadata leaves it out after a while."""
+    def test_a_node_that_is_down(self) -> None:
+        """If this failed, users could not see which node is missing, because Metadata omits it after a while."""
         world = World()
         world.down.add(world.nodes[3])
         listed = world.result(world.loop.spawn(world.core.nodes(world.core.deadline(None))))
@@ -59,13 +59,13 @@ class StrangerTests(SynchronousTestCase):
         for data in (b"SSH-2.0-OpenSSH_9.2\r\n", b"\x00\x00\x00\x04\x7f\xff\xff\xff", b"\x00\x00\x00\x00"):
             self.assertEqual(self.told(data), "NotKafka")
 
-    def test_closes_without_a_word(self) -> None:
+    def test_closes_without_a_response(self) -> None:
         """If this failed, the Raft port would be reported as a broken connection."""
         world = World()
         world.on_request = lambda link, _request: link.end() or True
         self.assertEqual(world.failure(Connection(world.loop, world, WHERE, world.core.settings).ready), "NotKafka")
 
-    def test_tls_that_closes_without_a_word(self) -> None:
+    def test_tls_that_closes_without_an_alert(self) -> None:
         """If this failed, a TLS port that sends no alert would be reported as no broker at all."""
         world = World()
         reach = FakeLink._reach
@@ -86,7 +86,7 @@ class RestartTests(SynchronousTestCase):
     """A node that is stopped while clients connect to it."""
 
     def test_reset_in_the_tls_handshake(self) -> None:
-        """If this failed, a restart could end the members of groups for good:
+        """If this failed, a restart could end the members of groups permanently:
         no retry helps against a port without TLS."""
         world = World()
         cluster, node = world.core.cluster, world.nodes[1]

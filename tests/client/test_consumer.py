@@ -31,9 +31,9 @@ def filled(count: int = 30, **settings: Any) -> World:
     return world
 
 
-def consumer(world: World, topics: tuple[str, ...] = ("stars",), **given: Any) -> Consumer:
-    made: Consumer = world.call(world.core.consumer(topics, world.core.deadline(None), Consume(**given)))
-    return made
+def consumer(world: World, topics: tuple[str, ...] = ("stars",), **options: Any) -> Consumer:
+    consumer: Consumer = world.call(world.core.consumer(topics, world.core.deadline(None), Consume(**options)))
+    return consumer
 
 
 def drain(world: World, reader: Consumer, count: int, most: int = 1000) -> list[int]:
@@ -91,7 +91,7 @@ class ConsumerTests(SynchronousTestCase):
             world.run(1.0)
             world.logs["stars", 0].append(build_batch([(b"k", b"v", (), 2000)]))
         world.run(1.0)
-        self.assertEqual([[each.offset for each in reader.poll(6)] for _ in range(2)], [[0, 1, 2, 3, 4, 5], [6, 7]])
+        self.assertEqual([[record.offset for record in reader.poll(6)] for _ in range(2)], [[0, 1, 2, 3, 4, 5], [6, 7]])
 
     def test_content(self) -> None:
         """If this failed, a record would not say where it is and what was published."""
@@ -176,10 +176,10 @@ class ConsumerTests(SynchronousTestCase):
         ):
             world = filled()
             reader = consumer(world, start=start, end=end)
-            found = []
+            result = []
             while not reader.at_end:
-                found += [record.offset for record in world.call(reader.records(4, 60.0))]
-            self.assertEqual(found, list(offsets), (start, end))
+                result += [record.offset for record in world.call(reader.records(4, 60.0))]
+            self.assertEqual(result, list(offsets), (start, end))
 
     def test_records_after_the_end(self) -> None:
         """If this failed, `until_end` would also give what is published meanwhile, and perhaps never end."""
@@ -190,7 +190,7 @@ class ConsumerTests(SynchronousTestCase):
         self.assertTrue(reader.at_end)
 
     def test_leader_dies(self) -> None:
-        """If this failed, reading would stop with the leader, or begin anew."""
+        """If this failed, reading would stop with the leader, or start over."""
         world = filled()
         reader = consumer(world)
         self.assertEqual(drain(world, reader, 4, most=4), [0, 1, 2, 3])
@@ -198,7 +198,7 @@ class ConsumerTests(SynchronousTestCase):
         world.result(world.core.producer.publish("stars", None, b"new"))
         self.assertEqual(drain(world, reader, 27), list(range(4, 31)))
 
-    def test_nobody_leads(self) -> None:
+    def test_no_leader(self) -> None:
         """If this failed, a program that gives up would not be told of a partition that nobody leads,
         or whose nodes are gone."""
         for trouble in ("no leader", "no node"):
@@ -225,17 +225,17 @@ class ConsumerTests(SynchronousTestCase):
             world = filled(300, seed=seed, request_timeout=1.0)
 
             def trouble(link: FakeLink, request: wire.Request, world: World = world) -> bool:
-                roll = world.chance.random()
-                if request.api_key != FETCH or roll > 0.4:
+                draw = world.chance.random()
+                if request.api_key != FETCH or draw > 0.4:
                     return False
-                if roll < 0.2:
+                if draw < 0.2:
                     link.end()
                     return True
-                if roll < 0.3:
+                if draw < 0.3:
                     log = world.logs["stars", 0]
                     log.leader, log.term = 1 + world.chance.randrange(3), log.term + 1
                     return False
-                return roll < 0.32  # no answer at all
+                return draw < 0.32  # no answer at all
 
             world.on_request = trouble
             reader = consumer(world)
@@ -250,7 +250,7 @@ class ConsumerTests(SynchronousTestCase):
         self.assertEqual(drain(world, reader, 900), list(range(900)))
 
     def test_refused(self) -> None:
-        """If this failed, a program would wait for ever for what it may not read."""
+        """If this failed, a program would wait indefinitely for what it may not read."""
         world = filled()
         real = world.body
 
@@ -300,7 +300,7 @@ class ConsumerTests(SynchronousTestCase):
         self.assertEqual((errors, offsets), ({"moons-0", "moons-1"}, [0, 1, 2]))
 
     def test_close(self) -> None:
-        """If this failed, a program that waits on a closed consumer would wait for ever."""
+        """If this failed, a program that waits on a closed consumer would wait indefinitely."""
         world = filled()
         reader = consumer(world, start="latest")
         waiting = world.loop.spawn(reader.records(1, None))

@@ -104,7 +104,7 @@ class Contract:
                 if job.text() != "now":
                     await got(jobs.release(job, delay=0.2) if job.text() == "later" else jobs.reject(job))
         self.assertEqual(sorted(seen), [("later", 1), ("later", 2), ("never", 1), ("now", 1)])
-        self.assertEqual([each.lag for each in self.other.group_lag("g")], [0])
+        self.assertEqual([lag.lag for lag in self.other.group_lag("g")], [0])
 
     @in_tier("gate")
     @program
@@ -122,38 +122,40 @@ class Contract:
             await got(client.publish("out", "k", "next week", at=168 * hour, schedule_id="c"))
             await got(client.cancel_schedule("out", "b"))
             (status,) = await got(client.schedules("out"))
-            self.assertEqual((status.pending, status.due, [each.id for each in status.next][1:]), (3, 0, ["a", "c"]))
+            self.assertEqual(
+                (status.pending, status.due, [schedule.id for schedule in status.next][1:]), (3, 0, ["a", "c"])
+            )
             with self.assertRaisesRegex(InvalidArgument, "timedelta"):
                 await got(client.publish("out", "k", "v", at=60))
         self.assertEqual(self.stored(), [])
         self.broker.advance(days=1)
         delivered = [
             (
-                each.key,
-                each.value,
-                [header for header in each.headers if header[0] not in ("nebula.id", "traceparent")],
+                record.key,
+                record.value,
+                [header for header in record.headers if header[0] not in ("nebula.id", "traceparent")],
             )  # the broker and a traced client add these
-            for each in self.other.consume("out", until_end=True)
+            for record in self.other.consume("out", until_end=True)
         ]
         self.assertEqual(delivered, [(None, b"first", []), (b"k", b"second", [("h", b"1")])])
 
     @program
     async def test_schedules_recur_until_they_are_cancelled(self: Any) -> None:
         """If this failed, a rule would be delivered once, once for each declaration, or after its cancellation."""
-        day, found = timedelta(days=1), []
+        day, texts = timedelta(days=1), []
         async with self.client() as client:
             for _ in range(2):
                 await got(client.publish("out", "k", "cron", cron="0 3 * * *", zone="Asia/Tokyo", schedule_id="a"))
                 await got(await got(client.publish_later("out", "k", "every", every=day, schedule_id="b")))
                 self.broker.advance(day)
-                found.append(sorted(each.text() for each in self.other.consume("out", until_end=True)))
+                texts.append(sorted(record.text() for record in self.other.consume("out", until_end=True)))
             (status,) = await got(client.schedules("out"))
-            rules = {each.id: (each.cron, each.zone, each.every) for each in status.next}
+            rules = {schedule.id: (schedule.cron, schedule.zone, schedule.every) for schedule in status.next}
             self.assertEqual(rules, {"a": ("0 3 * * *", "Asia/Tokyo", None), "b": (None, None, day)})
             await got(client.cancel_schedule("out", "a"))
         self.broker.advance(days=3)
-        found.append(sorted(each.text() for each in self.other.consume("out", until_end=True)))
-        self.assertEqual(found, [["cron", "every"], ["cron"] * 2 + ["every"] * 2, ["cron"] * 2 + ["every"] * 3])
+        texts.append(sorted(record.text() for record in self.other.consume("out", until_end=True)))
+        self.assertEqual(texts, [["cron", "every"], ["cron"] * 2 + ["every"] * 2, ["cron"] * 2 + ["every"] * 3])
 
     @program
     async def test_records_keep_the_order_of_the_calls(self: Any) -> None:
@@ -269,19 +271,19 @@ class Contract:
                 self.assertEqual(len(seen), len(NUMBERS))
                 del records
                 self.assertEqual((await got(client.describe_group(protocol))).members, [])
-                self.assertEqual(sum(max(0, each.lag) for each in await got(client.group_lag(protocol))), 0)
+                self.assertEqual(sum(max(0, row.lag) for row in await got(client.group_lag(protocol))), 0)
 
     @program
     async def test_dead_letters(self: Any) -> None:
         """If this failed, one bad record would stop a worker,
         or a good one would be set aside for a passing failure."""
         self.other.publish_many("out", [("k", "1"), ("k", "no JSON"), ("k", "3")])
-        seen, away = [], [OSError("away")]
+        seen, errors_left = [], [OSError("away")]
         async with self.client() as client:
             async for record in self.each(await got(client.consume("out", until_end=True))):
                 async with self.block(client.dead_letters(record, pause=0.01)):
-                    if away:
-                        raise away.pop()
+                    if errors_left:
+                        raise errors_left.pop()
                     seen.append(record.json())
         self.assertEqual((seen, self.stored("out-dead")), ([1, 3], ["no JSON"]))
 
@@ -316,9 +318,9 @@ class Contract:
         async with self.client() as client:
             publish = client.publish
 
-            def encode(topic, key, value, **more):
+            def encode(topic, key, value, **options):
                 topics.append(topic)
-                return publish(f"tenant.{topic}", key, value.hex(), **more)
+                return publish(f"tenant.{topic}", key, value.hex(), **options)
 
             self.patch(client, "publish", encode)
             await got(client.dead_letters(record)(record.json if isinstance(client, NebulaClient) else handle)())
@@ -352,7 +354,7 @@ class Contract:
         self.assertEqual([await run("quiet", "block", commit_on_close=False), await run("failing", "block")], [[], []])
         self.assertEqual(warnings, [])
         self.assertEqual(await run("default", "block"), [])
-        self.assertEqual(["commit_on_close=True" in each for each in warnings], [True])
+        self.assertEqual(["commit_on_close=True" in warning for warning in warnings], [True])
         async with self.client() as client:  # the client cannot tell how this loop has ended
             records = await got(client.consume("out", group="dropped", commit_on_close=True))
             await got(records.poll(timeout=PATIENCE))
@@ -370,7 +372,7 @@ class Contract:
                 await got(await self.later(client, "v"))
 
     @program
-    async def test_what_it_says_of_itself(self: Any) -> None:
+    async def test_representations_and_context_managers(self: Any) -> None:
         """If this failed, a notebook would show an address in memory,
         and the wrong kind of block would get Python's own words."""
         async with self.client() as client:
@@ -419,9 +421,9 @@ class ThreadTests(Contract, TestCase):
                 self.assertEqual(next(others).text(), "1")
                 others.commit()
             self.other.publish(topic, "k", "2")
-            while not (found := [record.text() for record in kept]):
+            while not (texts := [record.text() for record in kept]):
                 pass
-            self.assertEqual(found, ["2"])
+            self.assertEqual(texts, ["2"])
 
     @in_tier("gate")
     def test_the_last_records(self) -> None:
@@ -432,18 +434,20 @@ class ThreadTests(Contract, TestCase):
                 client.publish("out", "k", str(number))
                 1 / (number % 3)
         committed = self.other.consume("out", timeout=PATIENCE)
-        wanted = [next(committed).text() for _ in range(8)]
+        expected = [next(committed).text() for _ in range(8)]
         with client.transaction():
             client.publish_many("out", [("k", "open")] * 5)
             for count in (1, 3, 8, 9, 100):
                 last = self.other.consume("out", offset=-count, until_end=True)
-                self.assertEqual([record.text() for record in last], wanted[-count:])
+                self.assertEqual([record.text() for record in last], expected[-count:])
 
     def test_a_reset_includes_new_partitions(self) -> None:
         """If this failed, a reset would succeed and leave out the partitions that another client has just added."""
         self.other.reset_group("g", "out", "earliest")
         self.broker.client().add_partitions("out", 3)
-        self.assertEqual(self.other.reset_group("g", "out", "earliest"), {("out", each): 0 for each in range(3)})
+        self.assertEqual(
+            self.other.reset_group("g", "out", "earliest"), {("out", partition): 0 for partition in range(3)}
+        )
 
     @in_tier("gate")
     def test_an_offset_for_each_partition(self) -> None:
@@ -454,8 +458,8 @@ class ThreadTests(Contract, TestCase):
         for partition in range(3):
             for number in range(3):
                 client.publish("three", None, f"{partition}{number}", partition=partition)
-        found = client.consume("three", offset="0:2,1:1", until="1:2,2:1")
-        self.assertEqual(sorted(record.text() for record in found), ["02", "11", "20"])
+        reader = client.consume("three", offset="0:2,1:1", until="1:2,2:1")
+        self.assertEqual(sorted(record.text() for record in reader), ["02", "11", "20"])
         with client.consume("three", 1, "latest") as records:
             records.seek("three", 1, "0:0,1:2")
             self.assertEqual(next(records).text(), "12")
@@ -495,17 +499,17 @@ class ThreadTests(Contract, TestCase):
         ):
             with client.consume("out", group="g", auto_commit=False) as records:
                 next(records)
-                self.assertEqual([each.client_id for each in client.describe_group("g").members], [name])
+                self.assertEqual([member.client_id for member in client.describe_group("g").members], [name])
 
     @in_tier("gate")
     def test_a_topic_that_is_not_there(self) -> None:
         """If this failed, a mistyped topic would look like a hang."""
         self.patch(core, "NOTICE_S", 0.3)
-        client, said = self.broker.client(topic_wait=1), []
+        client, warnings = self.broker.client(topic_wait=1), []
         client.topics()
-        self.patch(client._core.cluster.environment, "warn", said.append)
+        self.patch(client._core.cluster.environment, "warn", warnings.append)
         self.assertRaises(NoSuchTopic, client.consume, "ordres")
-        self.assertEqual(said, ["there is no topic 'ordres'; waiting up to 1 s for it (topic_wait)"])
+        self.assertEqual(warnings, ["there is no topic 'ordres'; waiting up to 1 s for it (topic_wait)"])
 
     def test_commit_on_close_in_a_generator(self: Any) -> None:
         """If this failed, the record on which a generator's caller has failed would be committed, and so be lost."""
@@ -526,8 +530,8 @@ class ThreadTests(Contract, TestCase):
         self.other.publish_many("out", [("k", "1"), ("k", "2")])
         with self.other.consume("out") as records:
             self.assertEqual(len(records.poll(timeout=PATIENCE, max_records=1)), 1)
-            self.assertEqual([records.poll(timeout=None, max_records=most) for most in (0, -1)], [[], []])
-            self.assertEqual([each.text() for each in records.poll(timeout=PATIENCE)], ["2"])
+            self.assertEqual([records.poll(timeout=None, max_records=maximum) for maximum in (0, -1)], [[], []])
+            self.assertEqual([record.text() for record in records.poll(timeout=PATIENCE)], ["2"])
 
 
 @in_tier("gate")

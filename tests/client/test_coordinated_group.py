@@ -34,39 +34,39 @@ class CoordinatedGroupTests(SynchronousTestCase):
             for n in range(10):
                 self.world.logs[topic, index].append(build_batch([(None, str(n).encode(), (), 0)]))
 
-    def member(self, *topics: str, **given: Any) -> CoordinatedGroupConsumer:
+    def member(self, *topics: str, **options: Any) -> CoordinatedGroupConsumer:
         core = self.world.core
-        wanted = Consume(group="g", protocol="consumer", **given)
-        made = self.world.call(core.consumer(topics or ["stars"], core.deadline(None), wanted))
-        assert isinstance(made, CoordinatedGroupConsumer)
-        return made
+        overrides = Consume(group="g", protocol="consumer", **options)
+        consumer = self.world.call(core.consumer(topics or ["stars"], core.deadline(None), overrides))
+        assert isinstance(consumer, CoordinatedGroupConsumer)
+        return consumer
 
     def take(self, reader: CoordinatedGroupConsumer, count: int) -> list[tuple[int, int]]:
         """(partition, offset) of the next `count` records."""
-        found: list[tuple[int, int]] = []
-        while len(found) < count:
-            records = self.world.call(reader.records(count - len(found), 60.0))
+        positions: list[tuple[int, int]] = []
+        while len(positions) < count:
+            records = self.world.call(reader.records(count - len(positions), 60.0))
             self.assertTrue(records)
-            found += [(record.partition, record.offset) for record in records]
-        return found
+            positions += [(record.partition, record.offset) for record in records]
+        return positions
 
     def wait_for(self, shares: list[int], *members: CoordinatedGroupConsumer) -> None:
         """Let time pass until they read so many partitions each. No partition ever has two readers."""
         for _ in range(300):
-            places = [place for each in members for place in each.positions]
-            self.assertEqual(len(places), len(set(places)))
-            if [len(each.positions) for each in members] == shares:
+            partitions = [tp for member in members for tp in member.positions]
+            self.assertEqual(len(partitions), len(set(partitions)))
+            if [len(member.positions) for member in members] == shares:
                 return
             self.world.run(0.1)
-        raise AssertionError([list(each.positions) for each in members])
+        raise AssertionError([list(member.positions) for member in members])
 
     def test_alone(self) -> None:
-        """Broken: the only member would not read everything from the start, or not from the first answer on."""
+        """If this failed, the only member would not read everything from the start, or not from the first answer on."""
         self.begin()
-        began = self.world.loop.now
+        started_at = self.world.loop.now
         reader = self.member()
-        self.assertEqual(sorted(self.take(reader, 40)), [(p, n) for p in range(4) for n in range(10)])
-        self.assertLess(self.world.loop.now - began, 0.5)
+        self.assertEqual(sorted(self.take(reader, 40)), [(partition, n) for partition in range(4) for n in range(10)])
+        self.assertLess(self.world.loop.now - started_at, 0.5)
 
     def test_a_topic_that_is_created_later(self) -> None:
         """If this failed, a member would wait for its next heartbeat to get a new topic."""
@@ -79,20 +79,21 @@ class CoordinatedGroupTests(SynchronousTestCase):
         self.assertIn(["moons", "stars"], [body.get("subscribed_topic_names") for _api, body in self.server.calls])
 
     def test_shared(self) -> None:
-        """Broken: a member that joins would read what another one still has, or one that stays would stop meanwhile."""
+        """If this failed, a member that joins would read what another one still has,
+        or one that stays would stop meanwhile."""
         self.begin()
         first = self.member()
         self.wait_for([4], first)
         kept = dict(first.positions)
         second = self.member()
         self.wait_for([2, 2], first, second)
-        self.assertTrue(all(kept[place] is each for place, each in first.positions.items()))
+        self.assertTrue(all(kept[tp] is position for tp, position in first.positions.items()))
         self.world.call(first.leave(5.0))
         self.wait_for([4], second)
         self.assertEqual(list(self.server.members.members), [second.membership.member])
 
     def test_handed_over_where_it_was(self) -> None:
-        """Broken: the next reader of a partition would begin before what was done, or behind it."""
+        """If this failed, the next reader of a partition would begin before what was done, or behind it."""
         self.begin(auto_commit_interval=1000.0)
         first = self.member()
         done = self.take(first, 20)
@@ -100,13 +101,13 @@ class CoordinatedGroupTests(SynchronousTestCase):
         second = self.member()
         self.wait_for([2, 2], first, second)
         while len(done) < 40:  # who has the rest depends on which partitions have moved
-            for each in (first, second):
-                records = self.world.call(each.records(100, 1.0))
+            for member in (first, second):
+                records = self.world.call(member.records(100, 1.0))
                 done += [(record.partition, record.offset) for record in records]
-        self.assertEqual(sorted(done), [(p, n) for p in range(4) for n in range(10)])
+        self.assertEqual(sorted(done), [(partition, n) for partition in range(4) for n in range(10)])
 
     def test_commits_name_the_epoch(self) -> None:
-        """Broken: the coordinator would refuse what a member commits, and a restarted one would begin anew."""
+        """If this failed, the coordinator would refuse what a member commits, and a restarted one would start over."""
         self.begin(1)
         first = self.member(auto_commit=False)
         self.take(first, 3)
@@ -116,7 +117,8 @@ class CoordinatedGroupTests(SynchronousTestCase):
         self.assertEqual(self.take(self.member(), 1), [(0, 3)])
 
     def test_fenced(self) -> None:
-        """Broken: a member that was given up would go on reading, commit over its successor, or never come back."""
+        """If this failed, a member that was given up would keep reading, commit over its successor,
+        or never come back."""
         self.begin(1, auto_commit_interval=1000.0)
         first = self.member()
         self.take(first, 3)
@@ -129,7 +131,7 @@ class CoordinatedGroupTests(SynchronousTestCase):
         self.assertEqual(self.take(first, 1), [(0, 0)])
 
     def test_coordinator_dies(self) -> None:
-        """Broken: a group would not survive the death of its coordinator."""
+        """If this failed, a group would not survive the death of its coordinator."""
         self.begin(2)
         first, second = self.member(), self.member()
         self.wait_for([1, 1], first, second)
@@ -141,7 +143,7 @@ class CoordinatedGroupTests(SynchronousTestCase):
         self.assertEqual(len(self.server.members.members), 2)
 
     def test_answers_are_lost(self) -> None:
-        """Broken: a member that misses what it was told would read nothing,
+        """If this failed, a member that misses what it was told would read nothing,
         or hold up the others until its session ends."""
         self.begin()
         first = self.member()
@@ -166,15 +168,15 @@ class CoordinatedGroupTests(SynchronousTestCase):
         self.wait_for([2, 2], first, second)
 
     def test_pattern(self) -> None:
-        """Broken: topics that match would be read by nobody, also those that come later."""
+        """If this failed, topics that match would be read by nobody, also those that come later."""
         self.begin(1)
         self.fill("starlings", 1)
         reader = self.member("^star.*")
         self.wait_for([2], reader)
-        self.assertEqual(sorted(place.topic for place in reader.positions), ["starlings", "stars"])
+        self.assertEqual(sorted(tp.topic for tp in reader.positions), ["starlings", "stars"])
 
     def test_topic_made_again(self) -> None:
-        """Broken: a member would go on at the offset of a topic that is gone, in another one of its name."""
+        """If this failed, a member would continue at the offset of a topic that is gone, in another one of its name."""
         self.begin(1)
         reader = self.member()
         self.take(reader, 10)
@@ -187,7 +189,7 @@ class CoordinatedGroupTests(SynchronousTestCase):
         self.assertIsNot(reader.positions[TopicPartition("stars", 0)], before)
 
     def test_static_member(self) -> None:
-        """Broken: a restart would move partitions; or a process that was killed could not come back at once."""
+        """If this failed, a restart would move partitions; or a process that was killed could not come back at once."""
         self.begin()
         first, other = self.member(instance="one"), self.member(instance="two")
         self.wait_for([2, 2], first, other)
@@ -202,14 +204,15 @@ class CoordinatedGroupTests(SynchronousTestCase):
         self.assertEqual(len([line for line in self.world.log if "'one'" in line]), 1)
 
     def test_two_with_one_name(self) -> None:
-        """Broken: the second of two processes with the same instance id would wait for ever without an error."""
+        """If this failed, the second of two processes with the same instance id would wait indefinitely without an
+        error."""
         self.begin()
         self.wait_for([4], self.member(instance="one"))
         second = self.member(instance="one")
         self.assertEqual(self.world.failure(self.world.loop.spawn(second.records(1, 60.0))), "InstanceInUse")
 
     def test_stuck_program(self) -> None:
-        """Broken: a program that hangs would keep its partitions, or could not come back."""
+        """If this failed, a program that hangs would keep its partitions, or could not come back."""
         self.begin(max_poll_interval=30.0)
         reader = self.member()
         self.wait_for([4], reader)
@@ -219,16 +222,16 @@ class CoordinatedGroupTests(SynchronousTestCase):
         self.take(reader, 1)
 
     def test_listener(self) -> None:
-        """Broken: a program could not follow which partitions it has."""
+        """If this failed, a program could not follow which partitions it has."""
         self.begin()
-        heard: list[tuple[int, int]] = []
-        first = self.member(listener=lambda assigned, revoked: heard.append((len(assigned), len(revoked))))
+        calls: list[tuple[int, int]] = []
+        first = self.member(listener=lambda assigned, revoked: calls.append((len(assigned), len(revoked))))
         self.wait_for([4], first)
         self.wait_for([2, 2], first, self.member())
-        self.assertEqual(heard, [(4, 0), (0, 2)])
+        self.assertEqual(calls, [(4, 0), (0, 2)])
 
     def test_transaction_before_a_hand_over(self) -> None:
-        """Broken: a partition would go to another member in the middle of a transaction that has read it."""
+        """If this failed, a partition would go to another member in the middle of a transaction that has read it."""
         self.begin()
         first = self.member()
         first.enter_transaction()
@@ -241,7 +244,7 @@ class CoordinatedGroupTests(SynchronousTestCase):
         self.wait_for([2, 2], first, second)
 
     def test_older_brokers(self) -> None:
-        """Broken: with a broker that does not know the protocol a program would wait without a word."""
+        """If this failed, with a broker that does not know the protocol a program would wait silently."""
         self.begin()
         real = self.server.request
 
@@ -259,14 +262,14 @@ class CoordinatedGroupTests(SynchronousTestCase):
         self.assertIn("Finish the upgrade", str(caught.exception))
 
     def test_arguments(self) -> None:
-        """Broken: arguments that cannot work together would be noticed while reading, or never."""
+        """If this failed, arguments that cannot work together would be noticed while reading, or never."""
         self.begin()
         core = self.world.core
-        for topic, given, word in (
+        for topic, options, word in (
             ("^stars", Consume(group="g"), "protocol='consumer'"),
             ("stars", Consume(protocol="consumer"), "when there is no group"),
             ("stars", Consume(group="g", protocol="consumer", assignors=["uniform", "range"]), "uniform or range"),
             ("stars", Consume(group="g", protocol="consumer", end="latest"), "omit partition"),
         ):
             with self.assertRaisesRegex(ClientError, word):
-                self.world.call(core.consumer([topic], core.deadline(None), given))
+                self.world.call(core.consumer([topic], core.deadline(None), options))

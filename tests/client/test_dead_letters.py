@@ -40,7 +40,7 @@ class LetterTests(SynchronousTestCase):
         self.assertIn(b"ValueError: orders-0, offset 1: not JSON", headers["dead.error"] or b"")
 
     def test_blocking(self) -> None:
-        """Broken: one record that cannot be read would stop a worker, at each of its starts."""
+        """If this failed, one record that cannot be read would stop a worker, at each of its starts."""
         seen: list[object] = []
         for record in self.client.consume("orders", until_end=True):
             with self.client.dead_letters(record):
@@ -48,7 +48,7 @@ class LetterTests(SynchronousTestCase):
         self.check(seen)
 
     def test_an_error_without_a_text(self) -> None:
-        """Broken: an exception whose `__str__` fails would stop the program at the same record,
+        """If this failed, an exception whose `__str__` fails would stop the program at the same record,
         at each of its starts."""
         mute = type("Mute", (ValueError,), {"__str__": lambda _self: None})
         with self.client.dead_letters(next(self.client.consume("orders")), tries=1):
@@ -58,15 +58,16 @@ class LetterTests(SynchronousTestCase):
 
     @in_tier("gate")
     def test_an_outage_is_not_its_fault(self) -> None:
-        """Broken: in an outage of something else, good records would be set aside."""
+        """If this failed, in an outage of something else, good records would be set aside."""
         record = next(self.client.consume("orders"))
         with self.assertRaises(ConnectionRefused), self.client.dead_letters(record):
             raise ConnectionRefused("elsewhere")
         self.assertEqual(self.client.topics(), ["orders"])
 
     @in_tier("gate")
-    def test_a_database_that_is_away(self) -> None:
-        """Broken: while a worker's own database is restarted, good records would be set aside, and count as done."""
+    def test_a_database_outage(self) -> None:
+        """If this failed, while a worker's own database is restarted, good records would be set aside,
+        and count as done."""
         fails, seen = {0: 2, 2: 1}, []
         for record in self.client.consume("orders", group="billing", timeout=60.0):
             with self.client.dead_letters(record, pause=0.01):
@@ -80,7 +81,7 @@ class LetterTests(SynchronousTestCase):
         self.assertEqual(self.client.topics(), ["orders"])
 
     def test_asyncio_tries_again(self) -> None:
-        """Broken: an asyncio worker would set a record aside at the first sign of trouble."""
+        """If this failed, an asyncio worker would set a record aside at the first sign of trouble."""
         tries: list[int] = []
 
         async def main() -> None:
@@ -94,10 +95,10 @@ class LetterTests(SynchronousTestCase):
         asyncio.run(main())
         self.assertEqual(tries, [0, 0, 0, 1, 2])
 
-    def test_it_is_tried_so_often(self) -> None:
-        """Broken: a record that nobody can digest would hold up its partition for ever,
-        or a slip would be tried again in vain."""
-        for error, more, times in (
+    def test_the_number_of_attempts(self) -> None:
+        """If this failed, a record that always fails would block its partition indefinitely,
+        or a programming error would be retried."""
+        for error, extra, times in (
             (OSError, {}, 6),
             (KeyError, {}, 1),
             (KeyError, {"tries": 3}, 3),
@@ -105,14 +106,14 @@ class LetterTests(SynchronousTestCase):
         ):
             tried = 0
             for record in self.client.consume("orders", 0, 2, until_end=True):
-                with self.client.dead_letters(record, f"dead-{error.__name__}", pause=0.001, **more):  # type: ignore[arg-type]
+                with self.client.dead_letters(record, f"dead-{error.__name__}", pause=0.001, **extra):  # type: ignore[arg-type]
                     tried += 1
                     raise error("no")
-            self.assertEqual(tried, times, (error, more))
+            self.assertEqual(tried, times, (error, extra))
 
     def test_which_errors_count(self) -> None:
-        """Broken: a program could not say that an outage of its database is nobody's fault,
-        and would lose the record if it ends."""
+        """If this failed, a program could not exempt an outage of its database from the attempts,
+        and would lose the record if it exits."""
         records = self.client.consume("orders", group="billing")
         with self.assertRaises(sqlite3.OperationalError), self.client:
             for record in records:
@@ -126,7 +127,7 @@ class LetterTests(SynchronousTestCase):
             pass
 
     def test_polled_records(self) -> None:
-        """Broken: a record of a poll that fails would neither come again nor be set aside."""
+        """If this failed, a record of a poll that fails would neither come again nor be set aside."""
         for record in self.client.consume("orders").poll(60.0):
             with self.client.dead_letters(record):
                 raise OSError(f"away \ud800 {'x' * 9000}")
@@ -142,7 +143,7 @@ class LetterTests(SynchronousTestCase):
             with self.assertLogs("nebula") as logs, self.client.dead_letters(record, tries=5):
                 raise OSError("away")
         self.assertIn("tries=5 has no effect", " ".join(logs.output))
-        (headers,) = (dict(each.headers) for each in self.client.consume("one-dead", until_end=True))
+        (headers,) = (dict(message.headers) for message in self.client.consume("one-dead", until_end=True))
         self.assertEqual((headers["dead.group"], headers["dead.timestamp"]), (b"billing", b"1700000000000"))
 
     @in_tier("gate")
@@ -158,22 +159,23 @@ class LetterTests(SynchronousTestCase):
         """If this failed, a subclass's `publish` could lose, change or repeat a dead letter, or not add a header."""
         record, publish = next(self.client.consume("orders")), self.client.publish
 
-        def hide_errors(*arguments, **more):
+        def hide_errors(*arguments, **options):
             with contextlib.suppress(ClientError):
-                publish(*arguments, **more)
+                publish(*arguments, **options)
 
         def add_header(topic, key, value, headers):
             return publish(topic, key, value.hex(), headers={**dict(headers), "by": "ada"})
 
-        def encode_json(topic, key, value, **more):
-            return publish(topic, key, json.dumps(value), **more)
+        def encode_json(topic, key, value, **options):
+            return publish(topic, key, json.dumps(value), **options)
 
         for override in (add_header, encode_json, lambda topic, event: None, lambda **letter: None, hide_errors):
             self.patch(self.client, "publish", override)
             with self.client.dead_letters(record):
                 raise ValueError
         letters = [
-            (each.value, dict(each.headers).get("by")) for each in self.client.consume("orders-dead", until_end=True)
+            (message.value, dict(message.headers).get("by"))
+            for message in self.client.consume("orders-dead", until_end=True)
         ]
         self.assertEqual(letters, [(record.value, b"ada"), *[(record.value, None)] * 4])
         self.client.create_topic("tiny", 1, configs={"max.message.bytes": 100})
@@ -224,7 +226,7 @@ class LetterTests(SynchronousTestCase):
         closer = threading.Thread(target=records.close)
         closer.start()
         closer.join()
-        self.assertEqual([each.committed for each in self.client.group_lag("g") if each.partition == 0], [1])
+        self.assertEqual([lag.committed for lag in self.client.group_lag("g") if lag.partition == 0], [1])
 
     def test_a_wrong_delay(self) -> None:
         """If this failed, `Retry` would accept a delay that no broker can keep."""
@@ -234,7 +236,7 @@ class LetterTests(SynchronousTestCase):
 
     @in_tier("gate")
     def test_sent_back(self) -> None:
-        """Broken: what was set aside by mistake would have to be copied by hand,
+        """If this failed, what was set aside by mistake would have to be copied by hand,
         or would come back twice or elsewhere."""
         self.client.publish("orders", "d", "later", headers={"kind": "x"}, partition=2)
         for record in self.client.consume("orders", until_end=True):
@@ -270,5 +272,7 @@ class LetterTests(SynchronousTestCase):
         eventually("three letters", lambda: client.offsets("dlq.jobs")[0][1] == 3)
         client.delete_records("jobs", 0, 2)
         self.assertEqual(client.resend_dead_letters("dlq.jobs"), Resent({"jobs": 2}, 1))
-        again = [(each.key, each.value, each.headers) for each in client.consume("jobs", offset=3, until_end=True)]
+        again = [
+            (record.key, record.value, record.headers) for record in client.consume("jobs", offset=3, until_end=True)
+        ]
         self.assertEqual(again, jobs[1:])

@@ -71,7 +71,7 @@ class ClientTests(SynchronousTestCase):
         self.client = self.memory.client
 
     def test_a_loop_that_is_left(self) -> None:
-        """If this failed, the client would go on fetching for a loop that has ended."""
+        """If this failed, the client would keep fetching for a loop that has ended."""
         first = self.memory.result(self.client.consume("stars"), self)
         reader = first._consumer
         del first
@@ -92,13 +92,16 @@ class ClientTests(SynchronousTestCase):
         many = [self.client.publish("stars", None, str(n), partition=0) for n in range(20)]
         before = self.memory.produced
         self.memory.pump()
-        self.assertEqual([self.successResultOf(each)["offset"] for each in many], list(range(1, 21)))
+        self.assertEqual([self.successResultOf(pending)["offset"] for pending in many], list(range(1, 21)))
         self.assertEqual(self.memory.produced - before, 1)
 
     def test_after_a_long_rest(self) -> None:
         """If this failed, a publish after an idle hour would be over its deadline before it began."""
         self.memory.result(self.client.publish("stars", None, "first", partition=0), self)
-        for rest in (self.client.publish, lambda *row, **more: self.client.publish_many(row[0], [row[1:]], **more)):
+        for rest in (
+            self.client.publish,
+            lambda *row, **options: self.client.publish_many(row[0], [row[1:]], **options),
+        ):
             self.memory.reactor.rightNow += 3600.0  # nothing was due: nobody has looked at the clock
             self.memory.result(rest("stars", None, "next", partition=0), self)
         self.memory.reactor.rightNow += 3600.0
@@ -154,7 +157,7 @@ class ClientTests(SynchronousTestCase):
         self.failureResultOf(deferred, ConnectionRefused)
 
     def test_connection_lost(self) -> None:
-        """If this failed, what waits for an answer would wait for ever when the node dies."""
+        """If this failed, what waits for an answer would wait indefinitely when the node dies."""
         self.memory.result(self.client.topics(), self)
         self.memory.deaf = True
         deferred = self.client.topics(timeout=0.5)
@@ -190,19 +193,19 @@ class ClientTests(SynchronousTestCase):
         than it asked for."""
         self.memory.result(self.client.publish_many("stars", [(None, "v")] * 5, partition=0), self)
         reader = self.memory.result(self.client.consume("stars", 0), self)
-        for given, count, taken in (
+        for options, count, taken in (
             ((30, 1), 1, "timeout=30, max_records=1"),
             ((2, 500), 2, "timeout=2, max_records=2"),
             ((0.5, 500), 5, None),
         ):
             reader.seek("stars", 0, 0)
-            self.assertEqual(len(self.memory.result(reader.poll(*given), self)), count)
-            said = [each["message"] for each in self.flushWarnings() if each["filename"] == __file__]
+            self.assertEqual(len(self.memory.result(reader.poll(*options), self)), count)
+            messages = [warning["message"] for warning in self.flushWarnings() if warning["filename"] == __file__]
             self.assertEqual(
-                said, [f"this call is interpreted as poll({taken}): pass the arguments by name"] if taken else []
+                messages, [f"this call is interpreted as poll({taken}): pass the arguments by name"] if taken else []
             )
-        for given in ((500, 0.5), (0.5, 500), (1, 500)):
-            self.assertEqual(self.memory.result(reader.poll(*given), self), [])
+        for options in ((500, 0.5), (0.5, 500), (1, 500)):
+            self.assertEqual(self.memory.result(reader.poll(*options), self), [])
         self.flushWarnings()
 
     def test_poll_warns_where_the_clients_differ(self) -> None:
@@ -218,7 +221,7 @@ class ClientTests(SynchronousTestCase):
         ):
             reader.seek("stars", 0, 0)
             self.assertEqual(len(self.memory.result(reader.poll(*args, **keywords), self)), count)
-            warned = [each["category"] for each in self.flushWarnings() if each["filename"] == __file__]
+            warned = [warning["category"] for warning in self.flushWarnings() if warning["filename"] == __file__]
             self.assertEqual(warned, categories)
 
     def after(self, deferred: Deferred[Any]) -> Deferred[Any]:
@@ -234,8 +237,8 @@ class ClientTests(SynchronousTestCase):
             reader = await self.client.consume("stars", 0, until_end=True)
             return [record.value async for record in reader]
 
-        found = self.memory.result(Deferred.fromCoroutine(read()), self)
-        self.assertEqual(found, [b"0", b"1", b"2", b"3", b"4"])
+        values = self.memory.result(Deferred.fromCoroutine(read()), self)
+        self.assertEqual(values, [b"0", b"1", b"2", b"3", b"4"])
 
     def test_close(self) -> None:
         """If this failed, closing would drop what is on its way, or leave a timer that keeps the reactor busy."""

@@ -70,14 +70,18 @@ class DirectCase(SynchronousTestCase):
     def lease(self):
         return self.client._core.producer.lease
 
-    def publish(self, value, **more):
-        return self.client.publish("t", None, value, timestamp_ms=1 << 40, **more)["offset"]
+    def publish(self, value, **options):
+        return self.client.publish("t", None, value, timestamp_ms=1 << 40, **options)["offset"]
 
     def stored(self):
         return [each for each in self.world.logs["t", 0].values() if each not in WARM_UP]
 
     def produce_requests(self):
-        return [(each.version, each.client_id, each.body) for _, each in self.requests if each.api_key == Api.Produce]
+        return [
+            (request.version, request.client_id, request.body)
+            for _, request in self.requests
+            if request.api_key == Api.Produce
+        ]
 
     def hold_response(self):
         """Delay the next response. Returns the events for the arrival of the request, and for the release."""
@@ -107,7 +111,7 @@ class ComparisonTests(DirectCase):
 
         def program():
             lease = self.lease
-            offsets = [self.publish(each, headers={"h": "1"}, timeout=60) for each in (None, "", {}, bytes(60_000))]
+            offsets = [self.publish(value, headers={"h": "1"}, timeout=60) for value in (None, "", {}, bytes(60_000))]
             self.assertIs(self.lease, lease)
             return [*offsets, self.publish(bytes(100_000))]
 
@@ -157,8 +161,8 @@ class ComparisonTests(DirectCase):
 
         def program():
             self.faults.append(lambda sock, response: sock.sendall(response[:-5] + wire.INT.pack(100) + b"\0"))
-            began = time.monotonic()
-            return self.publish("a"), self.publish("b"), time.monotonic() - began >= 0.1
+            started_at = time.monotonic()
+            return self.publish("a"), self.publish("b"), time.monotonic() - started_at >= 0.1
 
         self.assertEqual(self.compare(program)[0], (3, 4, True))
 
@@ -173,7 +177,9 @@ class LeaseTests(DirectCase):
         """If this failed, a key would change its partition, or records without keys would not be spread."""
         self.start()
         keys = [str(number) for number in range(20)]
-        expected = [each["partition"] for each in self.client.publish_many("stars", [(key, "") for key in keys])]
+        expected = [
+            partition["partition"] for partition in self.client.publish_many("stars", [(key, "") for key in keys])
+        ]
         self.assertEqual([self.client.publish("stars", key, "")["partition"] for key in keys], expected)
         self.assertEqual(sum(self.client.publish("stars", None, "")["partition"] for _ in range(10)), 5)
         self.assertEqual(len(self.lease.routes), 2)
@@ -188,8 +194,8 @@ class LeaseTests(DirectCase):
     def test_node_that_has_stopped_meanwhile(self):
         """If this failed, a record that no node has received would be reported as possibly stored."""
         self.start()
-        for each in self.server.connections:
-            each.shutdown(socket.SHUT_RDWR)
+        for connection in self.server.connections:
+            connection.shutdown(socket.SHUT_RDWR)
         self.server.close()
         self.assertRaises(DeliveryTimeout, self.publish, "a", timeout=0.05)
 
@@ -233,7 +239,7 @@ class LeaseTests(DirectCase):
         with ThreadPoolExecutor() as pool:
             list(pool.map(program, range(3)))
         for name in range(3):
-            self.assertEqual([each[1] for each in self.stored() if each[0] == name], list(range(150)))
+            self.assertEqual([key[1] for key in self.stored() if key[0] == name], list(range(150)))
 
     def test_reauthentication(self):
         """If this failed, a session would expire while its socket is lent."""
@@ -281,14 +287,14 @@ class SignalTests(DirectCase):
         Yields the values that were stored up to the next publish."""
         self.patch(producer_lease, "RECALL_TIMEOUT_S", 0.001)
         self.start()
-        files, before = {each.__file__ for each in (direct_publish, producer_lease, lent_socket)}, sys.gettrace()
+        files, before = {module.__file__ for module in (direct_publish, producer_lease, lent_socket)}, sys.gettrace()
 
         def trace(frame, event, _argument):
-            if event == "line" and next(lines) == at:
+            if event == "line" and next(lines) == interrupted_line:
                 handler()
             return trace if frame.f_code.co_filename in files else None
 
-        for at in count():
+        for interrupted_line in count():
             while self.lease is None or self.lease.is_recalled:
                 self.publish(WARM_UP[0])
             self.publish(WARM_UP[0])
@@ -298,8 +304,8 @@ class SignalTests(DirectCase):
                 offset = self.publish("a")
                 self.assertEqual(self.world.logs["t", 0].values()[offset], b"a")
             sys.settrace(before)
-            if next(lines) <= at:
-                return self.assertGreater(at, 30)
+            if next(lines) <= interrupted_line:
+                return self.assertGreater(interrupted_line, 30)
             self.publish("b")
             yield b"".join(self.stored()[known:])
 

@@ -22,7 +22,7 @@ TIER = "quick"
 
 
 class SimulatedThread(ScriptedWorld):
-    """In place of the I/O thread: each submitted call is followed by five simulated seconds."""
+    """A substitute for the I/O thread. Five simulated seconds follow each submitted call."""
 
     started, is_running = True, False
 
@@ -131,7 +131,7 @@ class ExitTests(SynchronousTestCase):
         self.assertEqual(self.ends, [signal.SIGTERM])
 
     def test_child_leaves_pending_records_to_its_parent(self):
-        """If this failed, a fork would store a record twice, or the child would wait for it for ever."""
+        """If this failed, a fork would store a record twice, or the child would wait for it indefinitely."""
         future = self.start()
         self.session.leave_to_parent(between_turns=True)
         self.assertIsInstance(future.exception(0), MadeBeforeFork)
@@ -185,7 +185,7 @@ class ExitTests(SynchronousTestCase):
         sessions = [mock.Mock(), mock.Mock(**{"leave_to_parent.side_effect": ValueError}), mock.Mock()]
         session._open.update(dict.fromkeys(sessions))
         self.assertRaises(ValueError, session._after_fork_in_child)
-        self.assertEqual([each.leave_to_parent.call_count for each in sessions], [1, 1, 1])
+        self.assertEqual([session.leave_to_parent.call_count for session in sessions], [1, 1, 1])
 
     def test_a_fork_without_hooks(self):
         """If this failed, a child of uWSGI would wait for its parent's thread, in a publish or at its exit."""

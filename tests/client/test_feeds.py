@@ -34,16 +34,18 @@ class Simulated(SynchronousTestCase):
         self.world = World(**BEAT, **settings)
         self.world.topic("stars", partitions)
         for log in self.world.logs.values():
-            for at in range(0, len(keys), 500):
-                log.append(build_batch([(key, b"", (), 0) for key in keys[at : at + 500]]))
+            for index in range(0, len(keys), 500):
+                log.append(build_batch([(key, b"", (), 0) for key in keys[index : index + 500]]))
         self.server = server(self.world)
         self.started, self.finished = [], []
         self.addCleanup(self.assertEqual, self.world.bugs, [])
 
-    def worker(self, seconds, concurrency=4, order="key", buffer=10_000, idle=None, **given):
+    def worker(self, seconds, concurrency=4, order="key", buffer=10_000, idle=None, **overrides):
         core = self.world.core
         options = SourceOptions(concurrency, order, buffer, 5.0, idle)
-        source = self.world.call(core.job_source(["stars"], core.deadline(None), Consume(group="g", **given), options))
+        source = self.world.call(
+            core.job_source(["stars"], core.deadline(None), Consume(group="g", **overrides), options)
+        )
 
         async def work():
             while not source.backlog.is_closed:
@@ -75,25 +77,32 @@ class GroupSourceTests(Simulated):
     @in_tier("gate")
     def test_order_across_deployments(self):
         """If this failed, a record would be lost, repeated or overtaken when workers come and go."""
-        for seed, given in enumerate(({}, {"assignors": ["cooperative-sticky"]}, {"protocol": "consumer"})):
-            dice = random.Random(seed)
-            keys = [b"%d" % dice.randrange(12) for _ in range(200)]
-            self.begin(AssigningCoordinator if "protocol" in given else Coordinator, 3, keys)
+        for seed, options in enumerate(({}, {"assignors": ["cooperative-sticky"]}, {"protocol": "consumer"})):
+            rng = random.Random(seed)
+            keys = [b"%d" % rng.randrange(12) for _ in range(200)]
+            self.begin(AssigningCoordinator if "protocol" in options else Coordinator, 3, keys)
 
-            def seconds(record, dice=dice):
+            def seconds(record, dice=rng):
                 return dice.random() * (2.0 if record.key == b"0" else 0.3)
 
-            sources = [self.worker(seconds, **given)]
+            sources = [self.worker(seconds, **options)]
             for _ in range(4):
                 self.world.run(2.0)
-                sources.append(self.worker(seconds, **given))
+                sources.append(self.worker(seconds, **options))
                 self.world.run(3.0)
                 self.stop(sources.pop(0))
             self.assertTrue(100 < len(self.finished) < 600, len(self.finished))
             self.world.run(60.0)
             for records in (self.started, self.finished):
-                by_key = [(r.partition, r.key, r.offset) for r in sorted(records, key=lambda r: (r.partition, r.key))]
-                self.assertEqual(by_key, sorted((p, key, at) for p in range(3) for at, key in enumerate(keys)), given)
+                by_key = [
+                    (record.partition, record.key, record.offset)
+                    for record in sorted(records, key=lambda r: (r.partition, r.key))
+                ]
+                self.assertEqual(
+                    by_key,
+                    sorted((partition, key, index) for partition in range(3) for index, key in enumerate(keys)),
+                    options,
+                )
             self.assertEqual((set(self.server.offsets.values()), self.world.log), ({200}, []))
 
     @in_tier("gate")
@@ -109,7 +118,7 @@ class GroupSourceTests(Simulated):
         self.finished.clear()
         self.worker(lambda _record: 0)
         self.world.run(8.0)
-        self.assertEqual([each.offset for each in self.finished], [0, 1])
+        self.assertEqual([job.offset for job in self.finished], [0, 1])
         self.assertEqual(self.server.offsets, {("g", "stars", 0): MAX_BITS + 2002})
 
     def test_the_buffer_is_bounded(self):
@@ -117,7 +126,7 @@ class GroupSourceTests(Simulated):
         self.begin(Coordinator, 2, [b"k"] * 60 + [None])
         self.worker(lambda record: 1000.0 if record.partition == 0 else 0, buffer=100)
         self.world.run(8.0)
-        self.assertEqual(Counter(each.partition for each in self.started), {0: 1, 1: 61})
+        self.assertEqual(Counter(job.partition for job in self.started), {0: 1, 1: 61})
 
     def test_other_orders(self):
         """If this failed, `order` would be ignored."""
@@ -160,9 +169,9 @@ class GroupSourceTests(Simulated):
     def test_the_idle_timeout(self):
         """If this failed, a worker with a short timeout would end before it has begun,
         or never end without partitions."""
-        for server, given in ((Coordinator, {}), (SharingLeaders, {"protocol": "share"})):
+        for server, options in ((Coordinator, {}), (SharingLeaders, {"protocol": "share"})):
             self.begin(server, 2, [None] * 3)
-            self.world.call(self.worker(lambda _record: 1.0, idle=0.05, **given).ended())
+            self.world.call(self.worker(lambda _record: 1.0, idle=0.05, **options).ended())
             self.assertEqual(len(self.finished), 6)
         self.begin(Coordinator, 0, [])
         self.world.call(self.worker(lambda _record: 0, idle=0.05).ended())
@@ -211,7 +220,7 @@ class QueueSourceTests(Simulated):
         self.assertEqual(self.unsettled(), 1)
         self.world.run(4.0)
         self.assertEqual((len(self.started), self.unsettled()), (60, 0))
-        self.assertEqual(["no dead letter topics" in each for each in self.world.log], [True, True])
+        self.assertEqual(["no dead letter topics" in line for line in self.world.log], [True, True])
 
     def test_a_lost_session(self):
         """If this failed, a job would run twice in one worker after a connection broke, or never be acknowledged."""
@@ -227,11 +236,11 @@ class QueueSourceTests(Simulated):
     def test_a_stop(self):
         """If this failed, a stop would leave finished jobs unacknowledged,
         or use up a delivery of jobs that it did not start."""
-        for moment in (0.004, 0.012, 0.016, 0.02, 1.3):
+        for seconds in (0.004, 0.012, 0.016, 0.02, 1.3):
             self.begin(SharingLeaders, 3, [None] * 5)
             source = self.queue(lambda _job: 1.0, 4)
-            self.world.run(moment)
+            self.world.run(seconds)
             self.stop(source)
             self.queue(lambda _job: 0.1, 4)
             self.world.run(5.0)
-            self.assertEqual(([each.deliveries for each in self.finished], self.unsettled()), ([1] * 15, 0))
+            self.assertEqual(([job.deliveries for job in self.finished], self.unsettled()), ([1] * 15, 0))

@@ -27,7 +27,7 @@ class FutureTests(SynchronousTestCase):
             record.stored(0, 1, 7)
         self.loop.run(0.0)
 
-    def test_it_behaves_as_a_plain_future_whenever_it_is_first_used(self):
+    def test_a_record_behaves_as_a_plain_future_whenever_it_is_first_used(self):
         """If this failed, a program would see a stored record as pending, or miss its callback."""
         uses = [
             lambda future: future.done(),
@@ -84,7 +84,7 @@ class FutureTests(SynchronousTestCase):
         self.assertEqual(self.unheard, [error])
 
     def test_waiting_races_with_storing(self):
-        """If this failed, a thread that begins to wait just as its record is stored would wait for ever."""
+        """If this failed, a thread that begins to wait just as its record is stored would wait indefinitely."""
         self.addCleanup(sys.setswitchinterval, sys.getswitchinterval())
         sys.setswitchinterval(1e-6)
         records, called = [FutureRecord(self.outcomes) for _ in range(3000)], []

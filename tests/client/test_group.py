@@ -1,4 +1,4 @@
-"""Members of a group, against the server's own state machine: who reads what, what is committed, who is thrown out."""
+"""Group members against the server's state machine: assignments, commits and evictions."""
 
 from __future__ import annotations
 
@@ -36,34 +36,33 @@ def world_of(partitions: int = 4, records: int = 10, **settings: Any) -> tuple[W
     return world, Coordinator(world)
 
 
-def member(world: World, **given: Any) -> GroupConsumer:
+def member(world: World, **options: Any) -> GroupConsumer:
     """A member of group "g"."""
-    topics = given.pop("topics", ["stars"])
-    made = world.call(world.core.consumer(topics, world.core.deadline(None), Consume(group="g", **given)))
-    assert isinstance(made, GroupConsumer)
-    return made
+    topics = options.pop("topics", ["stars"])
+    consumer = world.call(world.core.consumer(topics, world.core.deadline(None), Consume(group="g", **options)))
+    assert isinstance(consumer, GroupConsumer)
+    return consumer
 
 
 def take(world: World, reader: GroupConsumer, count: int) -> list[tuple[int, int]]:
     """(partition, offset) of the next `count` records."""
-    found: list[tuple[int, int]] = []
-    while len(found) < count:
-        records = world.call(reader.records(count - len(found), 59.0))
+    positions: list[tuple[int, int]] = []
+    while len(positions) < count:
+        records = world.call(reader.records(count - len(positions), 59.0))
         assert records, "no record has come"
-        found += [(r.partition, r.offset) for r in records]
-    return found
+        positions += [(record.partition, record.offset) for record in records]
+    return positions
 
 
 def settled(world: World, *members: GroupConsumer, seconds: float = 30.0) -> None:
-    """Until together they have everything, each a part, and nobody joins any more;
-    their programs ask for records meanwhile."""
+    """Poll until the members own all partitions, each owns some, and none is joining."""
     end = world.loop.now + seconds
     while world.loop.now < end:
         world.run(0.5)
-        places = [place for each in members for place in each.positions]
-        if len(places) == len(set(places)) == len(world.logs) and all(each._stable for each in members):
+        partitions = [tp for member in members for tp in member.positions]
+        if len(partitions) == len(set(partitions)) == len(world.logs) and all(member._stable for member in members):
             return
-    raise AssertionError([list(each.positions) for each in members])
+    raise AssertionError([list(member.positions) for member in members])
 
 
 class GroupTests(SynchronousTestCase):
@@ -72,7 +71,9 @@ class GroupTests(SynchronousTestCase):
     def test_alone(self) -> None:
         """If this failed, the only member of a new group would not read everything from the start."""
         world, _ = world_of()
-        self.assertEqual(sorted(take(world, member(world), 40)), [(p, n) for p in range(4) for n in range(10)])
+        self.assertEqual(
+            sorted(take(world, member(world), 40)), [(partition, n) for partition in range(4) for n in range(10)]
+        )
 
     def test_a_topic_that_is_created_later(self) -> None:
         """If this failed, a group would wait for several heartbeats until it reads a new topic."""
@@ -104,7 +105,7 @@ class GroupTests(SynchronousTestCase):
             settled(world, first)
             others = [member(world, assignors=names) for _ in range(2)]
             settled(world, first, *others)
-            self.assertEqual(max(len(each.positions) for each in (first, *others)), 2)
+            self.assertEqual(max(len(member.positions) for member in (first, *others)), 2)
             world.call(first.leave(5.0))
             settled(world, *others)
             self.assertEqual(world.bugs, [])
@@ -117,11 +118,11 @@ class GroupTests(SynchronousTestCase):
         before = dict(first.positions)
         settled(world, first, member(world, assignors=["cooperative-sticky"]))
         self.assertEqual(len(first.positions), 2)
-        for place, each in first.positions.items():
-            self.assertIs(each, before[place])
+        for tp, position in first.positions.items():
+            self.assertIs(position, before[tp])
 
     def test_offsets_held_back(self) -> None:
-        """Broken: a member that waits for the end of somebody's transaction would be taken for dead,
+        """If this failed, a member that waits for the end of somebody's transaction would be taken for dead,
         again and again."""
         world, server = world_of(partitions=1)
         server.unstable = lambda _place: True
@@ -133,7 +134,8 @@ class GroupTests(SynchronousTestCase):
         self.assertEqual((server.group("g").generation, world.bugs), (1, []))
 
     def test_idle_member_commits(self) -> None:
-        """Broken: a group that has read everything would be shown as behind for seconds, or commit for each record."""
+        """If this failed, a group that has read everything would be shown as behind for seconds,
+        or commit for each record."""
         world, server = world_of(partitions=1, heartbeat_interval=3.0, auto_commit_interval=5.0)
         first = member(world)
         take(world, first, 10)
@@ -141,17 +143,17 @@ class GroupTests(SynchronousTestCase):
         world.run(1.2)
         self.assertEqual(server.offsets, {("g", "stars", 0): 10})
         server.calls.clear()
-        began = world.loop.now
+        started_at = world.loop.now
         for _ in range(20):
             world.result(world.core.producer.publish("stars", None, "more"))
             world.result(waiting)
             waiting = world.loop.spawn(first.records(10, None))
             world.run(0.1)
         commits = [body for api_key, body in server.calls if api_key == Api.OffsetCommit]
-        self.assertLessEqual(len(commits), world.loop.now - began + 1)
+        self.assertLessEqual(len(commits), world.loop.now - started_at + 1)
 
     def test_commit_and_resume(self) -> None:
-        """If this failed, a restarted member would begin anew, or skip what it had not committed."""
+        """If this failed, a restarted member would start over, or skip what it had not committed."""
         world, server = world_of(partitions=1)
         first = member(world, auto_commit=False)
         self.assertEqual(take(world, first, 3), [(0, 0), (0, 1), (0, 2)])
@@ -165,14 +167,14 @@ class GroupTests(SynchronousTestCase):
         """If this failed, a crash or a close in the middle of a poll's records would lose them."""
         world, server = world_of(partitions=1, auto_commit_interval=1.0)
         first = member(world)
-        given = len(world.call(first.records(3, 60.0)))
+        delivered = len(world.call(first.records(3, 60.0)))
         world.run(3.0)
         self.assertEqual(server.offsets.get(("g", "stars", 0), 0), 0)
         self.assertEqual(len(world.call(first.records(2, 60.0))), 2)
         world.run(3.0)
-        self.assertEqual(server.offsets, {("g", "stars", 0): given})
+        self.assertEqual(server.offsets, {("g", "stars", 0): delivered})
         world.call(first.leave(5.0))
-        self.assertEqual(server.offsets, {("g", "stars", 0): given})
+        self.assertEqual(server.offsets, {("g", "stars", 0): delivered})
 
     def test_auto_commit_before_a_marker(self) -> None:
         """If this failed, a crash would lose the records of a poll behind which a transaction's marker stands."""
@@ -192,13 +194,13 @@ class GroupTests(SynchronousTestCase):
         """If this failed, the client's own commit would undo one that the program made in the middle of its records."""
         world, server = world_of(partitions=1, auto_commit_interval=0.5)
         first = member(world)
-        given = len(world.call(first.records(2, 60.0)))
+        delivered = len(world.call(first.records(2, 60.0)))
         world.call(first.commit(world.core.deadline(None)))
         world.run(3.0)
-        self.assertEqual(server.offsets, {("g", "stars", 0): given})
+        self.assertEqual(server.offsets, {("g", "stars", 0): delivered})
 
     def test_busy_program_stays(self) -> None:
-        """If this failed, a program that takes long for a record would be thrown out of its group."""
+        """If this failed, a program that takes long for a record would be removed from its group."""
         world, _ = world_of()
         first = member(world)
         settled(world, first)
@@ -215,7 +217,7 @@ class GroupTests(SynchronousTestCase):
         self.assertEqual((len(first.positions), first.rebalances), (4, 1))
 
     def test_stuck_program_leaves(self) -> None:
-        """If this failed, a program that hangs would keep its partitions for ever."""
+        """If this failed, a program that hangs would keep its partitions indefinitely."""
         world, server = world_of(max_poll_interval=30.0)
         first = member(world)
         settled(world, first)
@@ -225,7 +227,7 @@ class GroupTests(SynchronousTestCase):
         take(world, first, 1)
 
     def test_thrown_out(self) -> None:
-        """If this failed, a member that the group has given up would go on, or commit over its successor."""
+        """If this failed, a member that the group has given up would continue, or commit over its successor."""
         world, server = world_of(partitions=1, auto_commit_interval=1000.0)
         first = member(world)
         take(world, first, 3)
@@ -258,8 +260,8 @@ class GroupTests(SynchronousTestCase):
             world.run(0.01)
         joined_as = first.membership.member
         world.on_request = real
-        for each in held:
-            real(*each)
+        for args in held:
+            real(*args)
         self.assertEqual(world.failure(commit), "CommitFailed")
         world.run(1.0)
         self.assertEqual((first.membership.member, list(server.group("g").members)), (joined_as, [joined_as]))
@@ -316,7 +318,7 @@ class GroupTests(SynchronousTestCase):
         self.assertEqual((first.rebalances, list(first.positions)), (1, [TopicPartition("stars", 0)]))
 
     def test_nobody_coordinates(self) -> None:
-        """If this failed, a program would wait for a group that nobody coordinates without a word, or give up."""
+        """If this failed, a program would wait for a group that nobody coordinates silently, or give up."""
         world, server = world_of(partitions=1)
         real = server.request
 
@@ -348,20 +350,20 @@ class GroupTests(SynchronousTestCase):
         """If this failed, a program could not follow which partitions it has;
         a mistake in it must not end the member."""
         world, _ = world_of()
-        heard: list[tuple[int, int]] = []
+        calls: list[tuple[int, int]] = []
 
         def listener(assigned: list[TopicPartition], revoked: list[TopicPartition]) -> None:
-            heard.append((len(assigned), len(revoked)))
+            calls.append((len(assigned), len(revoked)))
             raise ValueError("a listener's own mistake")
 
         first = member(world, listener=listener)
         settled(world, first)
         settled(world, first, member(world))
-        self.assertEqual(heard[0], (4, 0))
-        self.assertEqual(len(world.bugs), len(heard))
+        self.assertEqual(calls[0], (4, 0))
+        self.assertEqual(len(world.bugs), len(calls))
 
     def test_refused_for_good(self) -> None:
-        """If this failed, members that can never agree would wait without a word."""
+        """If this failed, members that can never agree would wait silently."""
         world, _ = world_of()
         settled(world, member(world, assignors=["range"]))
         other = member(world, assignors=["roundrobin"])
@@ -409,56 +411,57 @@ class OutsiderTests(SynchronousTestCase):
     """Programs that look at groups, and are members of none."""
 
     def test_connections(self) -> None:
-        """Broken: whoever looks at a thousand groups logs in two thousand times, and keeps a thousand connections."""
+        """If this fails, whoever looks at a thousand groups logs in two thousand times,
+        and keeps a thousand connections."""
         world, _coordinator = world_of()
-        found = [NonMemberCoordinator(world.core.cluster, name) for name in ("a", "b", "c")]
+        coordinators = [NonMemberCoordinator(world.core.cluster, name) for name in ("a", "b", "c")]
         used = {
-            world.call(each.connection(lane, world.core.deadline(None)))
-            for each in found
+            world.call(coordinator.connection(lane, world.core.deadline(None)))
+            for coordinator in coordinators
             for lane in ("main", "commit")
         }
-        found[0].close()
-        self.assertEqual([each.closed for each in used], [None])
+        coordinators[0].close()
+        self.assertEqual([connection.closed for connection in used], [None])
 
     def test_missing_topic_permission(self) -> None:
-        """Broken: a user who lacks a topic's permission is told to add the group's, which does not help."""
+        """If this fails, a user who lacks a topic's permission is told to add the group's, which does not help."""
         world, _coordinator = world_of(user="al", password="secret")
-        found, tp = NonMemberCoordinator(world.core.cluster, "g"), TopicPartition("stars", 0)
+        coordinator, tp = NonMemberCoordinator(world.core.cluster, "g"), TopicPartition("stars", 0)
         code, deadline = errors.TOPIC_AUTHORIZATION_FAILED, world.core.deadline(None)
         response = {"topics": [{"name": "stars", "partitions": [{"partition_index": 0, "error_code": code}]}]}
-        self.patch(found, "call", mock.AsyncMock(return_value=response))
+        self.patch(coordinator, "call", mock.AsyncMock(return_value=response))
         with self.assertRaisesRegex(NotAuthorised, "acl add al read topic stars"):
-            world.call(commit(found, {tp: CommittedOffset(1)}, deadline))
+            world.call(commit(coordinator, {tp: CommittedOffset(1)}, deadline))
         with self.assertRaisesRegex(NotAuthorised, "acl add al read topic stars"):
-            world.call(fetch_committed(found, [tp], deadline))
+            world.call(fetch_committed(coordinator, [tp], deadline))
         with self.assertRaisesRegex(NotAuthorised, "the broker's reason"):
-            found.refused(code, ": the broker's reason")
+            coordinator.refused(code, ": the broker's reason")
         with self.assertRaisesRegex(NotAuthorised, "acl add al read group g"):
-            found.refused(errors.GROUP_AUTHORIZATION_FAILED, topic="stars")
+            coordinator.refused(errors.GROUP_AUTHORIZATION_FAILED, topic="stars")
 
 
 class HandOverTests(SynchronousTestCase):
     """A second member joins while the program of the first has records of both partitions."""
 
     def members(self) -> Iterator[tuple[World, GroupConsumer, dict[str, Any]]]:
-        for given in ({}, {"assignors": ["cooperative-sticky"]}, {"protocol": "consumer"}):
+        for options in ({}, {"assignors": ["cooperative-sticky"]}, {"protocol": "consumer"}):
             world = World(**{**BEAT, "rebalance_timeout": 20.0})
             world.topic("stars", 2)
             for log in world.logs.values():
                 log.append(build_batch([(None, b"", (), 0)] * 4))
-            AssigningCoordinator(world) if "protocol" in given else Coordinator(world)
-            first = member(world, **given)
+            AssigningCoordinator(world) if "protocol" in options else Coordinator(world)
+            first = member(world, **options)
             settled(world, first)
             world.run(1.0)
-            yield world, first, given
+            yield world, first, options
             self.assertEqual(world.bugs, [])
 
     def test_a_partition_moves_after_its_batch(self) -> None:
         """If this failed, two members would work on one key at once,
         or one would be evicted while it finishes its records."""
-        for world, first, given in self.members():
+        for world, first, options in self.members():
             self.assertEqual(len(take(world, first, 8)), 8)
-            second = member(world, **given)
+            second = member(world, **options)
             world.run(12.0)  # two sessions
             self.assertEqual(second.positions, {})
             first.poll()
@@ -476,13 +479,13 @@ class HandOverTests(SynchronousTestCase):
         self.assertEqual((list(loop), second.positions), ([], {}))
         settled(world, first, second, seconds=8.0)
         world.run(1.0)
-        rest = [(each.partition, each.offset) for reader in (first, second) for each in reader.poll()]
-        self.assertEqual(sorted([*rest, current[1:3]]), [(p, n) for p in range(2) for n in range(4)])
+        rest = [(record.partition, record.offset) for reader in (first, second) for record in reader.poll()]
+        self.assertEqual(sorted([*rest, current[1:3]]), [(partition, n) for partition in range(2) for n in range(4)])
 
     def test_a_program_that_hangs(self) -> None:
         """If this failed, one stuck handler would stop the whole group, or the overlap would go unnoticed."""
-        for world, first, given in self.members():
+        for world, first, options in self.members():
             take(world, first, 8)
-            second = member(world, **given)
+            second = member(world, **options)
             self.assertEqual([offset for _partition, offset in take(world, second, 4)], [0, 1, 2, 3])
             self.assertIn("still being handled after 15 s", world.log[0])

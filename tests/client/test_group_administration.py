@@ -43,18 +43,18 @@ class HiddenTopicTests(GroupCase):
         self.always(apis.OFFSET_FETCH, one_row(errors.GROUP_ID_NOT_FOUND))
         visible = {"topic_name": "stars", "partitions": [{"partition_index": 0, "start_offset": 3}]}
         self.always(apis.DESCRIBE_SHARE_OFFSETS, {"groups": [{"topics": [visible]}]})
-        found = self.world.call(self.core.groups.offsets("g", self.core.deadline(1)))
-        self.assertEqual({tp: each.offset for tp, each in found.items()}, {("stars", 0): 3})
+        offsets = self.world.call(self.core.groups.offsets("g", self.core.deadline(1)))
+        self.assertEqual({tp: committed.offset for tp, committed in offsets.items()}, {("stars", 0): 3})
 
 
 class ListTests(GroupCase):
     def complete_list(self):
-        return [each.name for each in self.world.call(self.core.groups.of_all_coordinators(self.core.deadline(0.5)))]
+        return [group.name for group in self.world.call(self.core.groups.of_all_coordinators(self.core.deadline(0.5)))]
 
     def test_list_waits_for_a_loading_node_and_omits_a_failing_one(self):
         """If this failed, groups would be missing after an election, or one node would hide all groups."""
         self.respond(apis.LIST_GROUPS, LOADING, one_row(group_id="a"), {"error_code": DENIED})
-        self.assertEqual([each.name for each in self.result(self.client.groups())], ["a"])
+        self.assertEqual([group.name for group in self.result(self.client.groups())], ["a"])
 
     def test_complete_list_needs_every_coordinator(self):
         """If this failed, a backup would be reported as complete without some groups."""
@@ -107,8 +107,8 @@ class LagTests(GroupCase):
         rows = [{"partition_index": n, "committed_offset": offset} for n, offset in enumerate((0, 4, 9, -1, 1))]
         self.always(apis.OFFSET_FETCH, {"topics": [{"name": "stars", "partitions": rows}]})
         lags = self.result(self.client.group_lag("g", seconds=True))
-        found = [(each.committed, each.lag, each.member, each.seconds and round(each.seconds)) for each in lags]
-        self.assertEqual(found, [(0, 3, "", 60), (4, 1, "", 60), (9, 0, "", 0), (-1, -1, "m", None)])
+        observed = [(lag.committed, lag.lag, lag.member, lag.seconds and round(lag.seconds)) for lag in lags]
+        self.assertEqual(observed, [(0, 3, "", 60), (4, 1, "", 60), (9, 0, "", 0), (-1, -1, "m", None)])
         self.assertEqual(list(self.result(self.client.group_offsets("g")).values()), [0, 4, 9, 1])
         self.always(apis.LIST_OFFSETS, one_partition(errors.TOPIC_AUTHORIZATION_FAILED))
         self.fails(raised.NotAuthorised, self.client.group_lag("g"))
@@ -121,8 +121,8 @@ class LagTests(GroupCase):
         rows = [{"partition_index": n, "committed_offset": 2, "metadata": text} for n, text in enumerate(texts)]
         self.always(apis.OFFSET_FETCH, {"topics": [{"name": "stars", "partitions": rows}]})
         lags = self.result(self.client.group_lag("g", seconds=True))
-        found = [(each.committed, each.lag, round(each.seconds)) for each in lags]
-        self.assertEqual(found, [(2, 1, 0), (2, 2, 60), (-1, 3, 60), (-1, 3, 60)])
+        observed = [(lag.committed, lag.lag, round(lag.seconds)) for lag in lags]
+        self.assertEqual(observed, [(2, 1, 0), (2, 2, 60), (-1, 3, 60), (-1, 3, 60)])
         self.always(apis.LIST_OFFSETS, one_partition(errors.NOT_LEADER_OR_FOLLOWER))
         self.fails(raised.TimedOut, self.client.group_lag("g", timeout=2))
 
@@ -131,7 +131,7 @@ class LagTests(GroupCase):
         self.classic_group({"member_id": "m", "member_assignment": encode_assignment([])})
         self.always(apis.LIST_OFFSETS, one_partition(offset=7, records_end=5))
         self.always(apis.OFFSET_FETCH, one_partition(committed_offset=5))
-        self.assertEqual([each[2:5] for each in self.result(self.client.group_lag("g"))], [(5, 7, 0)])
+        self.assertEqual([entry[2:5] for entry in self.result(self.client.group_lag("g"))], [(5, 7, 0)])
         self.assertTrue(self.sent(apis.LIST_OFFSETS)[0]["with_records_end"])
         self.respond(apis.LIST_OFFSETS, one_partition(offset=7, records_end=5), one_partition(offset=2))
         self.always(apis.OFFSET_FETCH, one_partition(committed_offset=4))
@@ -148,7 +148,7 @@ class LagTests(GroupCase):
             self.always(apis.DESCRIBE_SHARE_OFFSETS, one_row(topics=topics, with_spans=with_spans))
             states = self.world.call(self.core.groups.share_states("g", self.core.deadline(1)))
             self.assertEqual(list(states.values()), [(0, first), (5, b"")])
-        self.assertEqual([each[1:5] for each in self.result(self.client.group_lag("g"))], [(0, 0, 5, 2), (1, 5, 5, 0)])
+        self.assertEqual([row[1:5] for row in self.result(self.client.group_lag("g"))], [(0, 0, 5, 2), (1, 5, 5, 0)])
         for code in (errors.NONE, errors.GROUP_ID_NOT_FOUND):
             self.respond(apis.OFFSET_FETCH, {"error_code": code})
             self.assertEqual(self.result(self.client.group_offsets("g")), {("stars", 0): 0, ("stars", 1): 5})
@@ -166,8 +166,8 @@ class ResetTests(GroupCase):
         self.always(apis.OFFSET_FETCH, {"topics": [{"name": "stars", "partitions": [row]}]})
         self.always(apis.OFFSET_COMMIT, {})
         for to, effects, metadata in (3, (1, 0, 1), metadata_of([3], 5)), ("earliest", (0, 1, 0), ""):
-            found = self.result(self.client.reset_group("g", "stars", to, [0]))
-            self.assertEqual((found.skipped, found.repeated, found.kept), effects)
+            result = self.result(self.client.reset_group("g", "stars", to, [0]))
+            self.assertEqual((result.skipped, result.repeated, result.kept), effects)
             [sent] = self.sent(apis.OFFSET_COMMIT)[-1]["topics"][0]["partitions"]
             self.assertEqual(sent["committed_metadata"], metadata)
 
@@ -184,8 +184,8 @@ class ResetTests(GroupCase):
         ):
             self.world.requests.clear()
             for dry_run in (True, False):
-                found = self.result(self.client.reset_group("g", "stars", to, partitions, dry_run=dry_run))
-                self.assertEqual({tp.partition: offset for tp, offset in found.items()}, expected)
+                result = self.result(self.client.reset_group("g", "stars", to, partitions, dry_run=dry_run))
+                self.assertEqual({tp.partition: offset for tp, offset in result.items()}, expected)
                 self.assertEqual(len(self.sent(apis.OFFSET_COMMIT)), not dry_run)
             rows = self.sent(apis.OFFSET_COMMIT)[0]["topics"][0]["partitions"]
             self.assertEqual({row["partition_index"]: row["committed_offset"] for row in rows}, expected)

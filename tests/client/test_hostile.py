@@ -77,7 +77,7 @@ def says(make: Callable[[bytes], bytes], hello: bool = False) -> Mischief:
 
 
 def garbage(answer: bytes) -> bytes:
-    """As long as announced, with the right id, and of no meaning."""
+    """Return meaningless bytes with the announced length and the right correlation ID."""
     return answer[:8] + random.Random(len(answer)).randbytes(len(answer) - 8)
 
 
@@ -111,7 +111,7 @@ class Base:
 
 
 def stored(server: Server) -> Counter[bytes]:
-    """How often each value is in the node's logs."""
+    """Count each value in the node's logs."""
     return Counter(value for log in server.world.logs.values() for value in log.values() if value is not None)
 
 
@@ -121,7 +121,7 @@ class WrongAnswerTests(Base, SynchronousTestCase):
     def test_every_kind(self) -> None:
         """If this failed, a broken node would hang a caller, show it a traceback of the codec, or eat its memory."""
 
-        def said(case: tuple[str, bool]) -> str:
+        def error_text(case: tuple[str, bool]) -> str:
             kind, hello = case
             client = self.connect(self.serve(says(WRONG[kind], hello)), **QUICK)
             with self.assertRaises(ClientError, msg=kind) as caught:
@@ -131,17 +131,17 @@ class WrongAnswerTests(Base, SynchronousTestCase):
 
         cases = [(kind, hello) for kind in WRONG for hello in (False, True)]
         with ThreadPoolExecutor(len(cases)) as pool:  # most of them wait for a timeout
-            for case, text in zip(cases, pool.map(said, cases), strict=True):
+            for case, text in zip(cases, pool.map(error_text, cases), strict=True):
                 self.assertRegex(text, "^NEB-3", str(case))
 
     def test_floods(self) -> None:
         """If this failed, a node could make the client hold as much as it likes to send."""
-        for length, most in ((0x7FFFFFFF, 16 << 20), (MAX_FRAME + 1, 16 << 20), (1 << 20, 32 << 20)):
+        for length, maximum in ((0x7FFFFFFF, 16 << 20), (MAX_FRAME + 1, 16 << 20), (1 << 20, 32 << 20)):
             flood = Flood(length)
             client = self.connect(self.serve(flood), **QUICK)
             self.assertRaises(ClientError, client.topics)
             client.close(0.1)
-            self.assertLess(flood.sent, most, f"taken of a frame of {length} bytes, with what sockets hold")
+            self.assertLess(flood.sent, maximum, f"taken of a frame of {length} bytes, with what sockets hold")
 
     def test_recovers(self) -> None:
         """If this failed, one bad answer would cost more than its connection: the next request would fail too."""
@@ -181,15 +181,15 @@ class LostAnswerTests(Base, SynchronousTestCase):
 
     def test_lost_and_late_answers(self) -> None:
         """If this failed, a retry after a lost or late answer would store a record twice, or tell a wrong offset."""
-        chance = random.Random(5)
+        rng = random.Random(5)
 
         def mischief(connection: socket.socket, request: wire.Request, answer: bytes) -> bool:
             if request.api_key != PRODUCE:
                 return False
-            roll = chance.random()
-            if roll < 0.3:
+            draw = rng.random()
+            if draw < 0.3:
                 raise ConnectionResetError
-            if roll < 0.4:
+            if draw < 0.4:
                 time.sleep(0.35)  # the client has given this connection up by now
             return False
 
@@ -200,12 +200,12 @@ class LostAnswerTests(Base, SynchronousTestCase):
             futures.append(client.publish_later("stars", None, str(number), partition=0))
             if number % 10 == 9:
                 futures[-1].result(60)
-        told = {future.result(60)["offset"]: b"%d" % number for number, future in enumerate(futures)}
+        acknowledged = {future.result(60)["offset"]: b"%d" % number for number, future in enumerate(futures)}
         values = server.world.logs["stars", 0].values()
-        self.assertEqual(dict(enumerate(values)), told)
+        self.assertEqual(dict(enumerate(values)), acknowledged)
 
     def test_never_answered(self) -> None:
-        """If this failed, a caller would wait for ever, or learn that a record is not stored although it is."""
+        """If this failed, a caller would wait indefinitely, or learn that a record is not stored although it is."""
         server = self.serve(no_answer)
         client = self.connect(server, request_timeout=0.2, delivery_timeout=0.5, retry_max=0.05)
         error: object = None
@@ -223,10 +223,10 @@ class ThreadTests(Base, SynchronousTestCase):
 
     def test_counted(self) -> None:
         """If this failed, threads that share a client would lose, double or mix up each other's records."""
-        server, chance = self.serve(), random.Random(9)
+        server, rng = self.serve(), random.Random(9)
 
         def mischief(_connection: socket.socket, request: wire.Request, _answer: bytes) -> bool:
-            if request.api_key == PRODUCE and chance.random() < 0.05:
+            if request.api_key == PRODUCE and rng.random() < 0.05:
                 raise ConnectionResetError
             return False
 
@@ -234,10 +234,10 @@ class ThreadTests(Base, SynchronousTestCase):
         client = self.connect(server, retry_max=0.05)
 
         def work(thread: int) -> dict[bytes, tuple[int, int]]:
-            told: dict[bytes, tuple[int, int]] = {}
+            acknowledged: dict[bytes, tuple[int, int]] = {}
 
             def note(name: str, where: Any) -> None:
-                told[name.encode()] = where["partition"], where["offset"]
+                acknowledged[name.encode()] = where["partition"], where["offset"]
 
             for turn in range(30):
                 names = [f"{thread}-{turn}-{n}" for n in range(6)]
@@ -248,7 +248,7 @@ class ThreadTests(Base, SynchronousTestCase):
                     note(name, where)
                 for name, future in zip(names[1:3], later, strict=True):
                     note(name, future.result(30))
-            return told
+            return acknowledged
 
         with ThreadPoolExecutor(8) as pool:
             told = {name: where for part in pool.map(work, range(8)) for name, where in part.items()}
@@ -280,7 +280,9 @@ class ThreadTests(Base, SynchronousTestCase):
         client.close(0.3)
         for thread in threads:
             thread.join(20)
-        self.assertEqual([type(each) in (ClientClosed, DeliveryUnknown) for each in failures], [True] * 4, failures)
+        self.assertEqual(
+            [type(failure) in (ClientClosed, DeliveryUnknown) for failure in failures], [True] * 4, failures
+        )
         for future in futures:
             self.assertIsInstance(future.exception(20), ClientClosed | DeliveryUnknown)
         self.assertRaises(ClientClosed, client.publish, "stars", "k", "v")
@@ -310,9 +312,9 @@ class DeferredTests(Base, TestCase):
     def client(self, server: Server, **settings: Any) -> Client:
         from twisted.internet import reactor
 
-        made = Client(reactor, *server.address, **settings)
-        self.addCleanup(made.close, timeout=0.5)
-        return made
+        client = Client(reactor, *server.address, **settings)
+        self.addCleanup(client.close, timeout=0.5)
+        return client
 
     async def test_every_kind(self) -> None:
         """If this failed, a broken node would leave a Deferred that never fires,
@@ -326,30 +328,30 @@ class DeferredTests(Base, TestCase):
 
     async def test_lost_answers(self) -> None:
         """If this failed, a retry after a lost answer would store a record twice, or tell a wrong offset."""
-        chance = random.Random(5)
+        rng = random.Random(5)
 
         def mischief(_connection: socket.socket, request: wire.Request, _answer: bytes) -> bool:
-            if request.api_key == PRODUCE and chance.random() < 0.4:
+            if request.api_key == PRODUCE and rng.random() < 0.4:
                 raise ConnectionResetError
             return False
 
         server = self.serve(mischief)
         client = self.client(server, retry_max=0.05)
-        told: dict[int, bytes] = {}
+        acknowledged: dict[int, bytes] = {}
         for turn in range(20):
             names = [f"{turn}-{n}" for n in range(5)]
             rows = await gatherResults([client.publish("stars", None, name, partition=0) for name in names])
-            told |= {where["offset"]: name.encode() for where, name in zip(rows, names, strict=True)}
-        self.assertEqual(dict(enumerate(server.world.logs["stars", 0].values())), told)
+            acknowledged |= {where["offset"]: name.encode() for where, name in zip(rows, names, strict=True)}
+        self.assertEqual(dict(enumerate(server.world.logs["stars", 0].values())), acknowledged)
 
     async def test_closed_with_publishes_in_flight(self) -> None:
         """If this failed, a Deferred would never fire when the client is closed under it."""
         client = self.client(self.serve(no_answer))
         waiting: list[Deferred[Any]] = [client.publish("stars", None, "v", partition=n % 2) for n in range(50)]
-        asked = client.topics()
+        pending = client.topics()
         await client.close(timeout=0.3)
-        for each in waiting:
-            await self.assertFailure(each, ClientClosed, DeliveryUnknown)
-        asked.addErrback(lambda why: why.trap(ClientClosed, TimedOut))
-        await asked
+        for deferred in waiting:
+            await self.assertFailure(deferred, ClientClosed, DeliveryUnknown)
+        pending.addErrback(lambda why: why.trap(ClientClosed, TimedOut))
+        await pending
         await self.assertFailure(client.publish("stars", "k", "v"), ClientClosed)

@@ -1,5 +1,4 @@
-"""Nodes that hang: their connections stay open, and nothing is answered.
-Producers, consumers and groups must soon go on elsewhere."""
+"""Nodes that keep their connections open but do not respond. Producers, consumers and groups must fail over soon."""
 
 from __future__ import annotations
 
@@ -81,8 +80,10 @@ class PublishTests(SynchronousTestCase):
         late = world.core.producer.publish("stars", None, b"slow", partition=0)
         self.assertEqual(world.result(late, 8.0), {"partition": 0, "offset": 1})
         self.assertEqual([r.api_key for _n, r in world.requests[before:]].count(PRODUCE), 1)
-        pulses = [each for (_address, lane), each in world.core.cluster._connections.items() if lane == PULSE]
-        self.assertTrue(pulses and all(each.closed is not None for each in pulses))
+        pulses = [
+            connection for (_address, lane), connection in world.core.cluster._connections.items() if lane == PULSE
+        ]
+        self.assertTrue(pulses and all(connection.closed is not None for connection in pulses))
 
 
 class ReadingTests(SynchronousTestCase):
@@ -98,10 +99,10 @@ class ReadingTests(SynchronousTestCase):
             world.freeze(1)
             for index in range(3):
                 world.core.producer.publish("stars", None, b"%d" % index, partition=index)
-            found: list[int] = []
-            while len(found) < 3:
-                found += [record.partition for record in world.call(reader.records(10, 30.0), 2 * SOON)]
-            self.assertEqual(sorted(found), [0, 1, 2])
+            offsets: list[int] = []
+            while len(offsets) < 3:
+                offsets += [record.partition for record in world.call(reader.records(10, 30.0), 2 * SOON)]
+            self.assertEqual(sorted(offsets), [0, 1, 2])
 
     def test_a_long_fetch(self) -> None:
         """If this failed, an idle consumer would take each wait of a long fetch for a stall, and probe its node,
@@ -147,19 +148,19 @@ class ReadingTests(SynchronousTestCase):
         the time to answer."""
         world = World()
         world.topic("stars", 1)
-        asked = world.loop.spawn(world.core.topics(world.core.deadline(None)))
+        pending = world.loop.spawn(world.core.topics(world.core.deadline(None)))
         world.loop.run(world.loop.now)
         world.loop.run(world.loop.now + 10.0)
-        self.assertEqual(world.result(asked), ["stars"])
+        self.assertEqual(world.result(pending), ["stars"])
 
     def test_a_change(self) -> None:
         """If this failed, creating a topic would take a request timeout when the node that was asked hangs."""
         world = World()
         world.call(world.core.nodes(world.core.deadline(None)))
-        asked: list[int] = []
+        requests: list[int] = []
 
         def create(request: wire.Request) -> dict[str, object]:
-            asked.append(1)
+            requests.append(1)
             world.topic("stars", 1)
             return {"topics": [{"name": "stars", "error_code": 0}]}
 
@@ -167,4 +168,4 @@ class ReadingTests(SynchronousTestCase):
         for number in (1, 2):
             world.freeze(number)
         world.call(world.core.admin.create("stars", world.core.deadline(None)), 2 * SOON)
-        self.assertEqual(asked, [1])
+        self.assertEqual(requests, [1])

@@ -77,10 +77,10 @@ class InboxTests(SynchronousTestCase):
         self.client.flush()
         self.assertEqual(self.host.core.producer.held, 0)
         logs = {
-            tp: [(*each[2:], each.timestamp == 1 << 40) for batch in log.batches for each in read_records(batch)]
+            tp: [(*record[2:], record.timestamp == 1 << 40) for batch in log.batches for record in read_records(batch)]
             for tp, log in self.world.logs.items()
         }
-        return [type(each.exception()) if each.exception(0) else each.result() for each in futures], logs
+        return [type(future.exception()) if future.exception(0) else future.result() for future in futures], logs
 
     def test_same_outcomes(self):
         """If this failed, the inbox would lose, repeat, reorder or change a record, or report another result."""
@@ -96,9 +96,9 @@ class InboxTests(SynchronousTestCase):
         with self.paused_core():
             futures = [(self.client.publish_later("stars", key, b""), self.later(bytes(100)))[0] for key in keys]
         expected = [self.client.publish("stars", key, "")["partition"] for key in keys]
-        self.assertEqual([each.result(60)["partition"] for each in futures], expected)
+        self.assertEqual([future.result(60)["partition"] for future in futures], expected)
         self.client.flush()
-        self.assertEqual([len(read_records(each)) for each in self.world.logs["one", 0].batches], [1, 10, 10, 10])
+        self.assertEqual([len(read_records(batch)) for batch in self.world.logs["one", 0].batches], [1, 10, 10, 10])
 
     def test_cost(self):
         """If this failed, one record per call would have become slower."""
@@ -106,7 +106,7 @@ class InboxTests(SynchronousTestCase):
         for key in (None, b"k"):
             with self.paused_core():
                 calls = calls_made(
-                    lambda: [self.client.publish_later(each, key, b"") for each in ("one", "stars") * 500], "nebula"
+                    lambda: [self.client.publish_later(topic, key, b"") for topic in ("one", "stars") * 500], "nebula"
                 )
                 calls += calls_made(self.host.inbox.take, "nebula")
             self.client.flush()
@@ -128,7 +128,7 @@ class InboxTests(SynchronousTestCase):
             pool.submit(program)
             waits.wait(60)
             self.assertEqual(len(futures), 10)
-        self.assertEqual([each.result(60)["offset"] for each in futures], list(range(1, 31)))
+        self.assertEqual([future.result(60)["offset"] for future in futures], list(range(1, 31)))
 
     def test_order_among_other_calls(self):
         """If this failed, a record would overtake an earlier call, such as the end of a transaction."""
@@ -146,13 +146,13 @@ class InboxTests(SynchronousTestCase):
         self.start()
         with self.paused_core():
             self.later(b"a")
-            for arguments, more in (
+            for arguments, extra in (
                 ((), {}),
                 (("one", b""), {}),
                 (("one", None, b"", 0), {}),
                 (("one", None, b""), {"x": 1}),
             ):
-                self.assertRaises(TypeError, self.client.publish_later, *arguments, **more)
+                self.assertRaises(TypeError, self.client.publish_later, *arguments, **extra)
         self.client.flush()
         self.assertEqual(self.stored(), [b"a"])
 
@@ -162,7 +162,7 @@ class InboxTests(SynchronousTestCase):
         turn, before = self.host.thread.turn, sys.gettrace()
 
         def trace(frame, event, _argument):
-            if event == "line" and next(lines) == at:
+            if event == "line" and next(lines) == interrupted_line:
                 turn.release()
                 self.client.flush()
                 turn.acquire()
@@ -170,17 +170,17 @@ class InboxTests(SynchronousTestCase):
                     raise KeyboardInterrupt
             return trace if frame.f_code.co_filename in (blocking.__file__, inbox.__file__) else None
 
-        for raises, more in ((False, {}), (False, {"at": None}), (True, {})):
-            for at in count():
+        for raises, extra in ((False, {}), (False, {"at": None}), (True, {})):
+            for interrupted_line in count():
                 lines, known = count(), len(self.stored())
                 with self.paused_core(), contextlib.suppress(KeyboardInterrupt):
                     self.later(b"a")
                     sys.settrace(trace)
-                    self.client.publish_later("one", None, b"b", **more)
+                    self.client.publish_later("one", None, b"b", **extra)
                 sys.settrace(before)
                 self.later(b"c").result(60)
                 self.assertIn(b"".join(self.stored()[known:]), (b"abc", b"ac") if raises else (b"abc",))
-                if next(lines) <= at:
+                if next(lines) <= interrupted_line:
                     break
 
     def test_fork_without_hooks(self):
@@ -200,7 +200,7 @@ class InboxTests(SynchronousTestCase):
         self.assertEqual(self.stored(), [b"child", b"parent"])
 
     def test_child_fails_the_futures_of_its_parent(self):
-        """If this failed, a child would wait for ever for a record in the inbox, or publish it again."""
+        """If this failed, a child would wait indefinitely for a record in the inbox, or publish it again."""
         self.start()
         self.patch(session, "_own_sessions", list)
         self.host.thread.turn.acquire()
@@ -209,7 +209,7 @@ class InboxTests(SynchronousTestCase):
         if not (child := os.fork()):
             try:
                 self.later(b"c").result(60)
-                os._exit(not all(isinstance(each.exception(0), MadeBeforeFork) for each in futures))
+                os._exit(not all(isinstance(future.exception(0), MadeBeforeFork) for future in futures))
             finally:
                 os._exit(2)
         self.assertEqual(os.waitpid(child, 0)[1], 0)

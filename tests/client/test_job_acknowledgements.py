@@ -61,7 +61,7 @@ class HandlerOutcomeTests(QueueCase):
         self.respond(apis.PRODUCE, produced(errors.TOPIC_AUTHORIZATION_FAILED, "stars-dead"))
         self.handler.fail(0, ValueError())
         self.fails(NotAuthorised, running)
-        self.assertEqual([each[:2] for each in self.acknowledged()], [(0, RELEASE)])
+        self.assertEqual([acknowledgement[:2] for acknowledgement in self.acknowledged()], [(0, RELEASE)])
 
     def test_retries_within_the_worker(self):
         """If this failed, an outage would use a delivery, or a broker without delays would be asked for one."""
@@ -73,7 +73,7 @@ class HandlerOutcomeTests(QueueCase):
             self.assertEqual((self.acknowledged(0.7), self.handler.started), ([], [0, 0]))
 
     def test_error_that_stops_the_worker_counts_as_a_delivery(self):
-        """If this failed, one job could end workers for ever."""
+        """If this failed, one job could end workers indefinitely."""
         for kind in (OSError, SystemExit):
             self.begin()
             running = self.work(errors=KeyError)
@@ -107,8 +107,10 @@ class SourceCase(QueueCase):
     def acquire(self, *offsets, slots=None, concurrency=None):
         """Start a source without handlers, and take these jobs from it."""
         options = SourceOptions(concurrency or len(offsets), None, 100, 1.0, slots=slots)
-        given = Consume(group="g", protocol="share")
-        self.source = self.world.call(self.core.job_source(["stars"], self.core.deadline(None), given, options))
+        consume_options = Consume(group="g", protocol="share")
+        self.source = self.world.call(
+            self.core.job_source(["stars"], self.core.deadline(None), consume_options, options)
+        )
         self.offer(*offsets)
         return list(iter(self.source.take, None))
 
@@ -191,7 +193,7 @@ class ConfirmationTests(SourceCase):
         self.assertIsInstance(self.source.error, CorruptRecords)
 
     def test_jobs_that_arrive_during_a_stop_are_released(self):
-        """If this failed, they would wait for their locks to expire, and lose an attempt."""
+        """If this failed, jobs that arrive during a stop would wait for their locks to expire, and lose an attempt."""
         self.acquire(concurrency=1)
         self.leaders.offered = [(0, 1)]
         self.run_until(lambda: not self.leaders.offered)
@@ -333,8 +335,10 @@ class SeveralLeaderTests(ScriptedCase):
         self.leaders = SharingLeaders(self.world)
         for number in range(4):
             self.append(b"job", partition=number)
-        given, options = Consume(group="g", protocol="share"), SourceOptions(4, None, 100, 1.0)
-        self.source = self.world.call(self.core.job_source(["stars"], self.core.deadline(None), given, options))
+        consume_options, options = Consume(group="g", protocol="share"), SourceOptions(4, None, 100, 1.0)
+        self.source = self.world.call(
+            self.core.job_source(["stars"], self.core.deadline(None), consume_options, options)
+        )
         self.run_until(lambda: self.source.backlog.ready == 4)
         self.items = sorted(iter(self.source.take, None), key=lambda item: item.record.partition)
 
@@ -344,16 +348,16 @@ class SeveralLeaderTests(ScriptedCase):
             self.source.settle(item, JobOutcome.FINISHED if finished else JobOutcome.RETURNED)
         self.source.stop()
         self.world.call(self.source.ended())
-        found = [(share.start, share.acquired_count) for share in self.leaders.shares.values()]
-        self.assertEqual((found, self.warnings("may run again")), ([(1, 0), (0, 0), (0, 0), (1, 0)], 0))
+        states = [(share.start, share.acquired_count) for share in self.leaders.shares.values()]
+        self.assertEqual((states, self.warnings("may run again")), ([(1, 0), (0, 0), (0, 0), (1, 0)], 0))
 
     def test_lost_session_spares_the_other_leader(self):
         """If this failed, jobs would start without their locks, or locked jobs would be skipped."""
         self.respond(apis.SHARE_ACKNOWLEDGE, DISCONNECT)
         self.source.settle(self.items[0], JobOutcome.RETURNED)
         self.world.run(0.3)
-        found = [self.source.start(item, self.world.loop.now) for item in self.items[1:]]
-        self.assertEqual(found, [True, False, True])
+        started = [self.source.start(item, self.world.loop.now) for item in self.items[1:]]
+        self.assertEqual(started, [True, False, True])
 
     def test_renewal_that_one_partition_refuses(self):
         """If this failed, a lock would count as renewed because that of another partition was."""

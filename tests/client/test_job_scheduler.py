@@ -1,4 +1,4 @@
-"""Which leader is asked for how many jobs, and when a job that was in a crash runs alone."""
+"""The number of jobs requested from each leader, and the isolation of a job that was involved in a crash."""
 
 from math import inf
 
@@ -46,7 +46,7 @@ class RecordingFetcher:
 class SlotTests(SynchronousTestCase):
     def fetches(self, fetcher, capacity, now=0.0):
         JobSlots(lambda: capacity).start_fetches([fetcher], now, WITH_OTHERS)
-        return [each[:3] for each in fetcher.fetches]
+        return [fetch[:3] for fetch in fetcher.fetches]
 
     def test_division_of_free_handlers(self):
         """If this failed, a worker would lock jobs that it cannot start, or wait at one leader for too long."""
@@ -104,7 +104,7 @@ class SlotTests(SynchronousTestCase):
                 session.has_backlog, session.requested, session.fetching = True, 0, False
             slots.start_fetches([fetcher], now, WITH_OTHERS)
             fetcher.readable[0].fetched_at = now
-        self.assertEqual([each[:2] for each in fetcher.fetches], [(0, 8), (0, 8), (1, 8)])
+        self.assertEqual([fetch[:2] for fetch in fetcher.fetches], [(0, 8), (0, 8), (1, 8)])
 
 
 class IsolationTests(SynchronousTestCase):
@@ -131,7 +131,7 @@ class IsolationTests(SynchronousTestCase):
         self.scheduler.pump_soon()
         self.world.run(0)
         self.assertEqual(self.world.bugs, [])
-        return tuple([each[1::2] for each in fetcher.fetches] for fetcher in self.fetchers)
+        return tuple([fetch[1::2] for fetch in fetcher.fetches] for fetcher in self.fetchers)
 
     def test_waits_for_all_other_work(self):
         """If this failed, a crash would also hit a job that is running, unacknowledged or being fetched."""

@@ -70,7 +70,7 @@ class BlockingTests(SynchronousTestCase):
                         offsets[number] = nebula.publish("stars", None, str(number), partition=0)["offset"]
                         armed.clear()
                 killer.join()
-                stored = [each.json() for each in nebula.consume("stars", 0, until_end=True)]
+                stored = [record.json() for record in nebula.consume("stars", 0, until_end=True)]
                 self.assertEqual(stored, sorted(set(stored)))
                 self.assertEqual([stored[offset] for offset in offsets.values()], list(offsets))
                 self.assertLess(len(offsets), 590)
@@ -99,8 +99,8 @@ class DeferredTests(DeferredCase):
             leader = await threads.deferToThread(cluster.leader_of, "stars", 0)
             await threads.deferToThread(cluster.kill, leader)
             running += [client.publish("stars", None, str(n), partition=0) for n in range(500, 1000)]
-            places = await defer.gatherResults(running)
-            self.assertEqual([place["offset"] for place in places], list(range(1, 1001)))
+            results = await defer.gatherResults(running)
+            self.assertEqual([row["offset"] for row in results], list(range(1, 1001)))
             reader = await client.consume("stars", 0, 1, until_end=True)
             self.assertEqual([record.value async for record in reader], [str(n).encode() for n in range(1000)])
             await client.close()

@@ -1,4 +1,4 @@
-"""Programs that fork, end, or are told to end, with clients that they have not closed."""
+"""Programs that fork, exit or get a signal while they have open clients."""
 
 from __future__ import annotations
 
@@ -55,16 +55,16 @@ class LifetimeCase(SynchronousTestCase):
         self.client = self.broker.client()
 
     def run_program(self, program: str) -> str:
-        ran = subprocess.run(
+        result = subprocess.run(
             [sys.executable, "-c", program, self.broker.bootstrap],
             capture_output=True,
             text=True,
             timeout=60,
             check=False,
         )
-        self.assertEqual(ran.returncode, 0, ran.stderr)
-        self.assertNotIn("stored", ran.stderr)  # as when records may be lost; that a node answers slowly may be said
-        return ran.stdout
+        self.assertEqual(result.returncode, 0, result.stderr)
+        self.assertNotIn("stored", result.stderr)  # as when records may be lost; that a node answers slowly may be said
+        return result.stdout
 
     def values(self, topic: str) -> list[str]:
         return [record.text() or "" for record in self.client.consume(topic, until_end=True)]
@@ -83,22 +83,24 @@ class LifetimeTests(LifetimeCase):
     """Each program is a process of its own, with a broker in this one."""
 
     def test_fork(self) -> None:
-        """Broken: workers of a server that was loaded before it forked would hang, lose records,
+        """If this failed, workers of a server that was loaded before it forked would hang, lose records,
         or store the parent's twice."""
-        said = self.run_program(FORK)
-        self.assertEqual(said.split("\n")[:2], ["the reader: NEB-3017", "True"])
+        output = self.run_program(FORK)
+        self.assertEqual(output.split("\n")[:2], ["the reader: NEB-3017", "True"])
         self.assertEqual(
             sorted(self.values("forks")), ["child", "child again", "parent", "parent again", "parent at last"]
         )
 
-    def test_nobody_takes_it(self) -> None:
-        """Broken: a program whose last records could not be sent would end as if all were well."""
-        ran = subprocess.run([sys.executable, "-c", NOBODY], capture_output=True, text=True, timeout=60, check=False)
-        self.assertIn("1 record not stored, and the result was never checked", ran.stderr)
+    def test_undeliverable_records(self) -> None:
+        """If this failed, a program whose last records could not be sent would end as if all were well."""
+        result = subprocess.run([sys.executable, "-c", NOBODY], capture_output=True, text=True, timeout=60, check=False)
+        self.assertIn("1 record not stored, and the result was never checked", result.stderr)
 
     def test_a_cluster_that_is_gone(self) -> None:
-        """Broken: after Ctrl-C `nebula demo --keep` waits half a minute for the nodes that it has just ended."""
+        """If this fails, after Ctrl-C `nebula demo --keep` waits half a minute for the nodes that it has just ended."""
         patient = NOBODY.replace("delivery_timeout=0.3", "delivery_timeout=600")
         program = f"{patient}from nebula.client.session import abandon_sessions\nabandon_sessions()\n"
-        ran = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=False)
-        self.assertEqual(ran.stderr, "")
+        result = subprocess.run(
+            [sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=False
+        )
+        self.assertEqual(result.stderr, "")

@@ -1,4 +1,4 @@
-"""The client says who it is, and what it makes of a broker's answers."""
+"""The client's authentication, and its handling of a broker's responses."""
 
 from __future__ import annotations
 
@@ -70,7 +70,8 @@ class LoginTests(SynchronousTestCase):
         return type(promise.error).__name__ if promise.error is not None else "well"
 
     def test_each_cause_has_its_error(self) -> None:
-        """Broken: a person with a wrong password, or none, sees a timeout and looks for the fault in the network."""
+        """If this fails, a person with a wrong password, or none,
+        sees a timeout and looks for the fault in the network."""
         alice: dict[str, Any] = {"user": "alice", "password": "secret"}
         self.assertEqual(self.outcome(Guarded(**alice)), "well")
         self.assertEqual(self.outcome(Guarded(user="alice", password="wrong")), "AuthenticationFailed")
@@ -82,7 +83,7 @@ class LoginTests(SynchronousTestCase):
         self.assertEqual(self.outcome(World(**alice)), "AuthenticationDisabled")
 
     def test_a_lost_connection_with_a_certificate(self) -> None:
-        """Broken: a client with a certificate stops for lack of credentials when it loses a new connection."""
+        """If this fails, a client with a certificate stops for lack of credentials when it loses a new connection."""
         anonymous, certified = Guarded(), Guarded()
         anonymous.secure = certified.secure = True
         probed: set[object] = set()
@@ -98,20 +99,21 @@ class LoginTests(SynchronousTestCase):
         self.assertEqual((self.outcome(anonymous), self.outcome(certified)), ("AuthenticationRequired", "well"))
 
     def test_wrong_while_a_node_is_down(self) -> None:
-        """Broken: a program tries its wrong password until all programs of its user on that machine have to wait."""
+        """If this fails, a program tries its wrong password until all programs of its user on that machine have to
+        wait."""
         world = Guarded(user="alice", password="wrong")
         world.down.add(world.nodes[1])
         self.assertEqual(self.outcome(world), "AuthenticationFailed")
         self.assertLessEqual(len(world._logins), 2, "once at each node that answers")
 
     def test_a_broker_that_asks_for_too_much(self) -> None:
-        """Broken: a broker can keep a client computing for seconds, at every connection."""
+        """If this fails, a broker can keep a client computing for seconds, at every connection."""
         self.assertEqual(connection.MAX_ITERATIONS, 100_000)
         self.patch(connection, "MAX_ITERATIONS", 5000)
         self.assertEqual(self.outcome(Guarded(5001, user="alice", password="secret")), "AuthenticationFailed")
 
     def test_again_before_the_end(self) -> None:
-        """Broken: a client loses its connections every hour, and the records on their way are sent twice."""
+        """If this fails, a client loses its connections every hour, and the records on their way are sent twice."""
         world = Guarded(lifetime_s=100, user="alice", password="secret")
         self.assertEqual(self.outcome(world), "well")
         world.run(300)
@@ -119,5 +121,5 @@ class LoginTests(SynchronousTestCase):
         self.assertEqual([count >= 3 for link, count in world.welcome.items() if link.open], [True])
 
     def test_the_password_is_not_shown(self) -> None:
-        """Broken: a password stands in the program's log, with the settings of its client."""
+        """If this fails, a password stands in the program's log, with the settings of its client."""
         self.assertNotIn("secret", repr(Guarded(user="alice", password="secret").core.settings))

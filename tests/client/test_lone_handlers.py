@@ -91,11 +91,11 @@ class LoneHandlerCase(SynchronousTestCase):
         worker.terminate()
         self.assertEqual(worker.wait(START_S), 0)
         self.assertNotIn("a bug in the client", self.log.with_name("errors").read_text())
-        runs, began = self.runs(), {}
+        runs, start_times = self.runs(), {}
         self.assertEqual(any(run[2] for run in runs), mode != "sync_each_job", "the handler's own requests")
-        for job, redelivered, _direct, at in runs:
-            self.assertTrue(began.setdefault(job, at) == at or redelivered, (mode, job))
-        return sorted(began[job] for job, count in Counter(run[0] for run in runs).items() if count > 1)
+        for job, redelivered, _direct, started_at in runs:
+            self.assertTrue(start_times.setdefault(job, started_at) == started_at or redelivered, (mode, job))
+        return sorted(start_times[job] for job, count in Counter(run[0] for run in runs).items() if count > 1)
 
     def restart_node(self):
         self.cluster.processes[self.leader].wait(START_S)
@@ -147,8 +147,8 @@ class InterruptionTests(LoneHandlerCase):
     def test_a_signal_handler_raises(self):
         """If this failed, an exception at any point of an exchange could hang the process, or lose a job."""
         self.fill()
-        places = "accepted_ranges", "send_next_jobs", "_flush", "has_input", "feed", "add_new_jobs", "_admit"
-        for name in places:
+        functions = "accepted_ranges", "send_next_jobs", "_flush", "has_input", "feed", "add_new_jobs", "_admit"
+        for name in functions:
             hook = f"lambda at, *_: at.f_code.co_name == {name!r} and signal.raise_signal(signal.SIGALRM)"
             self.assertEqual(self.start("asyncio", f"if count == 30: sys.setprofile({hook})").wait(START_S), 0)
         self.assertEqual(self.finish("asyncio", self.start("asyncio")), [])

@@ -1,4 +1,4 @@
-"""The core's loop and promises: what everything else in the client stands on."""
+"""The event loop and the promises of the client's core."""
 
 from __future__ import annotations
 
@@ -53,16 +53,16 @@ class LoopTests(SynchronousTestCase):
     def test_settled_once(self) -> None:
         """If this failed, a late answer would replace an error that was reported already, or be reported too."""
         promise: Promise[int] = self.loop.promise()
-        heard: list[Any] = []
-        promise.then(lambda settled: heard.append(settled.value()))
+        calls: list[Any] = []
+        promise.then(lambda settled: calls.append(settled.value()))
         promise.resolve(1)
         promise.resolve(2)
         promise.reject(ValueError())
-        self.assertEqual(heard, [])  # never inside `resolve`
+        self.assertEqual(calls, [])  # never inside `resolve`
         self.loop.run(10.0)
-        promise.then(lambda settled: heard.append(settled.value()))
+        promise.then(lambda settled: calls.append(settled.value()))
         self.loop.run(10.0)
-        self.assertEqual(heard, [1, 1])
+        self.assertEqual(calls, [1, 1])
 
     def test_coroutines(self) -> None:
         """If this failed, a coroutine would lose values, errors or time."""
@@ -86,7 +86,7 @@ class LoopTests(SynchronousTestCase):
         self.assertEqual(task.value(), 11.0)
 
     def test_cancel(self) -> None:
-        """If this failed, a cancelled call would go on, or not clean up."""
+        """If this failed, a cancelled call would continue, or not clean up."""
         cleaned: list[bool] = []
 
         async def work() -> None:
@@ -105,7 +105,7 @@ class LoopTests(SynchronousTestCase):
         self.assertEqual(cleaned, [True])
 
     def test_background(self) -> None:
-        """If this failed, a task nobody waits for would fail without a word."""
+        """If this failed, a task nobody waits for would fail silently."""
 
         async def fails() -> None:
             raise KeyError("nobody waits")

@@ -53,7 +53,7 @@ def readers(world: World) -> list[int]:
 class NearbyReplicasTests(SynchronousTestCase):
     """One consumer whose client names its rack."""
 
-    def test_it_reads_there(self) -> None:
+    def test_the_consumer_reads_from_the_nearby_replica(self) -> None:
         """If this failed, records would cross from zone to zone, which costs money, or be read twice."""
         world = filled(rack="north")
         nearby(world)
@@ -76,9 +76,9 @@ class NearbyReplicasTests(SynchronousTestCase):
         self.assertEqual(readers(world)[:2], [LEADER, LEADER])
         self.assertLess(len(readers(world)), 10)
 
-    def test_it_goes_back_to_the_leader(self) -> None:
-        """If this failed, a consumer would stop, or ask two nodes in turns for ever, when the replica nearby
-        lags, moves or dies."""
+    def test_the_consumer_returns_to_the_leader(self) -> None:
+        """If this failed, a consumer would stop, or ask two nodes in turns indefinitely,
+        when the replica nearby lags, moves or dies."""
         for refusal in (errors.OFFSET_NOT_AVAILABLE, errors.NOT_LEADER_OR_FOLLOWER, errors.OFFSET_OUT_OF_RANGE):
             world = filled(rack="north")
             nearby(world, refusal)

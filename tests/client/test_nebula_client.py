@@ -77,16 +77,16 @@ class ConsumeCase(SynchronousTestCase):
         """Two members read everything once between them, and when one leaves the other has it all."""
         with client(heartbeat_interval=0.3) as nebula:
             topic, group = self.filled(nebula, 60), fresh("group")
-            members = [nebula.consume(topic, group=group, **given) for given in members_given]
-            self.wait(members, lambda: sorted(len(each.assignment()) for each in members) == [1, 2])
+            members = [nebula.consume(topic, group=group, **options) for options in members_given]
+            self.wait(members, lambda: sorted(len(member.assignment()) for member in members) == [1, 2])
             members.pop().close()
             self.wait(members, lambda: len(members[0].assignment()) == 3)
             members[0].close()
 
     def wait(self, members: list[Records], done: Any) -> None:
         for _ in range(300):
-            for each in members:
-                each.poll(0.1)
+            for member in members:
+                member.poll(0.1)
             if done():
                 return
         raise AssertionError([each.assignment() for each in members])
@@ -95,7 +95,7 @@ class ConsumeCase(SynchronousTestCase):
 class ConsumeTests(ConsumeCase):
     """Reading back, by assignment and in groups."""
 
-    def test_what_was_published(self) -> None:
+    def test_published_records_are_unchanged(self) -> None:
         """If this failed, bytes, text, nulls, headers or times would come back as something else."""
         topic = fresh("content")
         with client() as nebula:
@@ -128,7 +128,7 @@ class ConsumeTests(ConsumeCase):
             self.assertRaises(NoSuchTopic, nebula.consume, topic, 99)
 
     def test_group_commits_and_goes_on(self) -> None:
-        """If this failed, a group would begin anew, or skip records, after a restart."""
+        """If this failed, a group would start over, or skip records, after a restart."""
         with client(heartbeat_interval=0.3) as nebula:
             topic, group = self.filled(nebula, 100), fresh("group")
             seen = []
@@ -154,7 +154,7 @@ class ConsumeTests(ConsumeCase):
         topic, group = fresh("jobs"), fresh("queue")
         with client() as nebula, client() as other:
             nebula.create_topic(topic, 3)
-            workers = [each.consume(topic, group=group, protocol="share") for each in (nebula, other)]
+            workers = [client.consume(topic, group=group, protocol="share") for client in (nebula, other)]
             values = {f"job {number}".encode() for number in range(60)}
             nebula.publish_many(topic, [(None, value) for value in sorted(values)])
             done: list[bytes] = []
@@ -172,7 +172,7 @@ class ConsumeTests(ConsumeCase):
 
             eventually("nothing is left", settled)
             info = nebula.describe_group(group)
-            read = {place for member in info.members for place in member.assignment}
+            read = {tp for member in info.members for tp in member.assignment}
             self.assertEqual((info.protocol, len(info.members), len(read)), ("share", 2, 3))
             workers.pop().close()
             (failing,) = workers

@@ -1,4 +1,4 @@
-"""When a worker uses NextJobs, and what it does with the acknowledgements that are not stored."""
+"""A worker's use of NextJobs, and its handling of acknowledgements that are not stored."""
 
 from twisted.internet.defer import Deferred
 

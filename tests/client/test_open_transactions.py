@@ -1,4 +1,4 @@
-"""When a transaction counts as hanging, and when an operator's abort is reported as done."""
+"""The detection of hanging transactions, and the result of an operator's abort."""
 
 from nebula.client.core.administration import open_transactions
 from nebula.client.core.administration.open_transactions import COORDINATORS, HANGING, OpenTransaction
@@ -122,7 +122,7 @@ class SeveralPartitionTests(ScriptedCase):
     def test_every_coordinator_is_asked(self):
         """If this failed, a healthy transaction of the second coordinator would be reported as hanging."""
         self.respond(apis.DESCRIBE_TRANSACTIONS, {}, described("PrepareAbort"), *[{}] * 20)
-        self.assertEqual([each.state for each in self.listed()], ["PrepareAbort"])
+        self.assertEqual([group.state for group in self.listed()], ["PrepareAbort"])
         self.world.logs[COORDINATORS, 1].leader = -1
         self.assertRaises(TimedOut, self.listed)
 
@@ -133,8 +133,10 @@ class SeveralPartitionTests(ScriptedCase):
         self.producers[1]["current_txn_start_offset"] = 5
         self.result(self.client.abort_transaction(hanging))
         markers = [body["markers"][0] for body in self.sent(apis.WRITE_TXN_MARKERS)]
-        self.assertCountEqual([each["topics"][0]["partition_indexes"] for each in markers], [[0], [2]])
-        found = {(each["transaction_result"], each["producer_epoch"], each["coordinator_epoch"]) for each in markers}
+        self.assertCountEqual([marker["topics"][0]["partition_indexes"] for marker in markers], [[0], [2]])
+        found = {
+            (marker["transaction_result"], marker["producer_epoch"], marker["coordinator_epoch"]) for marker in markers
+        }
         self.assertEqual(found, {(False, 4, 2)})
 
     def test_abort_needs_every_leader(self):

@@ -1,5 +1,4 @@
-"""Outages of the whole cluster: who reads without an end waits without an end,
-and only who set a limit gets the error."""
+"""Outages of the whole cluster: a consumer without a limit keeps waiting, and one with a limit gets an error."""
 
 from __future__ import annotations
 
@@ -29,11 +28,11 @@ def stop(world: World) -> None:
 
 
 class OutageTests(SynchronousTestCase):
-    """Nobody answers for a while."""
+    """No node responds for some time."""
 
     @in_tier("gate")
     def test_reading_goes_on(self) -> None:
-        """Broken: a program that reads without an end would die in an outage, or fill its log."""
+        """If this failed, a program that reads without an end would die in an outage, or fill its log."""
         world = filled()
         reader = consumer(world)
         drain(world, reader, 30)
@@ -50,7 +49,7 @@ class OutageTests(SynchronousTestCase):
 
     @in_tier("gate")
     def test_group_goes_on(self) -> None:
-        """Broken: a worker in a group would die in an outage, or not read again what it had not committed."""
+        """If this failed, a worker in a group would die in an outage, or not read again what it had not committed."""
         world, _server = world_of(partitions=1, heartbeat_interval=3.0)
         reader = member(world)
         take(world, reader, 10)
@@ -61,15 +60,15 @@ class OutageTests(SynchronousTestCase):
         self.assertFalse(waiting.done)
         world.down.clear()
         world.result(world.core.producer.publish("stars", None, "after"))
-        found = world.result(waiting)
-        while found[-1].value != b"after":
-            found += world.call(reader.records(10, None))
+        records = world.result(waiting)
+        while records[-1].value != b"after":
+            records += world.call(reader.records(10, None))
         world.run(10.0)
         self.assertEqual(len(world.log), 2, world.log)
         self.assertIn("group g", world.log[0])
 
-    def test_an_election_is_no_news(self) -> None:
-        """Broken: each change of a leader would write to the program's log."""
+    def test_an_election_is_not_logged(self) -> None:
+        """If this failed, each change of a leader would write to the program's log."""
         world = filled()
         reader = consumer(world)
         drain(world, reader, 30)
@@ -77,13 +76,13 @@ class OutageTests(SynchronousTestCase):
         world.run(60.0)
         self.assertEqual((world.log, reader.outage.error), ([], None))
 
-    def test_who_set_a_limit_gives_up(self) -> None:
-        """Broken: a program that reads up to the end, or set a limit, would hang in an outage."""
-        given: list[tuple[dict[str, Any], float]] = [({"end": "latest"}, 30.0), ({"give_up": 7.0}, 7.0)]
-        for more, limit in given:
+    def test_a_consumer_with_a_limit_gives_up(self) -> None:
+        """If this fails, a program that reads up to the end, or set a limit, would hang in an outage."""
+        cases: list[tuple[dict[str, Any], float]] = [({"end": "latest"}, 30.0), ({"give_up": 7.0}, 7.0)]
+        for extra, limit in cases:
             world = filled()
-            reader = consumer(world, **more)
-            drain(world, reader, 30 if "give_up" in more else 0)
+            reader = consumer(world, **extra)
+            drain(world, reader, 30 if "give_up" in extra else 0)
             stop(world)
             waiting = world.loop.spawn(reader.records(10, None))
             world.run(limit - 1)
@@ -91,7 +90,7 @@ class OutageTests(SynchronousTestCase):
             self.assertEqual(world.failure(waiting, 5.0), "ConnectionRefused")
 
     def test_deleted_topic(self) -> None:
-        """Broken: whoever reads a topic that was deleted would wait for ever without a word."""
+        """If this failed, whoever reads a topic that was deleted would wait indefinitely silently."""
         world = filled()
         reader = consumer(world)
         drain(world, reader, 30)
@@ -100,14 +99,14 @@ class OutageTests(SynchronousTestCase):
         self.assertEqual(world.failure(waiting), "NoSuchTopic")
 
     def test_wrong_address_in_a_group(self) -> None:
-        """Broken: a worker with a wrong address would wait for ever."""
+        """If this failed, a worker with a wrong address would wait indefinitely."""
         world = World()
         Coordinator(world)
         stop(world)
         self.assertEqual(world.failure(world.loop.spawn(member(world).records(1, None))), "ConnectionRefused")
 
-    def test_partitions_taken_away(self) -> None:
-        """Broken: a partition that another member reads now would count as lost for ever."""
+    def test_revoked_partitions(self) -> None:
+        """If this failed, a partition that another member reads now would count as lost indefinitely."""
         world = filled()
         world.topic("moons", 1)
         reader: Consumer = world.call(world.core.consumer(["stars", "moons"], world.core.deadline(None), Consume()))

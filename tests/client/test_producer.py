@@ -20,7 +20,7 @@ TIER = "quick"
 
 
 class PublishTests(SynchronousTestCase):
-    """Without trouble."""
+    """Publishing without faults."""
 
     def test_partition_and_offset(self) -> None:
         """If this failed, callers would not know where their record is."""
@@ -58,7 +58,7 @@ class PublishTests(SynchronousTestCase):
         world.result(world.core.producer.publish("stars", None, b""))
         world.topic("stars", 3)
         later = [world.core.producer.publish("stars", None, b"", partition=n) for n in (2, 1)]
-        self.assertEqual([world.result(each)["partition"] for each in later], [2, 1])
+        self.assertEqual([world.result(pending)["partition"] for pending in later], [2, 1])
         self.assertEqual(world.failure(world.core.producer.publish("stars", None, b"", partition=3)), "NoSuchTopic")
         world.topic("stars", 5)
         self.assertGreater(world.call(world.core.cluster.leader(TopicPartition("stars", 4), world.loop.now + 9)), 0)
@@ -96,7 +96,7 @@ class PublishTests(SynchronousTestCase):
             for _ in range(400)
         ]
         rows[300] = (None, b"to a new partition", (), None, 3)
-        found = []
+        outcomes = []
         for is_one_call in (True, False):
             world = World()
             world.topic("stars", 3)
@@ -110,8 +110,8 @@ class PublishTests(SynchronousTestCase):
             else:
                 promises = [producer.publish("stars", *row[:2], partition=row[4]) for row in rows]
                 results = [world.result(promise) for promise in promises]
-            found.append((results, [len(world.logs["stars", number].batches) for number in range(4)]))
-        self.assertEqual(*found)
+            outcomes.append((results, [len(world.logs["stars", number].batches) for number in range(4)]))
+        self.assertEqual(*outcomes)
 
     def test_created_on_first_use(self) -> None:
         """If this failed, publishing to a topic that nobody has heard of would not work at once."""
@@ -125,8 +125,8 @@ class PublishTests(SynchronousTestCase):
         world.on_request = create
         promise = world.core.producer.publish("new", "k", "v")
         self.assertEqual(world.result(promise)["offset"], 0)
-        asked = [r.body for _n, r in world.requests if r.api_key == METADATA]
-        self.assertTrue(asked[0]["allow_auto_topic_creation"])
+        bodies = [r.body for _n, r in world.requests if r.api_key == METADATA]
+        self.assertTrue(bodies[0]["allow_auto_topic_creation"])
 
     def test_created_slowly(self) -> None:
         """If this failed, a busy cluster would create a topic,
@@ -137,10 +137,10 @@ class PublishTests(SynchronousTestCase):
         def metadata(request: wire.Request) -> Any:
             if world.loop.now > ready:
                 world.topic("new")
-            answer = world._metadata(1, request.body)
-            for row in answer["topics"]:
+            response = world._metadata(1, request.body)
+            for row in response["topics"]:
                 row["error_code"] = 0 if row["partitions"] else errors.LEADER_NOT_AVAILABLE
-            return answer
+            return response
 
         world.answers[METADATA] = metadata
         self.assertEqual(world.result(world.core.producer.publish("new", "k", "v"))["offset"], 0)
@@ -164,8 +164,8 @@ class PublishTests(SynchronousTestCase):
         self.assertEqual(world.failure(world.core.producer.publish("nowhere", "k", "v")), "NoSuchTopic")
         self.assertLess(world.loop.now - before, 10)
         for timeout in (0.5, 4.0):  # shorter than what a topic is waited for
-            asked = world.loop.spawn(world.core.leader("nowhere", 0, world.loop.now + timeout))
-            self.assertEqual(world.failure(asked), "NoSuchTopic", "told as a time that is over")
+            pending = world.loop.spawn(world.core.leader("nowhere", 0, world.loop.now + timeout))
+            self.assertEqual(world.failure(pending), "NoSuchTopic", "told as a time that is over")
 
     def test_bad_records(self) -> None:
         """If this failed, a record that cannot be encoded would break the batch of others."""
@@ -260,23 +260,23 @@ class TroubleTests(SynchronousTestCase):
         """Random trouble for a while; whatever was acknowledged is there once, and in the order of its key."""
         world = World(seed=seed, delivery_timeout=60.0, request_timeout=1.0, linger=0.002)
         world.topic("stars", 4)
-        chance = world.chance
+        rng = world.chance
 
         def trouble(link: FakeLink, request: wire.Request) -> bool:
             number = link.address.port - 9000
-            roll = chance.random()
-            if request.api_key != PRODUCE or roll > 0.3:
+            draw = rng.random()
+            if request.api_key != PRODUCE or draw > 0.3:
                 return False
-            if roll < 0.1:
+            if draw < 0.1:
                 link.end()  # before it was carried out
-            elif roll < 0.2:
+            elif draw < 0.2:
                 world.body(number, request)
                 link.end()  # after it
-            elif roll < 0.25:
+            elif draw < 0.25:
                 link.answer(request, world.body(number, request), 0.2)
             else:
-                log = world.logs["stars", chance.randrange(4)]
-                log.leader, log.term = 1 + chance.randrange(3), log.term + 1
+                log = world.logs["stars", rng.randrange(4)]
+                log.leader, log.term = 1 + rng.randrange(3), log.term + 1
                 return False
             return True
 
@@ -284,7 +284,7 @@ class TroubleTests(SynchronousTestCase):
         promises = []
         for n in range(200):
             promises.append(world.core.producer.publish("stars", f"key{n % 7}", str(n)))
-            world.run(chance.random() * 0.02)
+            world.run(rng.random() * 0.02)
         world.on_request = lambda _link, _request: False
         for n, promise in enumerate(promises):
             where = world.result(promise)
@@ -308,7 +308,7 @@ class TroubleTests(SynchronousTestCase):
         self.lossy(0)
 
     def test_leader_dies(self) -> None:
-        """If this failed, publishing would not go on at another node."""
+        """If this failed, publishing would not continue at another node."""
         world = World()
         world.topic("stars", 1)
         world.result(world.core.producer.publish("stars", "k", "1"))
@@ -326,13 +326,13 @@ class TroubleTests(SynchronousTestCase):
 
     def test_a_node_that_knows_nobody(self) -> None:
         """If this failed, a node that has just started would make the client forget the cluster."""
-        asked = 0
+        calls = 0
 
         def lost(link: FakeLink, request: wire.Request) -> bool:
-            nonlocal asked
+            nonlocal calls
             if link.address.port != 9002 or request.api_key != METADATA:
                 return False
-            asked += 1
+            calls += 1
             link.answer(request, {"brokers": [], "controller_id": -1, "topics": []})
             return True
 
@@ -342,9 +342,9 @@ class TroubleTests(SynchronousTestCase):
             world.on_request = lost
             self.assertEqual(world.call(world.core.topics(world.loop.now + 5)), ["stars"])
             self.assertEqual(len(world.core.cluster.metadata.nodes), 3)
-        self.assertGreater(asked, 0)
+        self.assertGreater(calls, 0)
 
-    def test_nobody_there(self) -> None:
+    def test_no_node_at_the_address(self) -> None:
         """If this failed, a wrong address would be reported only after the delivery deadline, or without its cause."""
         world = World()
         for number in world.nodes:
@@ -405,9 +405,11 @@ class TroubleTests(SynchronousTestCase):
         retried = publish(1.0)
         world.run(0.5)
         promises = [retried, publish(1.0), publish(None), publish(None)]
-        self.assertEqual([world.failure(each) for each in promises], ["DeliveryUnknown", *["DeliveryTimeout"] * 3])
-        for each in promises:
-            self.assertIn("stars-0 is being restored", str(each.error))
+        self.assertEqual(
+            [world.failure(promise) for promise in promises], ["DeliveryUnknown", *["DeliveryTimeout"] * 3]
+        )
+        for member in promises:
+            self.assertIn("stars-0 is being restored", str(member.error))
 
     def test_a_timeout_names_the_missing_leader(self) -> None:
         """Without a quorum there is no producer ID either, and the request for one times out with the record."""
@@ -426,9 +428,9 @@ class TroubleTests(SynchronousTestCase):
             promises.append(world.core.publisher.one("stars", world.core.producer.prepared("k", "v"), 1.0))
             promises.append(world.core.producer.publish("stars", "k", "v"))
             world.run(0.1)
-        for each in promises:
-            self.assertEqual(world.failure(each), "DeliveryTimeout")
-            self.assertIn("stars-0 has no leader", str(each.error))
+        for promise in promises:
+            self.assertEqual(world.failure(promise), "DeliveryTimeout")
+            self.assertIn("stars-0 has no leader", str(promise.error))
 
     def test_too_large_together(self) -> None:
         """If this failed, a batch above the topic's limit would fail although each record is below it."""
@@ -450,10 +452,10 @@ class TroubleTests(SynchronousTestCase):
         with self.assertRaises(ClientError) as caught:
             world.result(world.core.producer.publish_many("stars", [(None, b"x"), (None, b"y" * 1000), (None, b"z")]))
         results = caught.exception.results or []
-        self.assertEqual([type(each).__name__ for each in results], ["dict", "RecordTooLarge", "dict"])
+        self.assertEqual([type(result).__name__ for result in results], ["dict", "RecordTooLarge", "dict"])
 
     def test_state_lost(self) -> None:
-        """If this failed, a broker that forgot the producer would end publishing for good."""
+        """If this failed, a broker that forgot the producer would end publishing permanently."""
         world = World()
         world.topic("stars", 1)
         for n in range(3):
@@ -464,7 +466,7 @@ class TroubleTests(SynchronousTestCase):
         self.assertEqual(world.producers, 2)
 
     def test_close(self) -> None:
-        """If this failed, callers would wait for ever on a closed client."""
+        """If this failed, callers would wait indefinitely on a closed client."""
         world = World()
         world.topic("stars", 1)
         promise = world.core.producer.publish("stars", "k", "1")

@@ -1,4 +1,4 @@
-"""Programs that end, or are told to end, with clients that they have not closed."""
+"""Programs that exit or get a signal while they have open clients."""
 
 from __future__ import annotations
 
@@ -91,43 +91,43 @@ class LifetimeTests(LifetimeCase):
     """Each program is a process of its own, with a broker in this one."""
 
     def test_end(self) -> None:
-        """Broken: what a short script publishes would be lost at its end, without a word;
-        so would that of its child processes."""
+        """If this failed, the records of a short script or of its child processes would be lost silently at its
+        exit."""
         self.run_program(ENDS)
         self.assertEqual(self.values("ends"), [str(number) for number in range(1000)])
         self.run_program(CHILDREN)
         self.assertEqual(sorted(self.values("children")), ["0", "1", "parent"])
 
     def test_stopped(self) -> None:
-        """Broken: each restart of a worker would stop its partitions for a session's time,
-        and what it has just published would be lost."""
+        """If this failed, each restart of a worker would stop its partitions for a session's time, and what it has just
+        published would be lost."""
         worker = self.start(WORKER)
         self.client.publish("orders", "k", "1")
         self.assertEqual(worker.stdout.readline(), "1\n")
-        began = time.monotonic()
+        started_at = time.monotonic()
         worker.terminate()
         self.assertEqual(worker.wait(), -signal.SIGTERM, "it ends as it would have without a client")
         self.assertEqual(self.client.describe_group("writers").members, [])
         self.assertEqual(self.client.group_lag("writers")[0].metadata, "")
         self.client.publish("orders", "k", "2")
         self.assertIn("2\n", iter(self.start(WORKER).stdout.readline, ""), "it may get the first one again")
-        self.assertLess(time.monotonic() - began, 500.0)
+        self.assertLess(time.monotonic() - started_at, 500.0)
         late = [self.start(LATE), self.start(THREADS)]
-        for each in late:
-            each.stdout.readline()
-            each.terminate()
-        for each in late:
-            each.wait()
+        for process in late:
+            process.stdout.readline()
+            process.terminate()
+        for process in late:
+            process.wait()
         self.assertEqual(sorted(self.values("late")), ["from a thread", "v"], "as a web server publishes")
 
     def test_a_twisted_worker_gets_sighup(self) -> None:
-        """Broken: a worker whose terminal is closed would not commit its finished records."""
+        """If this failed, a worker whose terminal is closed would not commit its finished records."""
         self.client.publish_many("orders", [("k", str(number)) for number in range(10)])
         self.run_program(HUNG_UP)
         self.assertEqual(sum(self.client.group_offsets("g").values()), 10)
 
     def test_a_twisted_server_stops(self) -> None:
-        """Broken: a web server that is stopped would store its last requests and answer none,
+        """If this failed, a web server that is stopped would store its last requests and answer none,
         so that their senders repeat them."""
         port = int(self.start(SERVER).stdout.readline())
         with socket.create_connection(("127.0.0.1", port), 30.0) as connection:

@@ -41,17 +41,17 @@ class ThrottleTests(SynchronousTestCase):
         return world
 
     def test_publish(self) -> None:
-        """Broken: the client would take the node for silent, and send the records again on a new connection:
+        """If this failed, the client would treat the node as silent, and send the records again on a new connection:
         they are stored twice."""
         world = self.world(15.0, PRODUCE, acks=1, delivery_timeout=60.0)
         for number in range(3):
             world.result(world.core.producer.publish("stars", None, b"%d" % number))
         self.assertEqual(world.logs["stars", 0].values(), [b"0", b"1", b"2"])
-        self.assertEqual([round(each - self.sent[0]) for each in self.sent], [0, 15, 30])
+        self.assertEqual([round(time_s - self.sent[0]) for time_s in self.sent], [0, 15, 30])
         self.assertEqual(world.bugs, [])
 
-    def test_what_was_on_its_way(self) -> None:
-        """Broken: requests that were sent before the client knew would be given up, and sent again."""
+    def test_requests_in_flight(self) -> None:
+        """If this failed, requests that were sent before the client knew would be given up, and sent again."""
         world = World(size=1)
         world.topic("stars", 1)
         held: list[tuple[FakeLink, wire.Request]] = []
@@ -65,11 +65,11 @@ class ThrottleTests(SynchronousTestCase):
         world.run(20.5)
         link, request = held[1]
         link.answer(request, world.body(1, request))
-        self.assertEqual([world.result(each)["offset"] for each in promises], [0, 1])
+        self.assertEqual([world.result(promise)["offset"] for promise in promises], [0, 1])
         self.assertEqual(len(held), 2)
 
     def test_fetch(self) -> None:
-        """Broken: a reader over its quota would go on asking, and an outage would be reported."""
+        """If this failed, a reader over its quota would keep asking, and an outage would be reported."""
         world = self.world(12.0, FETCH)
         world.result(world.core.producer.publish("stars", None, b"0"))
         reader = consumer(world)
@@ -79,7 +79,7 @@ class ThrottleTests(SynchronousTestCase):
         self.assertEqual((world.log, reader.outage.error), ([], None))
 
     def test_a_call_with_less_time(self) -> None:
-        """Broken: a call would hang for as long as its user is over the quota, whatever its own timeout."""
+        """If this failed, a call would hang for as long as its user is over the quota, whatever its own timeout."""
         world = self.world(30.0, CREATE_TOPICS)
         row = {"name": "moons", "error_code": errors.TOPIC_ALREADY_EXISTS, "error_message": None}
         world.answers[CREATE_TOPICS] = lambda _request: {"topics": [row]}
@@ -92,8 +92,8 @@ class WhomToAskTests(SynchronousTestCase):
     """Kafka with ZooKeeper: only the controller creates topics."""
 
     def test_controller(self) -> None:
-        """Broken: no topic could be created unless the client happened to be connected to the controller."""
-        world, asked = World(), []
+        """If this failed, no topic could be created unless the client happened to be connected to the controller."""
+        world, requests = World(), []
         world.topic("stars", 1)
         controller = 1
 
@@ -101,7 +101,7 @@ class WhomToAskTests(SynchronousTestCase):
             if request.api_key != CREATE_TOPICS:
                 return False
             number = link.address.port - 9000
-            asked.append(number)
+            requests.append(number)
             code = errors.NONE if number == controller else errors.NOT_CONTROLLER
             link.answer(request, {"topics": [{"name": "stars", "error_code": code, "error_message": None}]})
             return True
@@ -109,10 +109,10 @@ class WhomToAskTests(SynchronousTestCase):
         world.on_request = create
         world.call(world.core.topics(world.loop.now + 5))
         world.call(world.core.admin.create("stars", world.loop.now + 5))
-        self.assertEqual(asked, [1], "the answer to Metadata says who it is")
+        self.assertEqual(requests, [1], "the answer to Metadata says who it is")
         controller = 3  # nobody knows it yet
         world.call(world.core.admin.create("stars", world.loop.now + 5))
-        self.assertEqual((asked[1], asked[-1]), (1, 3))
+        self.assertEqual((requests[1], requests[-1]), (1, 3))
 
 
 class AgainTests(SynchronousTestCase):
@@ -135,7 +135,7 @@ class AgainTests(SynchronousTestCase):
         return left
 
     def test_a_server_error_passes(self) -> None:
-        """Broken: after one failure without a reason a partition would never be read again."""
+        """If this failed, after one failure without a reason a partition would never be read again."""
         world = filled()
 
         def change(body: Any, code: int) -> None:
@@ -145,7 +145,7 @@ class AgainTests(SynchronousTestCase):
         self.assertEqual(drain(world, consumer(world), 30), list(range(30)))
 
     def test_a_right_that_comes_later(self) -> None:
-        """Broken: a reader that may not read yet would have to be made anew when it may."""
+        """If this failed, a reader that may not read yet would have to be made again when it may."""
         world = filled()
 
         def change(body: Any, code: int) -> None:
@@ -158,14 +158,15 @@ class AgainTests(SynchronousTestCase):
         self.assertEqual(drain(world, reader, 30), list(range(30)))
 
     def test_offsets_that_a_transaction_changes(self) -> None:
-        """Broken: in a group with exactly-once members, a loop would end at a rebalance with "Kafka's error 88"."""
+        """If this failed, in a group with exactly-once members,
+        a loop would end at a rebalance with "Kafka's error 88"."""
         world = filled()
-        coordinator, asked = Coordinator(world), []
+        coordinator, requests = Coordinator(world), []
 
         def pending(link: FakeLink, request: wire.Request) -> bool:
-            if request.api_key != OFFSET_FETCH or len(asked) > 3:
+            if request.api_key != OFFSET_FETCH or len(requests) > 3:
                 return coordinator.request(link, request)
-            asked.append(request.body["require_stable"])
+            requests.append(request.body["require_stable"])
             row = {
                 "partition_index": 0,
                 "committed_offset": -1,
@@ -177,10 +178,10 @@ class AgainTests(SynchronousTestCase):
 
         world.on_request = pending
         self.assertEqual(drain(world, consumer(world, group="g"), 30), list(range(30)))
-        self.assertEqual(asked, [True] * 4)
+        self.assertEqual(requests, [True] * 4)
 
     def test_no_producer_id(self) -> None:
-        """Broken: who may not write would wait for 30 s, and then be told that a node is down."""
+        """If this failed, a user who may not write would wait for 30 s, and then be told that a node is down."""
         world = World(size=1)
         world.topic("stars", 1)
         refused = {"error_code": errors.CLUSTER_AUTHORIZATION_FAILED, "producer_id": -1, "producer_epoch": -1}
@@ -194,7 +195,7 @@ class AgainTests(SynchronousTestCase):
 class BadRecordTests(SynchronousTestCase):
     """A broker refuses a batch because of one of its records (KIP-467)."""
 
-    def publish(self, named: bool, code: int) -> tuple[World, list[str]]:
+    def publish(self, names_records: bool, code: int) -> tuple[World, list[str]]:
         world = World(size=1)
         world.topic("stars", 1)
 
@@ -210,7 +211,7 @@ class BadRecordTests(SynchronousTestCase):
                 "index": 0,
                 "error_code": code,
                 "base_offset": -1,
-                "record_errors": rows if named else [],
+                "record_errors": rows if names_records else [],
                 "error_message": "no",
             }
             link.answer(request, {"responses": [{"name": "stars", "partition_responses": [row]}]})
@@ -222,17 +223,17 @@ class BadRecordTests(SynchronousTestCase):
         world.run(5.0)
         self.assertEqual((world.core.producer.held, world.bugs), (0, []))
         self.assertEqual(world.logs["stars", 0].values(), [b"a", b"b", b"c", b"d", b"e", b"f"])
-        return world, ["" if each.error is None else str(each.error) for each in promises]
+        return world, ["" if promise.error is None else str(promise.error) for promise in promises]
 
     def test_only_they_fail(self) -> None:
-        """Broken: one caller's wrong time would make the records of all others fail,
+        """If this failed, one caller's wrong time would make the records of all others fail,
         with an error that is not about them."""
-        for named in (True, False):
+        for names_records in (True, False):
             for code, kind in (
                 (errors.INVALID_TIMESTAMP, "InvalidTimestamp"),
                 (errors.INVALID_RECORD, "RecordRefused"),
             ):
-                _world, told = self.publish(named, code)
+                _world, told = self.publish(names_records, code)
                 self.assertEqual([bool(each) for each in told], [False, False, True, False, False, False, True, False])
                 self.assertIn(kind, told[2])
-                self.assertIn("too young" if named else "no", told[2])
+                self.assertIn("too young" if names_records else "no", told[2])

@@ -85,25 +85,25 @@ class PublishTests(ScriptedCase):
         self.fails(raised.BufferFull, self.client.room(0.2))
         self.result(self.client.close(0.2))
         self.assertEqual(self.core.left, 3)
-        for each in pending:
-            self.fails(raised.ClientClosed, each)
+        for deferred in pending:
+            self.fails(raised.ClientClosed, deferred)
 
     def test_small_record_does_not_overtake_a_waiting_one(self):
         """If this failed, a full buffer would change the order of records."""
         self.begin(buffer_bytes=100)
         for value in ("a", "b" * 90, "c"):
             self.client.publish_later("stars", None, value)
-        for each in [self.publish(), self.client.publish_many("stars", PAIR)]:
-            self.fails(raised.BufferFull, each)
+        for pending in [self.publish(), self.client.publish_many("stars", PAIR)]:
+            self.fails(raised.BufferFull, pending)
         self.result(self.client.flush())
         self.assertEqual(self.values(), [b"a", b"b" * 90, b"c"])
 
     def test_each_invalid_record_gets_its_own_error(self):
         """If this failed, a refused record would be reported as stored, and a valid neighbor be dropped."""
-        named = [{"batch_index": index} for index in (2, 0, 4, -1)]
-        self.respond(apis.PRODUCE, produced(errors.INVALID_RECORD, record_errors=named))
-        error = self.fails(raised.RecordRefused, self.client.publish_many("stars", [(None, each) for each in "abcd"]))
-        self.assertEqual([each["offset"] for each in error.results[1::2]], [0, 1])
+        record_errors = [{"batch_index": index} for index in (2, 0, 4, -1)]
+        self.respond(apis.PRODUCE, produced(errors.INVALID_RECORD, record_errors=record_errors))
+        error = self.fails(raised.RecordRefused, self.client.publish_many("stars", [(None, value) for value in "abcd"]))
+        self.assertEqual([result["offset"] for result in error.results[1::2]], [0, 1])
         self.assertEqual(self.values(), [b"b", b"d"])
 
     def test_partitions_of_one_request_have_their_own_results(self):
@@ -112,10 +112,10 @@ class PublishTests(ScriptedCase):
         self.world.topic("other")
         self.result(self.client.topics())
         parts = produced(errors.NONE, "other", base_offset=7), DENIED, produced(errors.NONE, index=1, base_offset=9)
-        self.respond(apis.PRODUCE, {"responses": [each["responses"][0] for each in parts]})
+        self.respond(apis.PRODUCE, {"responses": [part["responses"][0] for part in parts]})
         denied, *stored = [self.client.publish(topic, None, "v", partition=n) for topic, n in self.world.logs]
         self.fails(raised.NotAuthorised, denied)
-        self.assertEqual([self.result(each)["offset"] for each in stored], [9, 7])
+        self.assertEqual([self.result(pending)["offset"] for pending in stored], [9, 7])
 
     def test_timeout_withdraws_only_the_records_of_its_call(self):
         """If this failed, a record would be stored after a DeliveryTimeout, or another call's record be lost."""
@@ -126,7 +126,7 @@ class PublishTests(ScriptedCase):
             first = self.client.publish_many("stars", PAIR)
             late, last = self.client.publish_many("stars", PAIR, timeout=0.001), self.publish()
             self.fails(raised.DeliveryTimeout, late)
-            self.assertEqual([each["offset"] for each in (*self.result(first), self.result(last))], [0, 1, 2])
+            self.assertEqual([row["offset"] for row in (*self.result(first), self.result(last))], [0, 1, 2])
             self.assertEqual((self.values(), self.core.producer.held), ([b"a", b"b", b"v"], 0))
 
     def test_close_counts_and_fails_records_that_wait_for_a_retry(self):
@@ -136,8 +136,8 @@ class PublishTests(ScriptedCase):
         pending = self.client.publish_many("stars", PAIR), self.client.publish("missing", None, "v")
         self.result(self.client.close(0.1))
         self.assertEqual(self.core.left, 3)
-        for each in pending:
-            self.fails(raised.ClientClosed, each)
+        for deferred in pending:
+            self.fails(raised.ClientClosed, deferred)
 
     def test_request_that_cannot_be_sent(self):
         """If this failed, a record that never left the client would be reported as sent, also with acks=0."""
@@ -262,7 +262,7 @@ class TransactionTests(ScriptedCase):
             self.assertRaises(raised.InvalidArgument, self.begin, **settings)
 
     def test_no_record_is_accepted_after_a_failure(self):
-        """If this failed, a fenced producer or a failed transaction would go on publishing."""
+        """If this failed, a fenced producer or a failed transaction would keep publishing."""
 
         async def program():
             async with self.client.transaction():
@@ -287,8 +287,8 @@ class TransactionTests(ScriptedCase):
         for count in (FAST_FROM - 1, FAST_FROM):
             for is_transactional in (False, True):
                 header = read_header(build([(None, b"", (), 0)] * count, 0, (7, 8, 9), is_transactional))
-                found = header.producer_id, header.producer_epoch, header.base_sequence, header.is_transactional
-                self.assertEqual(found, (7, 8, 9, is_transactional))
+                observed = header.producer_id, header.producer_epoch, header.base_sequence, header.is_transactional
+                self.assertEqual(observed, (7, 8, 9, is_transactional))
 
     def test_abort_returns_to_the_last_commit_of_each_partition(self):
         """If this failed, input would be skipped or processed twice, or be committed only together with output."""
@@ -299,7 +299,7 @@ class TransactionTests(ScriptedCase):
 
         def poll():
             self.world.run(0.6)
-            return sorted((each.partition, each.offset) for each in self.result(records.poll()))
+            return sorted((record.partition, record.offset) for record in self.result(records.poll()))
 
         self.begin(partitions=2)
         self.append(b"0")

@@ -44,19 +44,20 @@ class PublisherTests(SynchronousTestCase):
         self.assertEqual(last.value()["offset"], 2)
 
     def test_a_client_that_is_closed(self) -> None:
-        """If this failed, whoever waits for a record that was never taken would wait for ever."""
+        """If this failed, whoever waits for a record that was never taken would wait indefinitely."""
         promises = [self.publish(value) for value in (b"a" * 700, b"b" * 600, b"c" * 600)]
         self.world.core.close()
         self.assertEqual([self.world.failure(promise) for promise in promises], ["ClientClosed"] * 3)
 
-    def test_a_slip_meets_its_caller(self) -> None:
-        """If this failed, one publish with a wrong argument would stop all later ones, or keep its bytes for ever."""
+    def test_an_invalid_argument_fails_only_its_caller(self) -> None:
+        """If this failed, one publish with a wrong argument would stop all later ones,
+        or keep its bytes indefinitely."""
         self.publish(b"a" * 700)
         waits = self.publish(b"b" * 700)
         slip = self.publisher.one(5, self.producer.prepared(None, b"x"))  # type: ignore[arg-type]  # that is the slip
         good = self.publish(b"c")
         self.assertEqual(self.world.failure(slip), "InvalidRecord")
-        self.assertEqual([self.world.result(each)["offset"] for each in (waits, good)], [1, 2])
+        self.assertEqual([self.world.result(pending)["offset"] for pending in (waits, good)], [1, 2])
         self.assertRaises(InvalidRecord, self.producer.prepared, None, b"x", "1")
         self.assertEqual(self.producer.held, 0)
 
@@ -68,7 +69,7 @@ class PublisherTests(SynchronousTestCase):
         sent = self.publish(b"a" * 600, 0.5)
         self.world.run(0.1)
         waits, crowded = self.publish(b"b" * 100, 0.5), self.publish(b"c" * 600, 0.5)
-        kinds = [self.world.failure(each, 1.0) for each in (sent, waits, crowded)]
+        kinds = [self.world.failure(pending, 1.0) for pending in (sent, waits, crowded)]
         self.assertEqual(kinds, ["DeliveryUnknown", "DeliveryTimeout", "BufferFull"])
         self.world.silent.clear()
         self.world.run(60.0)
@@ -86,6 +87,6 @@ class PublisherTests(SynchronousTestCase):
         self.assertEqual(self.world.failure(many, 1.0), "InvalidRecord")
         assert many.error is not None
         self.assertEqual(
-            [type(each).__name__ for each in many.error.results], ["DeliveryTimeout"] * 3 + ["InvalidRecord"]
+            [type(result).__name__ for result in many.error.results], ["DeliveryTimeout"] * 3 + ["InvalidRecord"]
         )
         self.assertFalse(first.done)

@@ -30,7 +30,9 @@ class SetUpTests(QueueCase):
         self.world.run(0.5)
 
     def changes(self, api_key, field):
-        return [{each["name"]: each["value"] for each in body[field][0]["configs"]} for body in self.sent(api_key)]
+        return [
+            {config["name"]: config["value"] for config in body[field][0]["configs"]} for body in self.sent(api_key)
+        ]
 
     def test_new_group(self):
         """If this failed, letters would expire, lack their record, or be refused for their size."""

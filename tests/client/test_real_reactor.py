@@ -42,20 +42,20 @@ class DeferredCase(TestCase):
 
         nodes = cluster or shared("clients", settings=NO_GROUP_DELAYS)
         addresses = [nodes.client_address(name) for name in nodes.names]
-        made = Client(reactor, *addresses[0], seeds=addresses, heartbeat_interval=0.3, **settings)
-        self.addCleanup(made.close)
-        return made
+        client = Client(reactor, *addresses[0], seeds=addresses, heartbeat_interval=0.3, **settings)
+        self.addCleanup(client.close)
+        return client
 
 
 class DeferredTests(DeferredCase):
     """The Deferred client, used as a Twisted program uses it."""
 
     @in_tier("gate")
-    async def test_there_and_back(self) -> None:
+    async def test_round_trip(self) -> None:
         """If this failed, a Twisted program could not publish and read with real sockets."""
         client, topic = self.client(compression="lz4"), fresh("deferred")
-        places = await defer.gatherResults([client.publish(topic, f"k{n}", str(n)) for n in range(300)])
-        self.assertEqual(len({(place["partition"], place["offset"]) for place in places}), 300)
+        results = await defer.gatherResults([client.publish(topic, f"k{n}", str(n)) for n in range(300)])
+        self.assertEqual(len({(row["partition"], row["offset"]) for row in results}), 300)
         reader = await client.consume(topic, until_end=True)
         self.assertEqual({record.value async for record in reader}, {str(n).encode() for n in range(300)})
 

@@ -26,19 +26,19 @@ class RecreationTests(SynchronousTestCase):
     def recreate(self):
         self.admin.delete_topic("prices")
         self.admin.create_topic("prices", 1)
-        self.broker.client().publish_many("prices", [(None, each) for each in NEW])
+        self.broker.client().publish_many("prices", [(None, value) for value in NEW])
 
     def overtaken(self, **options):
         """A consumer that has read the old topic, and is paused while the new one grows beyond its offset."""
         records = self.client.consume("prices", timeout=60, **options)
-        self.assertEqual([each.text() for each in islice(records, 2)], ["old"] * 2)
+        self.assertEqual([record.text() for record in islice(records, 2)], ["old"] * 2)
         records.pause()
         self.recreate()
         return records
 
     def assert_reads_all(self, records):
         records.resume()
-        self.assertEqual([each.text() for each in islice(records, len(NEW))], NEW)
+        self.assertEqual([record.text() for record in islice(records, len(NEW))], NEW)
 
     def test_without_reset(self):
         """If this failed, a consumer would skip the first records of the new topic, or make its group skip them."""
@@ -79,9 +79,9 @@ class RecreationTests(SynchronousTestCase):
         """If this failed, a request that a proxy has delayed would delete the next topic of that name."""
         send, first = Connection.send, []
 
-        def delayed(connection, api_key, body, *more):
+        def delayed(connection, api_key, body, *extra):
             first.extend([body] if api_key == DELETE_TOPICS else [])
-            return send(connection, api_key, first[0] if api_key == DELETE_TOPICS else body, *more)
+            return send(connection, api_key, first[0] if api_key == DELETE_TOPICS else body, *extra)
 
         self.patch(Connection, "send", delayed)
         self.recreate()

@@ -1,4 +1,4 @@
-"""Which jobs count as redelivered after a change of leader."""
+"""The jobs that count as redelivered after a change of leader."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Refusals that share a Kafka error code are told apart by fields, whatever their wording."""
+"""Refusals that share a Kafka error code are distinguished by fields, not by their wording."""
 
 from nebula.client.core.connections import apis
 from nebula.errors import ClientError

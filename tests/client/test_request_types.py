@@ -51,6 +51,6 @@ class RequestTypeTests(SynchronousTestCase):
         path = Path(self.mktemp() + ".py").absolute()
         path.write_text(PROGRAM)
         output = subprocess.run([sys.executable, "-m", "mypy", path], cwd=ROOT, capture_output=True, text=True).stdout
-        found = {int(line.split(":")[1]) for line in output.splitlines() if ": error:" in line}
+        observed = {int(line.split(":")[1]) for line in output.splitlines() if ": error:" in line}
         wrong = {number for number, line in enumerate(PROGRAM.split("\n"), 1) if line.endswith("# wrong")}
-        self.assertEqual(found, wrong, output)
+        self.assertEqual(observed, wrong, output)

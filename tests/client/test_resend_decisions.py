@@ -1,4 +1,4 @@
-"""Which dead letters a resend trusts, and how far it commits, on simulated time."""
+"""The dead letters that a resend trusts, and the offsets that it commits, on simulated time."""
 
 from nebula.client.core.administration.acls import PATTERNS, Acl, acl_fields
 from nebula.client.core.connections import apis
@@ -108,7 +108,7 @@ class TrustTests(ResendCase):
             self.letters(b"b", topic=target)
             self.fails(NotAuthorised, self.resend(dry_run=True), "offset 1 of dead-0")
             filters = [
-                (each["resource_name_filter"], each["pattern_type_filter"]) for each in self.sent(apis.DESCRIBE_ACLS)
+                (body["resource_name_filter"], body["pattern_type_filter"]) for body in self.sent(apis.DESCRIBE_ACLS)
             ]
             self.assertEqual(filters, [(name, PATTERNS["match"]) for name in ("dead", "stars", "dead", "stars2")])
 

@@ -19,8 +19,11 @@ TIER = "gate"
 
 def values(client, topic):
     """A transaction's markers are written after its commit has returned, and hide its records until then."""
-    eventually("the markers", lambda: not any(each.state.startswith("Prepare") for each in client.open_transactions()))
-    return [each.text() for each in client.consume(topic, until_end=True)]
+    eventually(
+        "the markers",
+        lambda: not any(transaction.state.startswith("Prepare") for transaction in client.open_transactions()),
+    )
+    return [record.text() for record in client.consume(topic, until_end=True)]
 
 
 def add_letters(client, *letters):
@@ -69,7 +72,7 @@ class RepetitionTests(ResendCase):
         self.assertRaises(NoSuchTopic, resend, "dead", to="paymnts")
         self.assertRaises(InvalidArgument, resend, "dead", to="dead")
         self.assertEqual(resend("dead", to="payments"), Resent({"payments": 2}, 0))
-        self.assertEqual([values(self.client, each) for each in ("orders", "payments")], [[], ["a", "b"]])
+        self.assertEqual([values(self.client, record) for record in ("orders", "payments")], [[], ["a", "b"]])
 
     def test_an_interruption_and_an_overlap(self):
         """If this failed, a resend that stops after publishing, or that another one overtakes,
@@ -105,7 +108,7 @@ class PermissionTests(ResendCase):
         self.create_topics(self.admin)
 
     def allow(self, *rules):
-        self.admin.add_acls([Acl("User:bob", *each.split()) for each in rules])
+        self.admin.add_acls([Acl("User:bob", *rule.split()) for rule in rules])
 
     def test_letters_that_are_made_up(self):
         """If this failed, a consumer could have the administrator publish anything anywhere,
@@ -114,9 +117,9 @@ class PermissionTests(ResendCase):
         for topic in ("orders", "payments"):
             self.admin.publish(topic, None, "real")
         add_letters(self.admin, ("orders", "real", 0), ("orders", "made up", 0), ("payments", "real", 0))
-        for allowed, said, orders in (([], "offset 1 of dead-0", 2), (["orders"], "--allow payments", 3)):
+        for allowed, message, orders in (([], "offset 1 of dead-0", 2), (["orders"], "--allow payments", 3)):
             for dry_run in (True, False):
-                with self.assertRaisesRegex(NotAuthorised, said):
+                with self.assertRaisesRegex(NotAuthorised, message):
                     self.admin.resend_dead_letters("dead", allow=allowed, dry_run=dry_run)
             self.assertEqual([len(values(self.admin, each)) for each in ("orders", "payments")], [orders, 1])
         self.allow("write topic payments")
@@ -143,7 +146,7 @@ class WriterTests(SynchronousTestCase):
 
         def rules(text):
             rows = (each.split() for each in text.split(",") if each)
-            return [TopicRule(f"User:{who}", host, what, sign == "+") for sign, who, what, host in rows]
+            return [TopicRule(f"User:{user}", host, operations, sign == "+") for sign, user, operations, host in rows]
 
         for of_letters, of_target, expected in (
             ("", "", WriterAccess.WRITE),

@@ -69,7 +69,7 @@ class WaitingPlaceTests(QueueCase):
         ):
             self.fail_job(error, deliveries, **options)
             self.offer(1)
-            self.assertEqual((self.handler.started, [each.attempts for each in self.states]), ([0, 1], [attempts]))
+            self.assertEqual((self.handler.started, [state.attempts for state in self.states]), ([0, 1], [attempts]))
             self.stored.resolve(None)
             self.assertEqual(self.acknowledged(), [(0, ACCEPT, {})])
 
@@ -77,7 +77,7 @@ class WaitingPlaceTests(QueueCase):
         """If this failed, a job without a schedule would be accepted, or the broker would give it up."""
         self.fail_job(Retry(20))
         self.stored.reject(NotAuthorised("no ACL"))
-        self.assertEqual([each[:2] for each in self.acknowledged()], [(0, RELEASE)])
+        self.assertEqual([acknowledgement[:2] for acknowledgement in self.acknowledged()], [(0, RELEASE)])
         self.assertEqual(self.warnings("cannot wait in retry.g"), 1)
         for error, deliveries in ((Retry(1.2), 5), (Retry(1.2, count=False), 1)):
             self.fail_job(error, deliveries, tries=6)
@@ -122,7 +122,9 @@ class AttemptTests(QueueCase):
             events.clear()
             self.work(handle, around_attempt=each)
             self.assertEqual(events, ["of the program", 0, "of the program", 1, "failed"])
-            self.assertEqual([each[:2] for each in self.acknowledged()], [(0, ACCEPT), (1, RELEASE)])
+            self.assertEqual(
+                [acknowledgement[:2] for acknowledgement in self.acknowledged()], [(0, ACCEPT), (1, RELEASE)]
+            )
 
     def test_mistakes(self):
         """If this failed, a wrong argument would make a dead letter of each record, or let it pass as finished."""
@@ -137,7 +139,7 @@ class AttemptTests(QueueCase):
         ):
             self.begin()
             self.fails(InvalidArgument, self.work(handler, **options))
-            self.assertNotIn(ACCEPT, [each[1] for each in self.acknowledged()])
+            self.assertNotIn(ACCEPT, [acknowledgement[1] for acknowledgement in self.acknowledged()])
 
     def test_a_time_limit_is_logged_with_its_place(self):
         """If this failed, an error tracker would not learn of a dead letter, or not where its handler has hung."""
@@ -148,7 +150,7 @@ class AttemptTests(QueueCase):
         with capturedLogs() as events:
             self.work(hang, time_limit=1, tries=1)
             self.world.run(1.0)
-        (failure,) = (each["log_failure"] for each in events if each["log_level"] is LogLevel.error)
+        (failure,) = (event["log_failure"] for event in events if event["log_level"] is LogLevel.error)
         self.assertEqual((failure.type, extract_tb(failure.value.__traceback__)[-1].name), (TimeoutError, "hang"))
         self.assertIn(b"in hang", dict(self.stored("stars-dead")[0].headers)["dead.traceback"])
 
@@ -158,10 +160,10 @@ class AttemptTests(QueueCase):
         self.work(lambda _job: self.client.publish("stars", None, "bill"), time_limit=1, tries=1)
         self.world.run(2.5)
         self.assertEqual(self.warnings("while publishing was stalled"), 2)
-        self.assertEqual({each[1] for each in self.acknowledged(0)} & {ACCEPT, RELEASE}, set())
+        self.assertEqual({acknowledgement[1] for acknowledgement in self.acknowledged(0)} & {ACCEPT, RELEASE}, set())
 
     def test_a_group_of_another_kind(self):
-        """If this failed, a worker would wait for ever for a group that it can never join."""
+        """If this failed, a worker would wait indefinitely for a group that it can never join."""
         refusal = {"error_code": errors.GROUP_ID_NOT_FOUND, "error_message": "in any words"}
         self.always(apis.SHARE_HEARTBEAT, refusal)
         self.fails(InvalidGroup, self.work(print), "nebula group delete g")

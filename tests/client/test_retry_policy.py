@@ -118,5 +118,5 @@ class PlaceTests(SynchronousTestCase):
             ({}, FAILURE, 1, refused._replace(has_delivery=False), "WORKER"),
         ):
             attempt = NextAttempt(reason, pause, AttemptHistory(), 0.0, "")
-            found = choose_wait(RetryRules(**rules), attempt, limits)
-            self.assertIs(found, WaitingPlace[expected], (rules, reason, pause, limits))
+            observed = choose_wait(RetryRules(**rules), attempt, limits)
+            self.assertIs(observed, WaitingPlace[expected], (rules, reason, pause, limits))

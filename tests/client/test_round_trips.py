@@ -51,8 +51,8 @@ class Shape(NamedTuple):
     proto: str
 
 
-def logical(kind, name, **more):
-    return {"type": kind, "logicalType": name, **more}
+def logical(kind, name, **overrides):
+    return {"type": kind, "logicalType": name, **overrides}
 
 
 SCALARS = [
@@ -82,12 +82,12 @@ class Shapes:
 
     def record(self, fields):
         name = f"R{next(self.numbers)}"
-        members = {f"f{at}": each for at, each in enumerate(fields)}
-        cls = self.make_class(name, {key: each.hint for key, each in members.items()})
+        members = {f"f{index}": field for index, field in enumerate(fields)}
+        cls = self.make_class(name, {key: member.hint for key, member in members.items()})
         avro = {"type": "record", "name": name, "fields": [{"name": k, "type": v.avro} for k, v in members.items()]}
-        lines = (f"{each.proto} f{at} = {at + 1};" for at, each in enumerate(fields))
+        lines = (f"{field.proto} f{index} = {index + 1};" for index, field in enumerate(fields))
         self.messages.append(f"message {name} {{ {' '.join(lines)} }}")
-        return Shape(cls, st.builds(cls, **{key: each.values for key, each in members.items()}), avro, name)
+        return Shape(cls, st.builds(cls, **{key: member.values for key, member in members.items()}), avro, name)
 
     def nested(self, depth):
         return self.record([self.field(depth) for _ in range(self.draw(st.integers(1, 3)))])
@@ -103,8 +103,8 @@ class Shapes:
             return self.scalar() if kind == "scalar" else self.nested(depth - 1)
         field = self.draw(st.sampled_from(SCALARS[:-1]))
         twins = [self.record([field]) for _ in range(2)] + [self.nested(depth - 1)]
-        hint = reduce(or_, (each.hint for each in twins))
-        return Shape(hint, st.one_of(each.values for each in twins), [each.avro for each in twins], "")
+        hint = reduce(or_, (twin.hint for twin in twins))
+        return Shape(hint, st.one_of(twin.values for twin in twins), [twin.avro for twin in twins], "")
 
     def field(self, depth):
         hint, values, avro, proto = shape = self.item(depth)
@@ -140,8 +140,8 @@ class RoundTrips:
             self.assertEqual(codec.decode(codec.encode(codec.decode(written)), shape.hint), value)
             if kind == "AVRO":
                 plain = fastavro.schemaless_reader(BytesIO(written[5:]), shape.avro, return_named_type=True)
-                fastavro.schemaless_writer(theirs := BytesIO(), shape.avro, plain)
-                self.assertEqual(codec.decode(written[:5] + theirs.getvalue(), shape.hint), value)
+                fastavro.schemaless_writer(reference := BytesIO(), shape.avro, plain)
+                self.assertEqual(codec.decode(written[:5] + reference.getvalue(), shape.hint), value)
             if kind == "JSON":
                 self.assertEqual(record_of(encoded(value, "value")).json(shape.hint), value)
 
@@ -235,7 +235,9 @@ class AnnotationTests(SynchronousTestCase):
             cls = make_dataclass("Holder", [("value", hint)])
             with self.assertRaisesRegex(ValueError, f"value.value has the type {name}, .*pydantic"):
                 record_of(b'{"value": {"x": 1}}').json(cls)
-        self.assertEqual([check_target(each) for each in (point, Event | None, Any, dict, date)], [False] + [True] * 4)
+        self.assertEqual(
+            [check_target(target) for target in (point, Event | None, Any, dict, date)], [False] + [True] * 4
+        )
 
     def test_generic_classes(self):
         """If this failed, the body of an `Envelope[Event]` would be a dict, and a date in it a string."""
@@ -265,7 +267,7 @@ class AnnotationTests(SynchronousTestCase):
         for container in (Collection, Iterable, MutableSequence):
             self.check(container[date], [day])
 
-    def test_classes_that_cannot_be_told_apart(self):
+    def test_indistinguishable_classes(self):
         """If this failed, one kind of job would run as another, or distinct classes would be refused."""
         delete, welcome = (make_dataclass(name, [("user", int)]) for name in ("Delete", "Welcome"))
         record = Message("t", 0, 0, 0, None, encoded(welcome(7), "value"), ())

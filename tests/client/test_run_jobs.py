@@ -1,4 +1,4 @@
-"""`run_jobs`, and what a worker makes of a handler's errors, on simulated time."""
+"""`run_jobs` and a worker's treatment of a handler's errors, on simulated time."""
 
 import json
 import ssl
@@ -80,8 +80,8 @@ class RunJobsTests(QueueCase):
             self.append(b"job", headers=state.headers(()))
             self.client.run_jobs((seen := []).append, "stars", group="g")
             self.offer(5)
-            found = [each[:2] for each in self.acknowledged(61) if each[1] != RENEW]
-            self.assertEqual((seen, found), ([], [(5, expected)]))
+            observed = [acknowledgement[:2] for acknowledgement in self.acknowledged(61) if acknowledgement[1] != RENEW]
+            self.assertEqual((seen, observed), ([], [(5, expected)]))
         self.assertEqual(stored, [("mails", state)])
 
     def test_mistakes(self):
@@ -116,7 +116,7 @@ class FailureTests(GroupCase):
             self.assertEqual((9 - len(handler.left), self.outcome()), (attempts, (1, 1)), error)
 
     def test_a_missing_topic_is_no_outage(self):
-        """If this failed, a job that publishes to a wrong topic would be retried for ever, and block its key."""
+        """If this failed, a job that publishes to a wrong topic would be retried indefinitely, and block its key."""
         for publishing, options in (({}, {}), ({"timeout": 0.3}, {}), ({}, {"time_limit": 0.3})):
             self.begin(topic_wait=1)
             running = self.work(
@@ -129,14 +129,12 @@ class FailureTests(GroupCase):
         """If this failed, `attempt` would disagree with `tries`."""
         fail, seen = raising(OSError(), Retry(0, count=False), ConnectionRefused(), OSError()), []
         self.result(self.work(lambda record: seen.append(record) or fail(record)))
-        self.assertEqual([(each.attempt, each.deliveries) for each in seen], [(n, None) for n in (1, 2, 2, 2, 3)])
+        self.assertEqual([(job.attempt, job.deliveries) for job in seen], [(n, None) for n in (1, 2, 2, 2, 3)])
 
     def test_the_hook_runs_between_the_letter_and_the_commit(self):
         """If this failed, a program would not learn of a final failure, or learn of one that was not stored."""
         calls, done, error = [], Deferred(), OSError()
-        running = self.work(
-            raising(OSError(), error), tries=2, on_dead_letter=lambda *given: calls.append(given) or done
-        )
+        running = self.work(raising(OSError(), error), tries=2, on_dead_letter=lambda *args: calls.append(args) or done)
         self.world.run(2)
         self.assertEqual(([(record.attempt, last) for record, last in calls], self.outcome()), ([(2, error)], (0, 1)))
         done.callback(None)

@@ -1,4 +1,4 @@
-"""When the client sends its credentials, and when it believes that it is authenticated."""
+"""The conditions under which the client sends its credentials and considers itself authenticated."""
 
 from base64 import b64encode
 
@@ -68,7 +68,7 @@ class SaslTests(ScriptedCase):
         """If this failed, a client without TLS would send its password in plaintext."""
         for tls, expected in ((None, False), (object(), True)):
             networks = IOThread(tls), ReactorHost(Clock(), [], Settings(), BrokerEndpoints(None, tls))
-            self.assertEqual([each.secure for each in networks], [expected] * 2)
+            self.assertEqual([network.secure for network in networks], [expected] * 2)
 
     def test_refused_mechanism_gets_no_credentials(self):
         """If this failed, a password would be sent to a broker that has not asked for it."""

@@ -39,8 +39,8 @@ class ScheduleTests(ScriptedCase):
     def test_due_time_is_never_early(self):
         """If this failed, a record could be delivered before its time."""
         now, tick = datetime.fromtimestamp(NOW_S, UTC), timedelta(microseconds=1)
-        for at, later_ms in ((now, 0), (now + tick, 1), (NOW_S, 0), (NOW_S + 0.0001, 1), (timedelta(), 1), (tick, 2)):
-            self.assertEqual(due_ms(at, NOW_MS), NOW_MS + later_ms, at)
+        for due, later_ms in ((now, 0), (now + tick, 1), (NOW_S, 0), (NOW_S + 0.0001, 1), (timedelta(), 1), (tick, 2)):
+            self.assertEqual(due_ms(due, NOW_MS), NOW_MS + later_ms, due)
         for text, later_ms in (("1s", 1001), (f"@{NOW_S}", 0), (f"@{NOW_MS}", 0), (now.isoformat(), 0)):
             self.assertEqual(due_ms_of_text(text, NOW_MS), NOW_MS + later_ms, text)
         for text in ("20270101", "@5", "soon"):
@@ -59,8 +59,8 @@ class ScheduleTests(ScriptedCase):
 
     def test_invalid_schedules(self):
         """If this failed, a record would be acknowledged that is not delivered as the program means it."""
-        for at in (60, NOW_MS, float("nan"), True, "10m", timedelta(days=9_000_000), None):
-            self.fails(raised.InvalidArgument, self.schedule(at=at, schedule_id="id"))
+        for due in (60, NOW_MS, float("nan"), True, "10m", timedelta(days=9_000_000), None):
+            self.fails(raised.InvalidArgument, self.schedule(at=due, schedule_id="id"))
         for options in ({"timestamp_ms": NOW_MS}, {"schedule_id": ""}, {"schedule_id": "x" * (MAX_ID_BYTES + 1)}):
             self.fails(raised.InvalidArgument, self.schedule(**options))
         for topic in (TOPIC, "x" * (MAX_TARGET_LENGTH + 1)):
@@ -86,9 +86,9 @@ class ScheduleTests(ScriptedCase):
     def test_invalid_rules(self):
         """If this failed, a rule would be sent that never matches, or that each start of a program adds again."""
         for options in (
-            *({"every": each} for each in (0, 0.5, -1, True, "1h", float("nan"), float("inf"), timedelta(40_000))),
-            *({"cron": each} for each in ("", 5, "0 0 30 2 *", "* * * * * *")),
-            *({"cron": "@daily", "zone": each} for each in ("", "Berlin", 1, timezone(timedelta(hours=1)))),
+            *({"every": every} for every in (0, 0.5, -1, True, "1h", float("nan"), float("inf"), timedelta(40_000))),
+            *({"cron": cron} for cron in ("", 5, "0 0 30 2 *", "* * * * * *")),
+            *({"cron": "@daily", "zone": zone} for zone in ("", "Berlin", 1, timezone(timedelta(hours=1)))),
             {"zone": "UTC"},
             {"zone": "UTC", "every": 5},
             {"cron": "@daily", "every": 5},
@@ -104,8 +104,10 @@ class ScheduleTests(ScriptedCase):
             ("NEB-1111 in any words", raised.UnsupportedByBroker),
             ("full", raised.RecordRefused),
         ):
-            named = [{"batch_index": 0, "batch_index_error_message": reason}]
-            refusal = produced(errors.INVALID_RECORD, TOPIC, record_errors=named, error_message=f"record 0: {reason}")
+            record_errors = [{"batch_index": 0, "batch_index_error_message": reason}]
+            refusal = produced(
+                errors.INVALID_RECORD, TOPIC, record_errors=record_errors, error_message=f"record 0: {reason}"
+            )
             self.respond(apis.PRODUCE, refusal, refusal)
             self.fails(kind, self.schedule(schedule_id="id", every=5))
             recurring, single = self.schedule(schedule_id="id", every=5), self.schedule()
@@ -132,8 +134,8 @@ class ScheduleTests(ScriptedCase):
         missing, refusal = one_row(errors.UNKNOWN_TOPIC_OR_PARTITION), config_response("", '{"error": {"text": "no"}}')
         report = config_response("", json.dumps([row | {"error": "gone", "next": []}]))
         self.respond(apis.DESCRIBE_CONFIGS, missing, report, missing, missing, refusal)
-        (found,) = self.result(self.client.schedules("t"))
-        self.assertEqual((found.state, found.pending, found.due, found.error), ("failing", 3, 2, "gone"))
+        (status,) = self.result(self.client.schedules("t"))
+        self.assertEqual((status.state, status.pending, status.due, status.error), ("failing", 3, 2, "gone"))
         self.fails(raised.NoSuchTopic, self.client.schedules("t"))
         self.fails(raised.InvalidRequest, self.client.schedules("t"))
 

@@ -1,4 +1,4 @@
-"""When a batch keeps its producer ID and sequence number, and when it gets new ones."""
+"""The conditions under which a batch keeps its producer ID and sequence number."""
 
 from nebula.client.core.connections import apis
 from nebula.errors import DeliveryTimeout, DeliveryUnknown, NotAuthorised
@@ -27,7 +27,7 @@ class SequenceTests(ScriptedCase):
     def test_retries_keep_their_numbers(self):
         """If this failed, a broker could not recognize a repeated batch."""
         self.respond(apis.PRODUCE, RETRIABLE)
-        self.assertEqual([self.result(each)["offset"] for each in self.publish("ab")], [0, 1])
+        self.assertEqual([self.result(pending)["offset"] for pending in self.publish("ab")], [0, 1])
         self.assertEqual(self.numbers(), [(1, 0), (1, 1)] * 2)
 
     def test_new_id_only_after_all_old_batches_are_resolved(self):

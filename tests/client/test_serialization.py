@@ -141,10 +141,10 @@ class ValueTests(SynchronousTestCase):
         for message, data in ((None, b"\0"), ("Blob", b"\2\2"), ("shop.Order.Line", b"\4\0\0")):
             self.assertEqual(Codec("PROTOBUF", PROTO, message).encode({})[5:], data)
 
-    def test_what_does_not_fit(self) -> None:
+    def test_values_that_do_not_match_the_schema(self) -> None:
         """If this failed, a value would be stored rounded or incomplete, or the error would not name the field."""
         avro, protobuf, plain = Codec("AVRO", AVRO), Codec("PROTOBUF", PROTO), vars(ORDER)
-        for codec, value, said in (
+        for codec, value, message in (
             (avro, plain | {"total": Decimal("0.001")}, "value.total is 0.001"),
             (avro, plain | {"total": Decimal("1E+28")}, "precision 30"),
             (avro, plain | {"total": 0.5}, "type decimal"),
@@ -161,7 +161,7 @@ class ValueTests(SynchronousTestCase):
             (Codec("JSON", JSON_SCHEMA), {"lines": [{"count": "1"}]}, "value.lines[0].count"),
             (Codec("JSON", {"$ref": "elsewhere.json"}), {}, "not among its references"),
         ):
-            self.assertIn(said, str(self.assertRaises(InvalidRecord, codec.encode, value)))
+            self.assertIn(message, str(self.assertRaises(InvalidRecord, codec.encode, value)))
 
     def test_two_spellings_of_a_key(self) -> None:
         """If this failed, one of two values would be lost without an error,
@@ -231,9 +231,9 @@ class ValueTests(SynchronousTestCase):
     def test_json_numbers(self) -> None:
         """If this failed, another producer's JSON number would be rounded or refused on its way into a Decimal."""
         data, into = b"[1.234567890123456789, 19.90, 0.5, [0.5]]", tuple[Decimal, Decimal, float, Any]
-        for found in (record_of(data).json(into), Codec("JSON", {}).decode(bytes(5) + data, into)):
-            self.assertEqual((str(found[0]), str(found[1])), ("1.234567890123456789", "19.90"))
-            self.assertEqual((type(found[2]), type(found[3][0])), (float, float))
+        for model_value in (record_of(data).json(into), Codec("JSON", {}).decode(bytes(5) + data, into)):
+            self.assertEqual((str(model_value[0]), str(model_value[1])), ("1.234567890123456789", "19.90"))
+            self.assertEqual((type(model_value[2]), type(model_value[3][0])), (float, float))
 
     def test_typed_dicts_and_sets(self) -> None:
         """If this failed, a typed dict would keep JSON's types or be refused, or a set could not be published."""
@@ -250,10 +250,10 @@ class ValueTests(SynchronousTestCase):
     def test_one_warning_for_a_member_of_another_type(self) -> None:
         """If this failed, a handler would get text for a number without a warning, or each record would cause one."""
         priced = TypedDict("priced", {"cents": int, "count": int})  # noqa: UP013
-        named = TypedDict("named", {"cents": str, "count": int})  # noqa: UP013
+        typed_dict = TypedDict("named", {"cents": str, "count": int})  # noqa: UP013
         with TestCase().assertNoLogs("nebula.client"):
             record_of(b'{"cents": 19, "added": "x"}').json(priced)
-            record_of(b'{"cents": "19", "count": 3}').json(priced | named)
+            record_of(b'{"cents": "19", "count": 3}').json(priced | typed_dict)
         with TestCase().assertLogs("nebula.client") as logs:
             for _ in range(3):
                 self.assertEqual(record_of(b'{"cents": "19", "count": 3}').json(priced), {"cents": "19", "count": 3})
@@ -276,12 +276,12 @@ class ValueTests(SynchronousTestCase):
         self.assertEqual(
             instance_of(dict[int, tuple[date, Literal["a"]]], {"1": ["2026-01-02", "a"]}), {1: (date(2026, 1, 2), "a")}
         )
-        for value, said in (
+        for value, message in (
             (b'{"count": 1}', "'sku'"),
             (b'{"sku": "a", "count": "1"}', "value.count is '1'"),
             (b"null", "None"),
         ):
-            with self.assertRaisesRegex(ValueError, f"orders-3, offset 9: .*{said}"):
+            with self.assertRaisesRegex(ValueError, f"orders-3, offset 9: .*{message}"):
                 record_of(value).json(Line)
         self.assertIn("client.decode", str(self.assertRaises(ValueError, record_of(b"\0\0\0\0\1T").json)))
 

@@ -133,8 +133,8 @@ class ModelTests(RoundTrips, SynchronousTestCase):
             model = self.make_class("M", {"f": hint})
             self.assertEqual(codec.decode(codec.encode(model(f=value)), model), model(f=value))
         self.assertRaises(InvalidRecord, codec.encode, self.make_class("M", {"f": SecretStr})(f=SecretStr("s")))
-        found = record_of(b'{"f": [1.234567890123456789]}').json(self.make_class("M", {"f": list[Decimal]}))
-        self.assertEqual(found.f, [Decimal("1.234567890123456789")])
+        model_value = record_of(b'{"f": [1.234567890123456789]}').json(self.make_class("M", {"f": list[Decimal]}))
+        self.assertEqual(model_value.f, [Decimal("1.234567890123456789")])
         self.assertRaises(ValueError, record_of(b'["x"]').json, TypeAdapter(list[int]))
 
 
@@ -149,13 +149,13 @@ class OwnOutputTests(SynchronousTestCase):
         by_name = create_model("M", __config__=ConfigDict(populate_by_name=True), **both_ways)(a="x", b="y")
         self.assertRaisesRegex(InvalidRecord, "value.a would be read from b", encoded, by_name, "value")
         parsed = create_model("M", a=(Json[Any], ...), b=(str, ""))
-        for value, said in (
+        for value, message in (
             (create_model("M", **one_way)(a="x", b="y"), "read from"),
             (parsed(a='"1"'), "parsed again"),
         ):
-            self.assertRaisesRegex(InvalidRecord, said, avro.encode, value)
+            self.assertRaisesRegex(InvalidRecord, message, avro.encode, value)
             for outer in (value, [value], create_model("Outer", it=(list[type(value)], ...))(it=[value])):
-                self.assertRaisesRegex(InvalidRecord, said, encoded, outer, "value")
+                self.assertRaisesRegex(InvalidRecord, message, encoded, outer, "value")
         shared = create_model(
             "M", a=(str, ...), b=(Annotated[str, AfterValidator(str.upper)], Field(validation_alias="a"))
         )
@@ -166,10 +166,12 @@ class OwnOutputTests(SynchronousTestCase):
         """If this failed, a Decimal field with a `PlainValidator` would get another producer's number rounded."""
         digits = "0.12345678901234567890123"
         one = Annotated[Decimal | None, PlainValidator(lambda number: Decimal(str(number)))]
-        many = Annotated[list[Decimal], PlainValidator(lambda numbers: [Decimal(str(each)) for each in numbers])]
+        many = Annotated[list[Decimal], PlainValidator(lambda numbers: [Decimal(str(number)) for number in numbers])]
         model = create_model("M", one=(one, ...), many=(many, ...), other=(Annotated[float, PlainValidator(str)], ...))
-        found = record_of(f'{{"one": {digits}, "many": [{digits}], "other": {digits}}}'.encode()).json(model)
-        self.assertEqual(dict(found), {"one": Decimal(digits), "many": [Decimal(digits)], "other": str(float(digits))})
+        model_value = record_of(f'{{"one": {digits}, "many": [{digits}], "other": {digits}}}'.encode()).json(model)
+        self.assertEqual(
+            dict(model_value), {"one": Decimal(digits), "many": [Decimal(digits)], "other": str(float(digits))}
+        )
 
     def test_an_extra_field_with_the_reserved_name(self) -> None:
         """If this failed, a member of another producer's JSON would be dropped although the model allows it."""
@@ -262,14 +264,14 @@ class SchemaCases:
             line = create_model("Line", __base__=base, __config__=config, cents=(int, ...), **fields)
             return create_model("Order", __base__=line, line=(line, ...))
 
-        given = {"cents": 1, "line": {"cents": 2}}
+        value = {"cents": 1, "line": {"cents": 2}}
         for subject, config in (("open", {}), ("closed", {"json_schema_extra": {"additionalProperties": False}})):
             models = [release(BaseModel, config), release(Doubling, config), release(Doubling, config, note=(str, ""))]
             first, second, third = (self.client.serializer(subject, model) for model in models)
-            found = [self.client.serializer(subject, model, register=False).schema_id for model in models]
-            self.assertEqual(found, [first.schema_id, second.schema_id, third.schema_id])
-            self.assertEqual(self.client.decode(record_of(first(models[0](**given))), models[1]).line.doubled, 4)
-            self.assertEqual(self.client.decode(record_of(second(models[1](**given))))["twice"], 2)
+            schema_ids = [self.client.serializer(subject, model, register=False).schema_id for model in models]
+            self.assertEqual(schema_ids, [first.schema_id, second.schema_id, third.schema_id])
+            self.assertEqual(self.client.decode(record_of(first(models[0](**value))), models[1]).line.doubled, 4)
+            self.assertEqual(self.client.decode(record_of(second(models[1](**value))))["twice"], 2)
             required = release(Doubling, config, total=(int, Field(json_schema_extra={"readOnly": True})))
             self.assertRaises(SchemaRefused, self.client.serializer, subject, required)
 
@@ -331,9 +333,9 @@ class SchemaCases:
             def is_free(self) -> bool:
                 return not self.total
 
-        given = {"total": "1.10", "_id": 1, "id": 2, "gst": 3, "sums": {"net": 4, "gross": 5}, "tip": {"tipCents": 6}}
-        bill = Bill.model_validate(given)
-        for data in (encoded(bill, "value"), self.client.serializer("bills", Bill)(bill), encoded(given, "value")):
+        value = {"total": "1.10", "_id": 1, "id": 2, "gst": 3, "sums": {"net": 4, "gross": 5}, "tip": {"tipCents": 6}}
+        bill = Bill.model_validate(value)
+        for data in (encoded(bill, "value"), self.client.serializer("bills", Bill)(bill), encoded(value, "value")):
             self.assertEqual(self.client.decode(record_of(data), Bill), bill, data)
         self.assertEqual(record_of(encoded(bill.tip, "value")).json(Tip), bill.tip)
         simple = create_model("M", cents=(int, Field(0, serialization_alias="sum")))
@@ -400,11 +402,11 @@ class SchemaCases:
     def test_aliases_within_other_types(self) -> None:
         """If this failed, a model within one of these types would be written and read under different names,
         and get its defaults."""
-        for number, given in enumerate(({"alias": "sum"}, {"serialization_alias": "sum"})):
-            inner = create_model("Inner", cents=(int, Field(0, **given)))
+        for number, options in enumerate(({"alias": "sum"}, {"serialization_alias": "sum"})):
+            inner = create_model("Inner", cents=(int, Field(0, **options)))
             value = inner.model_validate({"sum": 5, "cents": 5})
             holder, row = make_dataclass("Holder", [("it", inner)]), NamedTuple("Row", [("it", inner)])
-            for at, (hint, wrapped) in enumerate(
+            for index, (hint, wrapped) in enumerate(
                 (
                     (holder, holder(value)),
                     (row, row(value)),
@@ -415,7 +417,7 @@ class SchemaCases:
             ):
                 outer = create_model("Outer", it=(hint, ...))
                 model = outer(it=wrapped)
-                for data in (encoded(model, "value"), self.client.serializer(f"within-{number}-{at}", outer)(model)):
+                for data in (encoded(model, "value"), self.client.serializer(f"within-{number}-{index}", outer)(model)):
                     self.assertEqual(self.client.decode(record_of(data), outer), model, data)
 
 
@@ -502,20 +504,23 @@ class RegistryTests(SchemaCases, TestCase):
         bill, money = generated()
         message = bill(total=money(cents=1 << 60))
         ours = self.client.serializer("orders-value", bill)(message)
-        theirs = self.confluent.ProtobufSerializer(bill, self.theirs)(message, self.confluent.CONTEXT)
-        self.assertEqual(ours, theirs)
-        self.assertEqual(self.client.serializer("orders-value", message="Bill")({"total": {"cents": 1 << 60}}), theirs)
+        reference = self.confluent.ProtobufSerializer(bill, self.theirs)(message, self.confluent.CONTEXT)
+        self.assertEqual(ours, reference)
+        self.assertEqual(
+            self.client.serializer("orders-value", message="Bill")({"total": {"cents": 1 << 60}}), reference
+        )
         self.assertEqual(self.confluent.ProtobufDeserializer(bill)(ours, self.confluent.CONTEXT), message)
-        self.assertEqual(self.client.decode(record_of(theirs), bill), message)
-        self.assertEqual(self.client.decode(record_of(theirs), money | bill), message)
-        self.assertEqual(self.client.decode(record_of(theirs)), {"total": {"cents": 1 << 60}})
+        self.assertEqual(self.client.decode(record_of(reference), bill), message)
+        self.assertEqual(self.client.decode(record_of(reference), money | bill), message)
+        self.assertEqual(self.client.decode(record_of(reference)), {"total": {"cents": 1 << 60}})
         self.assertIn(
-            "it is a shop.Bill", str(self.assertRaises(UndecodableRecord, self.client.decode, record_of(theirs), money))
+            "it is a shop.Bill",
+            str(self.assertRaises(UndecodableRecord, self.client.decode, record_of(reference), money)),
         )
 
     def test_references(self) -> None:
         """If this failed, a schema that refers to another subject could not be used."""
-        for kind, name, part, whole in (
+        for kind, name, part, outer in (
             (
                 "avro",
                 "shop.Money",
@@ -530,7 +535,7 @@ class RegistryTests(SchemaCases, TestCase):
             ),
         ):
             self.theirs.register_schema(name, self.confluent.Schema(json.dumps(part), kind.upper()))
-            encode = self.client.serializer(kind, whole, references=[{"name": name, "subject": name, "version": 1}])
+            encode = self.client.serializer(kind, outer, references=[{"name": name, "subject": name, "version": 1}])
             self.assertEqual(self.client.decode(record_of(encode({"total": {"cents": 5}}))), {"total": {"cents": 5}})
             self.assertIn("value.total.cents", str(self.assertRaises(InvalidRecord, encode, {"total": {"cents": "5"}})))
 
@@ -541,21 +546,21 @@ class RegistryTests(SchemaCases, TestCase):
         first, second = serializer("a/b c", '"int"'), serializer("a/b c", '"long"')
         chosen = serializer("a/b c"), serializer("a/b c", version=1), serializer("a/b c", '"int"', register=False)
         self.assertEqual([each.schema_id for each in chosen], [second.schema_id, first.schema_id, first.schema_id])
-        for code, arguments, more in (
+        for code, arguments, extra in (
             (409, ("a/b c", '"string"'), {}),
             (40401, ("nothing",), {}),
             (40403, ("a/b c", '"double"'), {"register": False}),
             (42201, ("a/b c", '{"type": "what"}'), {}),
         ):
-            found = self.assertRaises(SchemaRefused, serializer, *arguments, **more).registry_code
+            found = self.assertRaises(SchemaRefused, serializer, *arguments, **extra).registry_code
             self.assertTrue(str(found).startswith(str(code)), found)
-        for more in (
+        for extra in (
             {"schema": Order},
             {"schema": PROTO, "message": "Nothing"},
             {"schema": '"int"', "version": 1},
             {"kind": "xml"},
         ):
-            self.assertRaises(InvalidArgument, serializer, "unused", **more)
+            self.assertRaises(InvalidArgument, serializer, "unused", **extra)
         self.assertEqual(self.theirs.get_subjects(), ["a/b c"])
         for data in (b"\0\0\0\1\0x", first(1)[:5], b"neither"):
             self.assertIn("offset 9", str(self.assertRaises(UndecodableRecord, self.client.decode, record_of(data))))

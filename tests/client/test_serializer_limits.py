@@ -1,4 +1,4 @@
-"""Which schema a serializer uses, and the last values that each type accepts."""
+"""A serializer's choice of schema, and the boundary values of each type."""
 
 from dataclasses import make_dataclass
 from datetime import UTC, date, datetime, time, timedelta, timezone
@@ -19,8 +19,8 @@ from tests.client.test_serialization_with_registry import generated
 TIER = "quick"
 
 
-def logical(name, kind="long", **more):
-    return {"type": kind, "logicalType": name, **more}
+def logical(name, kind="long", **overrides):
+    return {"type": kind, "logicalType": name, **overrides}
 
 
 MONEY = logical("decimal", "bytes", precision=4, scale=2)
@@ -64,7 +64,7 @@ class ValueLimitTests(SynchronousTestCase):
             (set[int], {2**62, 1}, {"type": "array", "items": "long"}, "repeated int64"),
             (dict[UUID, float], {UUID(int=7): 0.1}, {"type": "map", "values": "double"}, "map<string, double>"),
         )
-        hints, values, avro, protobuf = ({f"f{n}": row[at] for n, row in enumerate(rows, 1)} for at in range(4))
+        hints, values, avro, protobuf = ({f"f{n}": row[index] for n, row in enumerate(rows, 1)} for index in range(4))
         fields = "".join(f"{kind} {name} = {name[1:]};" for name, kind in protobuf.items())
         record = {"type": "record", "name": "M", "fields": [{"name": name, "type": avro[name]} for name in avro]}
         codecs = Codec("AVRO", record), Codec("PROTOBUF", f"{PROTO_HEAD} message M {{{fields}}}"), Codec("JSON", {})
@@ -82,7 +82,7 @@ class SchemaChoiceTests(SynchronousTestCase):
     def test_versions(self):
         """If this failed, records would name another schema than the program has chosen."""
         calls = {"schema": '"int"'}, {"schema": '"long"'}, {}, {"version": 1}, {"schema": '"int"', "register": False}
-        self.assertEqual([self.serializer("s", **each).schema_id for each in calls], [1, 2, 2, 1, 1])
+        self.assertEqual([self.serializer("s", **call).schema_id for call in calls], [1, 2, 2, 1, 1])
         self.assertRaises(SchemaRefused, self.serializer, "s", '"string"')
 
     def test_refused_call_registers_nothing(self):

@@ -34,8 +34,11 @@ class SharePositionTests(SynchronousTestCase):
 
     def test_delivery_counts(self):
         """If this failed, a job that may have run would look new, or an interruption would use an attempt."""
-        found = [(r.offset, r.deliveries, counted_deliveries(r), r.redelivered) for r in self.position.take(9, True)]
-        self.assertEqual(found, [(1, 1, 1, True), (2, 1, 1, False), (4, 1, 1, False), (5, 3, 1, True)])
+        observed = [
+            (record.offset, record.deliveries, counted_deliveries(record), record.redelivered)
+            for record in self.position.take(9, True)
+        ]
+        self.assertEqual(observed, [(1, 1, 1, True), (2, 1, 1, False), (4, 1, 1, False), (5, 3, 1, True)])
 
     def test_processed_ranges(self):
         """If this failed, a record would be accepted twice, or before the program has finished it."""
@@ -49,7 +52,7 @@ class SharePositionTests(SynchronousTestCase):
     def test_individual_acknowledgement(self):
         """If this failed, a released record would also be accepted, or one of another member could be rejected."""
         self.position.take(3, True)
-        self.assertEqual([at for at in (0, 1, 1, 3, 4, 5) if self.position.put_aside(at)], [1, 4])
+        self.assertEqual([offset for offset in (0, 1, 1, 3, 4, 5) if self.position.put_aside(offset)], [1, 4])
         self.assertEqual(self.position.out, [(2, 3), (5, 6)])
 
     def test_withdrawal_keeps_the_current_record(self):
@@ -111,7 +114,7 @@ class AcknowledgementTests(QueueCase):
         self.assertEqual(self.acknowledged(), [])
 
     def test_denied_fetch_is_raised(self):
-        """If this failed, a member without the permission would take its queue for empty."""
+        """If this failed, a member without the permission would treat its queue as empty."""
         row = {"error_code": errors.TOPIC_AUTHORIZATION_FAILED, "current_leader": {}, "records": b""}
         self.respond(
             apis.SHARE_FETCH, {"responses": [{"topic_id": self.leaders.topic_id("stars"), "partitions": [row]}]}
@@ -119,12 +122,12 @@ class AcknowledgementTests(QueueCase):
         self.fails(NotAuthorised, self.records.poll())
         self.assertTrue(self.sent(apis.SHARE_FETCH)[0]["read_committed"])
 
-    def test_where_a_new_group_begins(self):
+    def test_the_start_of_a_new_group(self):
         """If this failed, a new queue would skip its backlog, or get one that the program has declined."""
         self.result(self.client.consume("stars", offset="latest", group="late", protocol="share"))
         self.world.run(0.1)
-        found = {body["group_id"]: body.get("from_start", False) for body in self.sent(apis.SHARE_HEARTBEAT)}
-        self.assertEqual(found, {"g": True, "late": False})
+        from_start = {body["group_id"]: body.get("from_start", False) for body in self.sent(apis.SHARE_HEARTBEAT)}
+        self.assertEqual(from_start, {"g": True, "late": False})
 
     def test_poll_interval_applies_only_if_it_is_set(self):
         """If this failed, a long job would be taken from its worker, or a stuck worker would keep it."""

@@ -46,13 +46,13 @@ class ShareGroupTests(SynchronousTestCase):
         """What each program has still to go through."""
         self.addCleanup(lambda: self.assertEqual(self.world.bugs, []))
 
-    def member(self, **given: Any) -> ShareGroupConsumer:
+    def member(self, **options: Any) -> ShareGroupConsumer:
         core = self.world.core
-        made = self.world.call(
-            core.consumer(["stars"], core.deadline(None), Consume(group="g", protocol="share", **given))
+        consumer = self.world.call(
+            core.consumer(["stars"], core.deadline(None), Consume(group="g", protocol="share", **options))
         )
-        assert isinstance(made, ShareGroupConsumer)
-        return made
+        assert isinstance(consumer, ShareGroupConsumer)
+        return consumer
 
     def work(self, member: ShareGroupConsumer, seconds: float = 0.01, most: int = 1000) -> list[tuple[int, int]]:
         """Work so long on each record, until none comes any more. Returns (partition, offset) of each."""
@@ -72,7 +72,7 @@ class ShareGroupTests(SynchronousTestCase):
     @property
     def left(self) -> int:
         """Records that nobody has accepted."""
-        return sum(log.end - self.server.shares[place].start for place, log in self.world.logs.items())
+        return sum(log.end - self.server.shares[tp].start for tp, log in self.world.logs.items())
 
     def test_a_topic_that_is_created_later(self) -> None:
         """If this failed, a worker would wait two heartbeat intervals for a new topic, or keep asking for it."""
@@ -92,21 +92,23 @@ class ShareGroupTests(SynchronousTestCase):
     def test_a_timeout_that_proves_nothing(self) -> None:
         """If this failed, a loop would end quietly while records wait, or warn although it has read them all."""
         core, warnings = self.world.core, self.world.log
-        for given in (Consume(), Consume(group="g", protocol="share")):
-            hasty, patient = (self.world.call(core.consumer(["stars"], core.deadline(None), given)) for _ in "12")
+        for consume_options in (Consume(), Consume(group="g", protocol="share")):
+            hasty, patient = (
+                self.world.call(core.consumer(["stars"], core.deadline(None), consume_options)) for _ in "12"
+            )
             before = len(warnings)
             self.assertEqual(self.world.call(hasty.records(1000, 0.0, mark=False)), [])
             hasty.close()
             self.assertEqual(len(self.work(patient)), 30)
-            self.assertEqual(sum("before the cluster has reported" in each for each in warnings[before:]), 1)
+            self.assertEqual(sum("before the cluster has reported" in warning for warning in warnings[before:]), 1)
 
     def test_each_record_once(self) -> None:
-        """Broken: two workers would do the same, or a record would be left out."""
+        """If this failed, two workers would do the same, or a record would be left out."""
         first, second = self.member(), self.member()
         done: list[tuple[int, int]] = []
-        while found := self.work(first, most=3) + self.work(second, most=3):
-            done += found
-        self.assertEqual(sorted(done), [(p, n) for p in range(3) for n in range(10)])
+        while jobs := self.work(first, most=3) + self.work(second, most=3):
+            done += jobs
+        self.assertEqual(sorted(done), [(partition, n) for partition in range(3) for n in range(10)])
         self.world.run(1.0)
         self.assertEqual(self.left, 0)
 
@@ -126,41 +128,41 @@ class ShareGroupTests(SynchronousTestCase):
         self.assertLess(min(self.server.epochs.values()), 1000)
 
     def test_a_slow_worker_leaves_work_to_others(self) -> None:
-        """Broken: one worker would hold many records while the others have nothing to do."""
+        """If this failed, one worker would hold many records while the others have nothing to do."""
         self.work(self.member(), 2.0, most=4)
-        mine = [span for share in self.server.shares.values() for span in share.spans if span.member]
-        self.assertLessEqual(sum(span.end - span.first for span in mine), 6)
+        held = [span for share in self.server.shares.values() for span in share.spans if span.member]
+        self.assertLessEqual(sum(span.end - span.first for span in held), 6)
 
     def test_a_blocked_thread(self) -> None:
         """If this failed, a request that a blocking job has delayed would time out, and so end the member's locks."""
         member = self.member()
         member._shares.may_block = True
         self.work(member)
-        connections = [each.connection for each in member._shares._sessions.values()]
-        self.assertTrue(all(each.in_flight for each in connections))
+        connections = [session.connection for session in member._shares._sessions.values()]
+        self.assertTrue(all(connection.in_flight for connection in connections))
         for link in self.world.links:  # the responses are read only after the client's timers have run
             self.patch(link, "receiver", LateReceiver(self.world, link.receiver))
         self.world.loop.run(self.world.loop.now + 40.0)
         self.world.run(1.0)
-        self.assertEqual([each.closed for each in connections], [None] * 3)
+        self.assertEqual([connection.closed for connection in connections], [None] * 3)
 
     def test_long_work(self) -> None:
-        """Broken: a record would go to a second worker while the first one still works on it."""
+        """If this failed, a record would go to a second worker while the first one still works on it."""
         first, second = self.member(), self.member()
-        (mine,) = self.work(first, 0.0, most=1)
+        (own_offset,) = self.work(first, 0.0, most=1)
         others = []
         for _ in range(4):
             others += self.work(second)
             self.world.run(3.0)  # in all, twice as long as a leader waits without being asked
-        self.assertNotIn(mine, others)
+        self.assertNotIn(own_offset, others)
 
     @in_tier("gate")
     def test_work_beyond_the_poll_interval(self) -> None:
         """If this failed, a job of more than five minutes would run on every worker in turn, and then be given up."""
         member = self.member()
-        (mine,) = self.work(member, 0.0, most=1)
+        (own_offset,) = self.work(member, 0.0, most=1)
         self.world.run(self.world.core.settings.max_poll_interval + 20)
-        self.assertNotIn(mine, self.work(self.member()))
+        self.assertNotIn(own_offset, self.work(self.member()))
         self.work(member)
         self.assertEqual(self.left, 0)
 
@@ -175,12 +177,14 @@ class ShareGroupTests(SynchronousTestCase):
             stop(first)
             second, rest = self.member(), []
             while records := self.world.call(second.records(1000, 1.0)):
-                rest += [(each.partition, each.offset) for each in records if each.deliveries == 1]
+                rest += [(record.partition, record.offset) for record in records if record.deliveries == 1]
             if first.closed is None:
                 done += self.work(first)
-            self.assertEqual((sorted(done + rest), self.left), ([(p, n) for p in range(3) for n in range(10)], 0))
+            self.assertEqual(
+                (sorted(done + rest), self.left), ([(partition, n) for partition in range(3) for n in range(10)], 0)
+            )
 
-    def test_where_each_release_counts(self) -> None:
+    def test_a_broker_that_counts_each_release(self) -> None:
         """If this failed, slow workers on Apache Kafka would use up the deliveries of jobs that they never begin."""
         self.server.reports_limit = False
         self.assertEqual(len(set(self.work(self.member(), 2.5))), 30)
@@ -195,17 +199,18 @@ class ShareGroupTests(SynchronousTestCase):
         self.assertEqual(self.left, 30 - len(done[:-1]))
 
     def test_failed_work(self) -> None:
-        """Broken: a record whose worker failed would be lost, or what it had finished before would come again."""
+        """If this failed, a record whose worker failed would be lost,
+        or what it had finished before would come again."""
         first = self.member()
         done = self.work(first, 0.0, most=5)
         self.world.call(first.leave(5.0))
         self.assertEqual(
             sorted(set(self.work(self.member()))),
-            sorted({(p, n) for p in range(3) for n in range(10)} - set(done[:-1])),
+            sorted({(partition, n) for partition in range(3) for n in range(10)} - set(done[:-1])),
         )
 
     def test_commit(self) -> None:
-        """Broken: a program could not make sure that its records are done."""
+        """If this failed, a program could not make sure that its records are done."""
         member = self.member()
         records = self.world.call(member.records(4, 10.0))
         self.world.call(member.commit(self.world.core.deadline(None)))
@@ -214,8 +219,8 @@ class ShareGroupTests(SynchronousTestCase):
             self.world.call(member.commit(self.world.core.deadline(None), {}))
 
     def test_a_commit_after_the_records_were_lost(self) -> None:
-        """Broken: a program would hear that its records are done, although others get them,
-        because a connection broke before."""
+        """If this failed, a program would learn that its records are done, although others get them, because a
+        connection broke before."""
         member = self.member()
         self.assertTrue(self.world.call(member.records(4, 10.0)))
         for link in list(self.server.links.values()):
@@ -227,7 +232,8 @@ class ShareGroupTests(SynchronousTestCase):
         self.world.call(member.commit(self.world.core.deadline(None)))
 
     def test_a_commit_after_the_leader_has_changed(self) -> None:
-        """Broken: a program would hear that its records are done, although the new leader knows nothing of it."""
+        """If this failed, a program would learn that its records are done,
+        although the new leader knows nothing of it."""
         for log in self.world.logs.values():
             log.leader = 1
         member = self.member()
@@ -239,7 +245,8 @@ class ShareGroupTests(SynchronousTestCase):
         self.assertEqual(self.left, 30)
 
     def test_a_partition_without_a_leader_is_an_outage(self) -> None:
-        """Broken: a loop with a timeout would end as if the queue were empty, although jobs wait in that partition."""
+        """If this failed, a loop with a timeout would end as if the queue were empty,
+        although jobs wait in that partition."""
         log = self.world.logs["stars", 2]
         leader, log.leader = log.leader, -1
         member = self.member()
@@ -250,7 +257,7 @@ class ShareGroupTests(SynchronousTestCase):
         self.assertIsNone(member.outage.error)
 
     def test_an_outage_ends_without_new_jobs(self) -> None:
-        """Broken: on an empty queue, a loop with a timeout would raise the error of an outage that is over."""
+        """If this failed, on an empty queue, a loop with a timeout would raise the error of an outage that is over."""
         member = self.member()
         self.assertEqual(len(self.work(member)), 30)
         self.world.loop.at(self.world.loop.now + 1.0, lambda: self.world.kill(3))
@@ -258,7 +265,7 @@ class ShareGroupTests(SynchronousTestCase):
         self.assertIsNone(member.outage.error)
 
     def test_a_fetch_behind_a_failing_request(self) -> None:
-        """Broken: the fetch would begin a session without partitions,
+        """If this failed, the fetch would begin a session without partitions,
         and the member would never read that leader's jobs again."""
         member = self.member()
         self.assertEqual(len(self.work(member)), 30)
@@ -277,8 +284,8 @@ class ShareGroupTests(SynchronousTestCase):
         self.assertEqual(self.work(member), [(0, 10)])
 
     def test_partitions_that_others_read_now(self) -> None:
-        """Broken: records that a member had when a partition was taken from it would lie still until its time is
-        over, or come twice."""
+        """If this failed, records that a member had when a partition was taken from it would lie still until its time
+        is over, or come twice."""
         member = self.member()
         done = self.work(member, 0.0, most=1)
         self.server.assigned, self.server.epoch = 1, 2
@@ -290,18 +297,18 @@ class ShareGroupTests(SynchronousTestCase):
         self.assertEqual(self.left, 30 - len(done))
 
     def test_a_poll_before_the_loop(self) -> None:
-        """Broken: a loop that follows a poll would wait for ever for its first record."""
+        """If this failed, a loop that follows a poll would wait indefinitely for its first record."""
         member = self.member()
         polled = self.world.call(member.records(4, 10.0))
         self.assertEqual(len(self.work(member)), 30 - len(polled))
 
     def test_dead_letters(self) -> None:
-        """Broken: dead letters would not work with queues, as they do with other groups."""
+        """If this failed, dead letters would not work with queues, as they do with other groups."""
         member, rules, tries = self.member(), RetryRules(tries=3, pause=0.1), []
         (record, *_rest) = records = self.world.call(member.records(1, 10.0, mark=False))
         for record in one_by_one(member, records):
             tries.append(end_failed_block(self.world.core, rules, LetterRoute(None), record, OSError("away")))
-        self.assertEqual([type(each) for each in tries], [float, float, dict])
+        self.assertEqual([type(error) for error in tries], [float, float, dict])
 
     def test_a_deadly_record(self) -> None:
         """If this failed, records of other leaders would be given up with one that kills its workers."""
@@ -310,10 +317,10 @@ class ShareGroupTests(SynchronousTestCase):
         while self.left:
             member = self.member()
             while records := self.world.call(member.records(1000, 1.0)):
-                if (1, 0) in (places := {(each.partition, each.offset) for each in records}):
+                if (1, 0) in (positions := {(record.partition, record.offset) for record in records}):
                     deaths += 1
                     break
-                done |= places
+                done |= positions
                 self.world.run(0.01)
             self.world.run(0.5)  # what other leaders have for it arrives
             member.close()
@@ -340,7 +347,7 @@ class ShareGroupTests(SynchronousTestCase):
 
     def test_a_delay_that_cannot_be(self) -> None:
         """If this failed, a broker that knows no delays would give the job out again at once,
-        and the program would not hear of it."""
+        and the program would not learn of it."""
         member = self.member()
         (record, *_rest) = self.world.call(member.records(1, 10.0))
         with self.assertRaisesRegex(InvalidArgument, "from 0 to 86400"):
@@ -362,7 +369,7 @@ class ShareGroupTests(SynchronousTestCase):
         self.assertEqual(len(set(self.work(member))), 30)
 
     def test_arguments(self) -> None:
-        """Broken: what a queue does not have would be left out without a word."""
-        for given in ({"auto_commit": False}, {"instance": "one"}, {"start": 5}, {"assignors": ["range"]}):
+        """If this failed, what a queue does not have would be left out silently."""
+        for options in ({"auto_commit": False}, {"instance": "one"}, {"start": 5}, {"assignors": ["range"]}):
             with self.assertRaisesRegex(InvalidArgument, "protocol='share'"):
-                self.member(**given)
+                self.member(**options)

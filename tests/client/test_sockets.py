@@ -32,8 +32,8 @@ TIER = "quick"
 class SocketTests(SynchronousTestCase):
     """Plain text."""
 
-    def serve(self, **how: Any) -> Server:
-        server = Server(**how)
+    def serve(self, **options: Any) -> Server:
+        server = Server(**options)
         self.addCleanup(server.close)
         return server
 
@@ -47,7 +47,7 @@ class SocketTests(SynchronousTestCase):
             self.connect(server, **settings).topics()
         self.assertIn(str(server.address[1]), str(caught.exception))
 
-    def test_there_and_back(self) -> None:
+    def test_round_trip(self) -> None:
         """If this failed, bytes would not get through real sockets; the value is larger than their buffers."""
         client = self.connect(self.serve())
         large = os.urandom(3 << 20)
@@ -101,7 +101,7 @@ class AddressTests(SynchronousTestCase):
     """A name that stands for several addresses."""
 
     def test_side_by_side(self) -> None:
-        """Broken: if the machine at a name's first address is gone,
+        """If this failed, if the machine at a name's first address is gone,
         the client would spend all its time there (KIP-302)."""
         server = Server()
         self.addCleanup(server.close)
@@ -115,13 +115,13 @@ class AddressTests(SynchronousTestCase):
             waiting.connect_ex(("127.0.0.2", port))
         really = socket.getaddrinfo
 
-        def names(host: str, *more: Any, **others: Any) -> Any:
+        def names(host: str, *extra: Any, **others: Any) -> Any:
             if host != "bootstrap.test":
-                return really(host, *more, **others)
+                return really(host, *extra, **others)
             if others.get("flags") == socket.AI_NUMERICHOST:
                 raise socket.gaierror(socket.EAI_NONAME, "not a number")
             where = [("127.0.0.3", port), ("127.0.0.2", port), ("127.0.0.1", port)]  # nobody listens at the first one
-            return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", each) for each in where]
+            return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", address) for address in where]
 
         self.patch(socket, "getaddrinfo", names)
         with NebulaClient("bootstrap.test", port) as client:
@@ -129,7 +129,7 @@ class AddressTests(SynchronousTestCase):
 
 
 class TLSTests(SocketTests):
-    """The same through TLS, and the two ways of getting it wrong."""
+    """The socket tests over TLS, and the two mismatches between TLS and plain text."""
 
     def setUp(self) -> None:
         folder = tempfile.TemporaryDirectory()
@@ -139,8 +139,8 @@ class TLSTests(SocketTests):
         self.server_side.load_cert_chain(file)
         self.client_side = ssl.create_default_context(cafile=file)
 
-    def serve(self, **how: Any) -> Server:
-        return super().serve(**{"tls": self.server_side, **how})
+    def serve(self, **options: Any) -> Server:
+        return super().serve(**{"tls": self.server_side, **options})
 
     def connect(self, server: Server, **settings: Any) -> NebulaClient:
         return super().connect(server, **{"ssl_context": self.client_side, **settings})

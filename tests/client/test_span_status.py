@@ -24,8 +24,8 @@ class SpanStatusTests(QueueCase):
         self.begin(tracing=provider)
 
     def outcomes(self, name):
-        spans = [each for each in self.exporter.get_finished_spans() if each.name == name]
-        return ["ok" if each.status.is_ok else each.attributes["error.type"] for each in spans]
+        spans = [span for span in self.exporter.get_finished_spans() if span.name == name]
+        return ["ok" if span.status.is_ok else span.attributes["error.type"] for span in spans]
 
     def test_publishing(self):
         """If this failed, tracing would hide a refusal, or change a record."""
@@ -70,8 +70,8 @@ class SpanStatusTests(QueueCase):
 
         self.offer(0, 1)
         self.fails(CommitFailed, program())
-        found = [self.outcomes(name) for name in ("reject stars", "commit", "process stars")]
-        self.assertEqual(found, [["ok"], ["CommitFailed"], ["rejected", "CommitFailed"]])
+        observed = [self.outcomes(name) for name in ("reject stars", "commit", "process stars")]
+        self.assertEqual(observed, [["ok"], ["CommitFailed"], ["rejected", "CommitFailed"]])
 
     def test_worker(self):
         """If this failed, a handler's error would be missing from its trace."""

@@ -94,7 +94,7 @@ class RebalanceTests(ScriptedCase):
         self.assertEqual((changes, self.sent(apis.OFFSET_FETCH)[0]["require_stable"]), ([], True))
 
     def test_closed_consumer_gives_no_fetched_records(self):
-        """If this failed, a loop would go on with records that the next member gets too."""
+        """If this failed, a loop would continue with records that the next member gets too."""
         Coordinator(self.world)
         self.append(b"0", b"1")
         records = self.result(self.client.consume("stars", group="g"))

@@ -23,8 +23,8 @@ class GrowingLog:
     async def list_offsets(self, wanted, found):
         arrived = self.quiet_requests <= 0
         self.quiet_requests -= 1
-        for place, timestamp in wanted.items():
-            found[place] = 5 + arrived if timestamp == LATEST else 5 if arrived else -1
+        for tp, timestamp in wanted.items():
+            found[tp] = 5 + arrived if timestamp == LATEST else 5 if arrived else -1
 
     async def gather(self, tasks):
         assert not tasks
@@ -35,9 +35,9 @@ class StartTests(SynchronousTestCase):
 
     def test_a_record_arrives_meanwhile(self):
         """If this failed, a consumer that starts at a time would skip a record that is published while it starts."""
-        place = TopicPartition("results", 0)
+        tp = TopicPartition("results", 0)
         for requests in range(3):
-            self.assertEqual(at_once(resolve_starts(GrowingLog(requests), {place: "@1000"})), {place: 5})
+            self.assertEqual(at_once(resolve_starts(GrowingLog(requests), {tp: "@1000"})), {tp: 5})
 
 
 class LastRecordTests(ScriptedCase):
@@ -53,7 +53,7 @@ class LastRecordTests(ScriptedCase):
             return one_partition(records=records, aborted_transactions=aborted)
 
         async def last(count):
-            return [each.offset async for each in await self.client.consume("stars", offset=-count, until_end=True)]
+            return [record.offset async for record in await self.client.consume("stars", offset=-count, until_end=True)]
 
         self.always(apis.FETCH, fetch)
         for count in (1, 2, 3, 5, 9):

@@ -1,4 +1,4 @@
-"""Which occurrences of a recurring schedule a worker with `skip_superseded` runs."""
+"""The occurrences of a recurring schedule that a worker with `skip_superseded` runs."""
 
 from twisted.trial.unittest import SynchronousTestCase
 

@@ -20,7 +20,7 @@ TIER = "quick"
 
 
 async def offsets_of(batches):
-    return [offset async for each in batches for offset in each["_offset"].to_pylist()]
+    return [offset async for batch in batches for offset in batch["_offset"].to_pylist()]
 
 
 class TableRangeTests(ScriptedCase):

@@ -41,7 +41,7 @@ class Traced:
         return super().client(tracing=self.provider, **settings)  # type: ignore[misc]
 
     def spans(self: Any, name: str) -> list[Any]:
-        return [each for each in self.exporter.get_finished_spans() if each.name == name]
+        return [span for span in self.exporter.get_finished_spans() if span.name == name]
 
     @program
     async def test_one_trace_from_request_to_handler(self: Any) -> None:
@@ -64,10 +64,10 @@ class Traced:
         sends, processes, handlers = (self.spans(name) for name in ("send out", "process out", "handler"))
         sends.sort(key=lambda span: span.start_time)
         self.assertEqual(
-            [(each.kind, each.parent) for each in sends], [(SpanKind.PRODUCER, request.get_span_context())] * 3
+            [(span.kind, span.parent) for span in sends], [(SpanKind.PRODUCER, request.get_span_context())] * 3
         )
-        self.assertEqual([each.parent.span_id for each in processes], [sends[n].context.span_id for n in (0, 1, 2, 2)])
-        self.assertEqual([each.parent for each in handlers], [each.context for each in processes])
+        self.assertEqual([span.parent.span_id for span in processes], [sends[n].context.span_id for n in (0, 1, 2, 2)])
+        self.assertEqual([handler.parent for handler in handlers], [span.context for span in processes])
         common = {
             "messaging.system": "kafka",
             "messaging.client.id": "nebula-client",
@@ -114,7 +114,7 @@ class Traced:
                         record.json()
         sends = sorted(self.spans("send out"), key=lambda span: span.start_time)
         self.assertEqual(
-            [each.attributes.get("error.type") for each in sends], ["InvalidRecord", "RecordTooLarge", None]
+            [span.attributes.get("error.type") for span in sends], ["InvalidRecord", "RecordTooLarge", None]
         )
         (process,), (letter,) = self.spans("process out"), self.spans("send out-dead")
         self.assertEqual((process.status.status_code, letter.parent), (StatusCode.ERROR, own.get_span_context()))
@@ -128,9 +128,9 @@ class Traced:
         async with self.client() as client:
             await got(client.publish("out", "k", "1", headers=headers))
             await got(client.publish_many("out", [("k", "2", headers)] * 2))
-        stored = [each.headers for each in self.other.consume("out", until_end=True)]
+        stored = [record.headers for record in self.other.consume("out", until_end=True)]
         self.assertEqual(stored, [(("traceparent", headers["traceparent"].encode()),)] * 3)
-        links = [[link.context.span_id for link in each.links] for each in self.spans("send out")]
+        links = [[link.context.span_id for link in span.links] for span in self.spans("send out")]
         self.assertEqual(links, [[request.get_span_context().span_id]] * 2)
 
     @program
@@ -150,7 +150,7 @@ class Traced:
             (process.status.status_code, process.attributes["messaging.kafka.message.tombstone"]),
             (StatusCode.ERROR, True),
         )
-        self.assertEqual([each.attributes["messaging.operation.type"] for each in (reject, commit)], ["settle"] * 2)
+        self.assertEqual([span.attributes["messaging.operation.type"] for span in (reject, commit)], ["settle"] * 2)
 
     @program
     async def test_a_worker(self: Any) -> None:
@@ -168,8 +168,8 @@ class Traced:
             await got(client.publish("out", "k", "v"))
             await got(client.run(handle, "out", group="g", pause=0.01, stop=stop))
         (send,), attempts = self.spans("send out"), self.spans("process out")
-        found = [(each.context, each.parent.span_id, each.status.is_ok) for each in attempts]
-        self.assertEqual(found, [(seen[0], send.context.span_id, False), (seen[1], send.context.span_id, True)])
+        observed = [(attempt.context, attempt.parent.span_id, attempt.status.is_ok) for attempt in attempts]
+        self.assertEqual(observed, [(seen[0], send.context.span_id, False), (seen[1], send.context.span_id, True)])
 
 
 class ThreadTests(Traced, contract.Contract, TestCase):

@@ -98,10 +98,10 @@ class Case(SynchronousTestCase):
 
 
 class CoreTests(Case):
-    """One producer, and what can go wrong."""
+    """One transactional producer and its failures."""
 
     def test_all_together(self) -> None:
-        """Broken: records of a transaction could be read before its end, or some of them never."""
+        """If this failed, records of a transaction could be read before its end, or some of them never."""
         world, server = self.world_with()
         for turn in range(3):
             begin(world)
@@ -114,14 +114,15 @@ class CoreTests(Case):
         self.assertEqual(world.bugs, [])
 
     def test_a_refused_timeout(self) -> None:
-        """Broken: the error for a timeout above the cluster's maximum would name neither the setting nor its limit."""
+        """If this failed, the error for a timeout above the cluster's maximum would name neither the setting nor its
+        limit."""
         world, server = self.world_with(transaction_timeout=901)
         server.refuse[INIT_PRODUCER_ID] = [errors.INVALID_TRANSACTION_TIMEOUT]
         limit = MAX_TRANSACTION_TIMEOUT_MS // 1000
         self.assertRaisesRegex(InvalidArgument, f"transaction_timeout=901: .* {limit} seconds", begin, world)
 
     def test_aborted(self) -> None:
-        """Broken: what an aborted transaction had would enter the next one."""
+        """If this failed, what an aborted transaction had would enter the next one."""
         world, server = self.world_with()
         transactions = world.core.producer.transactions
         assert transactions is not None
@@ -155,7 +156,7 @@ class CoreTests(Case):
         self.assertEqual(server.committed, [("stars", b"next")])
 
     def test_empty(self) -> None:
-        """Broken: a loop that finds nothing to do would fail, or cost requests."""
+        """If this failed, a loop that finds nothing to do would fail, or cost requests."""
         world, server = self.world_with()
         for _ in range(3):
             begin(world)
@@ -163,7 +164,7 @@ class CoreTests(Case):
         self.assertEqual(server.calls, [INIT_PRODUCER_ID])
 
     def test_failover(self) -> None:
-        """Broken: the death of a node in the middle of a transaction would abort it, or store records twice."""
+        """If this failed, the death of a node in the middle of a transaction would abort it, or store records twice."""
         world, server = self.world_with()
         begin(world)
         publish(world, "a", "b", "c")
@@ -176,7 +177,7 @@ class CoreTests(Case):
         )
 
     def test_another_took_over(self) -> None:
-        """Broken: two producers with one id would both publish, or the older one would try for ever."""
+        """If this failed, two producers with one id would both publish, or the older one would try indefinitely."""
         world, server = self.world_with()
         begin(world)
         publish(world, "old")
@@ -192,7 +193,7 @@ class CoreTests(Case):
         self.assertEqual(server.committed, [("stars", b"new")])
 
     def test_took_too_long(self) -> None:
-        """Broken: a program that was slow once would be told that another producer has its id, and end."""
+        """If this failed, a program that was slow once would be told that another producer has its id, and end."""
         world, server = self.world_with()
         for late in (True, False):
             begin(world)
@@ -209,7 +210,7 @@ class CoreTests(Case):
         self.assertEqual(server.committed, [("stars", b"again")])
 
     def test_one_record_fails(self) -> None:
-        """Broken: a transaction would be committed without a record that nobody has looked after."""
+        """If this failed, a transaction would be committed without a record that nobody has looked after."""
         world, server = self.world_with(topic_wait=0.5)
         begin(world)
         publish(world, "a")
@@ -220,17 +221,18 @@ class CoreTests(Case):
         self.assertEqual(server.committed, [])
 
     def test_too_large_together(self) -> None:
-        """Broken: records that fit one by one would fail in a transaction, because they do not fit in one batch."""
+        """If this failed, records that fit one by one would fail in a transaction,
+        because they do not fit in one batch."""
         world, server = self.world_with()
         server.refuse[PRODUCE] = [errors.MESSAGE_TOO_LARGE]
         begin(world)
         many = [world.core.producer.publish("stars", None, str(n), partition=0) for n in range(8)]
         commit(world)
-        self.assertEqual([world.result(each)["offset"] for each in many], list(range(8)))
+        self.assertEqual([world.result(pending)["offset"] for pending in many], list(range(8)))
         self.assertEqual(len(server.committed), 8)
 
     def test_certain_or_unknown(self) -> None:
-        """Broken: a program would repeat what is committed, or believe committed what is not."""
+        """If this failed, a program would repeat what is committed, or believe committed what is not."""
         for carried_out in (True, False):
             world, server = self.world_with(timeout=3.0, request_timeout=1.0)
             begin(world)
@@ -257,7 +259,7 @@ class CoreTests(Case):
         self.assertEqual(server.committed, [])
 
     def test_wrong_use(self) -> None:
-        """Broken: a slip would lose records in silence, or mix two transactions."""
+        """If this failed, a mistake would lose records in silence, or mix two transactions."""
         world, server = self.world_with()
         self.assertEqual(world.failure(world.core.producer.publish("stars", None, "early")), "TransactionMisuse")
         begin(world)
@@ -270,7 +272,7 @@ class CoreTests(Case):
             self.assertRaises(InvalidArgument, World, transactional_id=ID, **wrong)
 
     def test_closed_in_the_middle(self) -> None:
-        """Broken: readers would wait for the timeout of a transaction whose program has ended."""
+        """If this failed, readers would wait for the timeout of a transaction whose program has ended."""
         world, server = self.world_with()
         begin(world)
         publish(world, "a")
@@ -284,7 +286,7 @@ class ReaderTests(Case):
     """Read, transform, write."""
 
     def test_offsets_with_records(self) -> None:
-        """Broken: after an aborted transaction records would be skipped,
+        """If this failed, after an aborted transaction records would be skipped,
         and after a committed one they would come again."""
         world, groups = world_of(partitions=1, transactional_id=ID)
         server = self.serve(world, groups)
@@ -292,11 +294,11 @@ class ReaderTests(Case):
         transactions, reader = world.core.producer.transactions, member(world)
         assert transactions is not None
         for turn, fails in enumerate((False, True, False)):
-            found = take(world, reader, 5)
-            self.assertEqual(found, [(0, n + (5 if turn else 0)) for n in range(5)])
+            positions = take(world, reader, 5)
+            self.assertEqual(positions, [(0, n + (5 if turn else 0)) for n in range(5)])
             begin(world)
             reader.enter_transaction()
-            for _partition, offset in found:
+            for _partition, offset in positions:
                 world.core.producer.publish("bills", None, str(offset))
             if fails:
                 world.call(transactions.abort(world.core.publisher, reader, world.core.deadline(None)))
@@ -307,7 +309,7 @@ class ReaderTests(Case):
         self.assertEqual(groups.offsets, {("g", "stars", 0): 10})
 
     def test_successor_of_a_killed_program(self) -> None:
-        """Broken: a program that was killed in a transaction, and started again,
+        """If this failed, a program that was killed in a transaction, and started again,
         would read nothing until that has timed out."""
         world, groups = world_of(partitions=1, transactional_id=ID)
         server = self.serve(world, groups)
@@ -332,8 +334,8 @@ class ReaderTests(Case):
             server.calls.count(INIT_PRODUCER_ID), 3, "the second one was asked to wait, and nobody asks twice"
         )
 
-    def test_partitions_taken_away(self) -> None:
-        """Broken: two members would write results of the same records."""
+    def test_revoked_partitions(self) -> None:
+        """If this failed, two members would write results of the same records."""
         world, groups = world_of(partitions=2, transactional_id=ID)
         server = self.serve(world, groups)
         reader = member(world)
@@ -348,7 +350,7 @@ class ReaderTests(Case):
         self.assertEqual(len(take(world, reader, 20)), 20)
 
     def test_rebalance_waits(self) -> None:
-        """Broken: each new member of the group would abort the transactions of all others."""
+        """If this failed, each new member of the group would abort the transactions of all others."""
         world, groups = world_of(partitions=2, transactional_id=ID)
         server = self.serve(world, groups)
         reader = member(world)
@@ -385,7 +387,7 @@ class LateRequestTests(Case):
         return lambda: world.body(1, held[0])
 
     def test_commit(self) -> None:
-        """Broken: a late EndTxn would commit the next transaction, which the program aborts."""
+        """If this failed, a late EndTxn would commit the next transaction, which the program aborts."""
         world, server = self.world_with()
         deliver = self.delay(world, END_TXN)
         begin(world)
@@ -399,7 +401,8 @@ class LateRequestTests(Case):
         self.assertEqual(server.committed, [("stars", b"committed")])
 
     def test_offsets(self) -> None:
-        """Broken: a late TxnOffsetCommit would move the group's offsets back, and records would be processed twice."""
+        """If this failed, a late TxnOffsetCommit would move the group's offsets back,
+        and records would be processed twice."""
         world, groups = world_of(partitions=1, transactional_id=ID)
         self.serve(world, groups)
         reader, deliver = member(world), self.delay(world, TXN_OFFSET_COMMIT)
@@ -422,7 +425,7 @@ class LateRequestTests(Case):
         self.assertLess(*committed)
 
     def test_renewal(self) -> None:
-        """Broken: a late InitProducerId would abort the next transaction."""
+        """If this failed, a late InitProducerId would abort the next transaction."""
         world, server = self.world_with()
         begin(world)
         publish(world, "slow")
@@ -470,7 +473,8 @@ class ProtocolTests(SynchronousTestCase):
         self.assertEqual(server.committed, [("stars", b"kept")])
 
     def test_requests_of_kip_890(self) -> None:
-        """Broken: the client would spend requests on what the broker does, or stop when its epochs are used up."""
+        """If this failed, the client would spend requests on what the broker does,
+        or stop when its epochs are used up."""
         world, groups = world_of(partitions=1, transactional_id=ID)
         world.features["transaction.version"] = 2
         server, reader = Transactor(world, groups), member(world)
@@ -495,7 +499,7 @@ class FaceTests(TestCase):
         self.where = f"127.0.0.1:{self.server.address[1]}"
 
     def test_blocking(self) -> None:
-        """Broken: `with client.transaction()` would commit what has failed, or the reverse."""
+        """If this failed, `with client.transaction()` would commit what has failed, or the reverse."""
         with NebulaClient(self.where, transactional_id=ID) as client:
             with client.transaction():
                 client.publish_later("stars", "k", "a")
@@ -519,7 +523,7 @@ class FaceTests(TestCase):
             pass
 
     def test_time_is_over(self) -> None:
-        """Broken: who waits for a commit would hear that time is over,
+        """If this failed, a user who waits for a commit would learn that time is over,
         and not whether the transaction may be committed."""
         self.server.mischief = lambda _connection, request, _answer: (
             request.api_key == END_TXN and request.body["committed"]
@@ -532,7 +536,7 @@ class FaceTests(TestCase):
             self.assertRaises(TransactionUnknown, block.__exit__, None, None, None)
 
     def test_asyncio(self) -> None:
-        """Broken: programs with asyncio would have no transactions."""
+        """If this failed, programs with asyncio would have no transactions."""
 
         async def work() -> None:
             async with aio.Client(self.where, transactional_id=ID) as client:
@@ -547,7 +551,7 @@ class FaceTests(TestCase):
         self.assertEqual(self.transactor.committed, [("stars", b"a")])
 
     def test_twisted(self) -> Deferred[None]:
-        """Broken: programs with Twisted would have no transactions."""
+        """If this failed, programs with Twisted would have no transactions."""
 
         async def work() -> None:
             from twisted.internet import reactor
@@ -564,7 +568,7 @@ class FaceTests(TestCase):
         return Deferred.fromCoroutine(work())
 
     def test_forked(self) -> None:
-        """Broken: a child process would commit its parent's transaction, or take the id from it."""
+        """If this failed, a child process would commit its parent's transaction, or take the id from it."""
         with NebulaClient(self.where, transactional_id=ID) as client:
             with client.transaction():
                 client.publish("stars", "k", "a")
@@ -575,7 +579,7 @@ class FaceTests(TestCase):
             self.assertEqual(self.transactor.committed, [("stars", b"a")])
 
     def _in_child(self, client: NebulaClient) -> int:
-        """How many of the child's attempts were not refused as they should be."""
+        """Return the number of the child's attempts that were wrongly accepted."""
         left = 2
         for attempt in (lambda: client.publish("stars", "k", "b"), lambda: client.transaction().__enter__()):
             try:
@@ -591,7 +595,8 @@ class OpenTests(SynchronousTestCase):
     """Transactions that only one side knows."""
 
     def test_partition_without_leader(self) -> None:
-        """Broken: who waits until no transaction is open would read too early while a partition has no leader."""
+        """If this failed, a user who waits until no transaction is open would read too early while a partition has no
+        leader."""
         world = World(size=2)
         for topic in ("stars", "bills", "__transaction_state"):
             world.topic(topic)
@@ -610,15 +615,15 @@ class OpenTests(SynchronousTestCase):
         world.answers[DESCRIBE_PRODUCERS] = producers
         world.answers.update(dict.fromkeys((LIST_TRANSACTIONS, DESCRIBE_TRANSACTIONS), lambda _request: listed))
 
-        def found(topic: str) -> list[str]:
+        def open_names(topic: str) -> list[str]:
             return [
                 each.name
                 for each in world.call(open_transactions(world.core.cluster, world.core.deadline(None), topic))
             ]
 
-        self.assertEqual(found("stars"), [], "its leader has the marker already")
+        self.assertEqual(open_names("stars"), [], "its leader has the marker already")
         world.logs["stars", 0].leader = -1
-        self.assertEqual((found("stars"), found("bills")), ([ID], []))
+        self.assertEqual((open_names("stars"), open_names("bills")), ([ID], []))
 
     def world_with(self, firsts: list[int], states: list[str]) -> World:
         """A cluster that reports these first offsets of a transaction with old records, and these states,
@@ -675,9 +680,9 @@ class OpenTests(SynchronousTestCase):
         world = self.world_with([5, 9, 5, 5, 9], ["Empty"])
         cluster = world.core.cluster
         self.assertEqual(world.call(open_transactions(cluster, world.core.deadline(None))), [])
-        (found,) = world.call(open_transactions(cluster, world.core.deadline(None)))
+        (transaction,) = world.call(open_transactions(cluster, world.core.deadline(None)))
         with self.assertRaises(InvalidArgument):
-            world.call(abort_transaction(cluster, found, world.core.deadline(None)))
+            world.call(abort_transaction(cluster, transaction, world.core.deadline(None)))
 
     def test_committed_before_the_abort(self) -> None:
         """If this failed, a committed transaction would be reported as aborted."""
@@ -706,7 +711,7 @@ class OpenTests(SynchronousTestCase):
             world.call(open_transactions(world.core.cluster, world.core.deadline(None)))
 
     def test_hanging(self) -> None:
-        """Broken: readers would wait for ever; or a transaction that is still written would be called
+        """If this failed, readers would wait indefinitely; or a transaction that is still written would be called
         hanging, and cut in two."""
         world = World(size=2)
         world.topic("stars", 2)
@@ -763,10 +768,10 @@ class OpenTests(SynchronousTestCase):
         cluster = world.core.cluster
         self.assertEqual(world.call(open_transactions(cluster, world.core.deadline(None))), [])
         world.run(60.0)
-        (found,) = world.call(open_transactions(cluster, world.core.deadline(None)))
-        self.assertEqual((found.name, found.state, found.producer_id), ("", "Hanging", 7))
-        self.assertEqual(found.partitions, {TopicPartition("stars", n): 5 for n in range(2)})
-        world.call(abort_transaction(cluster, found, world.core.deadline(None)))
+        (transaction,) = world.call(open_transactions(cluster, world.core.deadline(None)))
+        self.assertEqual((transaction.name, transaction.state, transaction.producer_id), ("", "Hanging", 7))
+        self.assertEqual(transaction.partitions, {TopicPartition("stars", n): 5 for n in range(2)})
+        world.call(abort_transaction(cluster, transaction, world.core.deadline(None)))
         self.assertEqual([marker["coordinator_epoch"] for marker in ended], [2, 2])
         self.assertEqual({marker["transaction_result"] for marker in ended}, {False})
         self.assertEqual(world.call(open_transactions(cluster, world.core.deadline(None))), [])

@@ -23,7 +23,7 @@ RECORDS_PER_TRANSACTION = 10
 
 
 class Worker(Thread):
-    """It reads orders, and writes a bill for each. What was aborted comes again by itself."""
+    """A worker that reads orders and writes a bill for each. Aborted records are redelivered automatically."""
 
     def __init__(self, bootstrap: str, number: int) -> None:
         super().__init__(daemon=True)
@@ -55,7 +55,7 @@ class ClientTransactionTests(ThreeNodes):
     """Three nodes, of which one after the other is killed."""
 
     def test_each_result_once(self) -> None:
-        """Broken: a program with our client would lose results, have them twice,
+        """If this failed, a program with our client would lose results, have them twice,
         or end with an error when a node dies."""
         self.create("orders", 3)
         self.create("bills", 3)
@@ -66,18 +66,18 @@ class ClientTransactionTests(ThreeNodes):
                 worker.start()
                 self.addCleanup(worker.join, START_S)
                 self.addCleanup(worker.over.set)
-            found, reader = Counter[bytes | None](), judge.consume("bills")
+            counts, reader = Counter[bytes | None](), judge.consume("bills")
 
             def read(wanted: int) -> bool:
-                found.update(record.value for record in reader.poll(timeout=0.5))
+                counts.update(record.value for record in reader.poll(timeout=0.5))
                 self.assertEqual([worker.error for worker in workers], [None] * WORKERS)
-                return len(found) >= wanted
+                return len(counts) >= wanted
 
             for turn in range(KILLS):
                 first, end = RECORDS * turn // KILLS, RECORDS * (turn + 1) // KILLS
                 judge.publish_many("orders", [(f"k{n}", str(n)) for n in range(first, end)])
-                wanted = first + 1  # so the node dies while there is work
-                eventually(f"{wanted} results", lambda wanted=wanted: read(wanted), START_S)
+                target = first + 1  # so the node dies while there is work
+                eventually(f"{target} results", lambda wanted=target: read(wanted), START_S)
                 victim = self.cluster.names[turn % 3]
                 self.cluster.kill(victim, signal.SIGKILL)
                 self.cluster.restart(victim)
@@ -86,4 +86,4 @@ class ClientTransactionTests(ThreeNodes):
                 worker.over.set()
                 worker.join(START_S)
             read(RECORDS + 1)
-        self.assertEqual(found, Counter(str(n).encode() for n in range(RECORDS)))
+        self.assertEqual(counts, Counter(str(n).encode() for n in range(RECORDS)))

@@ -22,33 +22,34 @@ REFUSED = 87
 
 
 class Weather:
-    """What happens to requests: lost before or after they were carried out, late, unanswered, refused; leaders move."""
+    """Random faults: requests are lost before or after their execution, delayed, ignored or refused,
+    and leaders move."""
 
     def __init__(self, world: World, share: float) -> None:
         self._world = world
         self._share = share
 
     def __call__(self, link: FakeLink, request: wire.Request) -> bool:
-        world, chance = self._world, self._world.chance
-        if request.api_key != PRODUCE or chance.random() > self._share:
+        world, rng = self._world, self._world.chance
+        if request.api_key != PRODUCE or rng.random() > self._share:
             return False
-        number, roll = link.address.port - 9000, chance.random()
-        if roll < 0.3:
+        number, draw = link.address.port - 9000, rng.random()
+        if draw < 0.3:
             link.end()
-        elif roll < 0.55:
+        elif draw < 0.55:
             world.body(number, request)
             link.end()
-        elif roll < 0.65:
-            link.answer(request, world.body(number, request), chance.random() * 1.5)
-        elif roll < 0.72:
+        elif draw < 0.65:
+            link.answer(request, world.body(number, request), rng.random() * 1.5)
+        elif draw < 0.72:
             pass
-        elif roll < 0.8:
+        elif draw < 0.8:
             world.body(number, request)
-        elif roll < 0.88:
-            link.answer(request, self._refusal(request, chance.choice((*PASSING, REFUSED))))
+        elif draw < 0.88:
+            link.answer(request, self._refusal(request, rng.choice((*PASSING, REFUSED))))
         else:
-            log = world.logs["stars", chance.randrange(PARTITIONS)]
-            log.leader, log.term = 1 + chance.randrange(3), log.term + 1
+            log = world.logs["stars", rng.randrange(PARTITIONS)]
+            log.leader, log.term = 1 + rng.randrange(3), log.term + 1
             return False
         return True
 
@@ -103,7 +104,7 @@ class TroubleTests(SynchronousTestCase):
         self.assertEqual((world.core.producer.held, world.bugs), (0, []), f"seed {seed}")
 
     @in_tier("gate")
-    def test_what_was_told_is_true(self) -> None:
+    def test_reported_outcomes_are_true(self) -> None:
         """If this failed, a record would be lost, doubled or moved,
         or be stored although its caller got an error that denies it."""
         for seed in range(20):

@@ -65,8 +65,8 @@ class DeferredTests(DeferredCase):
         or a replay would take a part for the whole."""
         cluster = shared("clients", settings=NO_GROUP_DELAYS)
         environ = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
-        for kind, wanted in (("worker", (0, "the loop has ended\n")), ("replay", (1, ""))):
+        for kind, expected in (("worker", (0, "the loop has ended\n")), ("replay", (1, ""))):
             command = ["-c", WORKER, cluster.bootstrap, fresh("worker"), kind]
             out, err, code = await getProcessOutputAndValue(sys.executable, command, environ)
-            self.assertEqual((code, out.decode()), wanted, err.decode())
+            self.assertEqual((code, out.decode()), expected, err.decode())
             self.assertEqual("ClientClosed" in err.decode(), code == 1, err.decode())

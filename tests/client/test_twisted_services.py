@@ -29,10 +29,10 @@ class WorkerServiceTests(GroupCase):
         service = self.start(handler := ManualHandler())
         stops = [service.stopService(), service.stopService()]
         self.world.run(1)
-        for each in stops:
-            self.assertNoResult(each)
+        for pending in stops:
+            self.assertNoResult(pending)
         handler.finish(0)
-        self.assertEqual([self.result(each) for each in (*stops, service.when_ended())], [None] * 3)
+        self.assertEqual([self.result(deferred) for deferred in (*stops, service.when_ended())], [None] * 3)
         self.assertEqual(self.outcome(), (1, 0))
 
     def test_a_service_can_start_again(self):
@@ -96,7 +96,7 @@ class TransactionAtShutdownTests(ScriptedCase):
         self.working = ensureDeferred(work())
         self.world.run(0.2)
         self.result(self.client._host._reactor_stops())
-        return [each["committed"] for each in self.sent(apis.END_TXN)]
+        return [body["committed"] for body in self.sent(apis.END_TXN)]
 
     def test_a_short_transaction_commits(self):
         """If this failed, a service could not finish its work in a transaction."""
@@ -174,7 +174,7 @@ class ShutdownTests(SynchronousTestCase):
         self.fire("before")
         stopped = services.stopService()
         self.result(self.client.publish("stars", "k", "last"))
-        self.assertEqual([each.value for each in self.result(subscription.poll(1))], [b"last"])
+        self.assertEqual([record.value for record in self.result(subscription.poll(1))], [b"last"])
         self.assertNoResult(stopped)
         done.callback(None)
         self.result(stopped)

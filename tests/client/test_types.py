@@ -103,8 +103,8 @@ class TypeTests(SynchronousTestCase):
         }
 
     def check(self, reports: list[tuple[str, int, str]]) -> None:
-        self.assertEqual([each for each in reports if each[:2] not in self.wrong], [])
-        self.assertEqual({each[:2] for each in reports}, self.wrong)
+        self.assertEqual([report for report in reports if report[:2] not in self.wrong], [])
+        self.assertEqual({report[:2] for report in reports}, self.wrong)
 
     def test_pyright(self) -> None:
         """If this failed, Pylance would underline a correct program of the manual, or miss a wrong call."""
@@ -112,9 +112,11 @@ class TypeTests(SynchronousTestCase):
         # The package's own launcher would look for updates, and may download Node.js.
         program = Path(pyright.__file__).with_name("dist") / "index.js"
         command = ["node", str(program), "--outputjson", "--pythonpath", sys.executable, "-p", str(self.folder)]
-        found = json.loads(tools.run(command, seconds=600, expect=None)[0])["generalDiagnostics"]
-        errors = (each for each in found if each["severity"] == "error")
-        self.check([(Path(each["file"]).name, each["range"]["start"]["line"] + 1, each["message"]) for each in errors])
+        diagnostics = json.loads(tools.run(command, seconds=600, expect=None)[0])["generalDiagnostics"]
+        errors = (diagnostic for diagnostic in diagnostics if diagnostic["severity"] == "error")
+        self.check(
+            [(Path(error["file"]).name, error["range"]["start"]["line"] + 1, error["message"]) for error in errors]
+        )
 
     def test_mypy(self) -> None:
         """If this failed, mypy would reject a correct program of the manual, or miss a wrong call."""
@@ -125,7 +127,7 @@ class TypeTests(SynchronousTestCase):
             "--disable-error-code=import-untyped",
         ]
         environ = {**os.environ, "MYPYPATH": str(ROOT)}
-        done = subprocess.run(
+        result = subprocess.run(
             [sys.executable, "-m", "mypy", *flags, "."],
             cwd=self.folder,
             env=environ,
@@ -136,6 +138,6 @@ class TypeTests(SynchronousTestCase):
         self.check(
             [
                 (name, int(line), text)
-                for name, line, text in re.findall(r"^(\S+):(\d+): error: (.*)", done.stdout, re.M)
+                for name, line, text in re.findall(r"^(\S+):(\d+): error: (.*)", result.stdout, re.M)
             ]
         )

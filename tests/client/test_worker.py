@@ -52,7 +52,7 @@ class WithBroker:
         self.stop = threading.Event()
 
     def lag(self, group="g"):
-        return sum(each.lag for each in self.other.group_lag(group))
+        return sum(lag.lag for lag in self.other.group_lag(group))
 
     def letters(self):
         return list(self.other.consume("in-dead", until_end=True))
@@ -67,11 +67,11 @@ class Workers(WithBroker):
     def handler(self, coroutine):
         return coroutine
 
-    async def work(self, handle, **given):
+    async def work(self, handle, **options):
         self.client = self.make(self.broker.bootstrap, **SETTINGS)
         try:
-            given = {"group": "g", "stop": self.stop, "timeout": PATIENCE, "pause": 0.01, **given}
-            await got(self.client.run(self.handler(handle), "in", **given))
+            options = {"group": "g", "stop": self.stop, "timeout": PATIENCE, "pause": 0.01, **options}
+            await got(self.client.run(self.handler(handle), "in", **options))
         finally:
             await got(self.client.close())
 
@@ -95,9 +95,9 @@ class Workers(WithBroker):
             finished.append(record)
 
         await self.work(handle, concurrency=4)
-        self.assertEqual(([each.offset for each in finished[30:]], self.lag()), ([0, 1], 0))
-        by_key = sorted(finished, key=lambda each: each.key)
-        self.assertEqual(by_key, sorted(finished, key=lambda each: (each.key, each.offset)))
+        self.assertEqual(([job.offset for job in finished[30:]], self.lag()), ([0, 1], 0))
+        by_key = sorted(finished, key=lambda record: record.key)
+        self.assertEqual(by_key, sorted(finished, key=lambda record: (record.key, record.offset)))
 
     @program
     async def test_run_jobs(self):
@@ -121,7 +121,7 @@ class Workers(WithBroker):
 
     @program
     async def test_only_an_outage_of_its_own_cluster_is_free(self):
-        """If this failed, the outage of another cluster would have a record retried for ever."""
+        """If this failed, the outage of another cluster would have a record retried indefinitely."""
         down = self.enterContext(socket.socket())
         down.bind(("127.0.0.1", 0))  # it does not listen
         hurried = {"timeout": 0.1, "delivery_timeout": 0.1, "first_contact": 0.1}
@@ -141,7 +141,7 @@ class Workers(WithBroker):
         await self.work(handle, tries=1)
         for client in (far, near):
             await got(client.close(0))
-        self.assertEqual(([each.text() for each in self.letters()], self.lag()), (["topics", "publish"], 0))
+        self.assertEqual(([letter.text() for letter in self.letters()], self.lag()), (["topics", "publish"], 0))
 
     @program
     async def test_any_exception_uses_an_attempt(self):
@@ -163,7 +163,7 @@ class Workers(WithBroker):
         """If this failed, a record would be retried too often or too rarely,
         or its dead letter would not say who failed and why."""
         self.other.publish_many("in", [("a", Order(1)), ("b", Order(2)), ("c", Order(3)), ("d", "no JSON")])
-        for group, protocol, most in (("g", "classic", 6), ("q", "share", 5)):
+        for group, protocol, maximum in (("g", "classic", 6), ("q", "share", 5)):
             tries = Counter()
 
             async def handle(order, record, tries=tries):
@@ -173,15 +173,15 @@ class Workers(WithBroker):
                 if order.cents == 3 and tries[3] < 8:
                     raise ConnectionRefused("an outage uses up no attempt")
 
-            def done(tries=tries, most=most):
+            def done(tries=tries, most=maximum):
                 return tries == {1: most, 2: 3, 3: 8}
 
             self.stop = type("Condition", (), {"is_set": staticmethod(done)})
             await self.work(handle, into=Order, group=group, protocol=protocol, concurrency=4, pause=0.001)
             letters = {
-                each.key: dict(each.headers)
-                for each in self.letters()
-                if ("dead.group", group.encode()) in each.headers
+                letter.key: dict(letter.headers)
+                for letter in self.letters()
+                if ("dead.group", group.encode()) in letter.headers
             }
             self.assertEqual((done(), sorted(letters), self.lag(group)), (True, [b"a", b"d"], 0))
             self.assertEqual(letters[b"a"]["dead.error"], b"OSError: no connection for a")
@@ -225,7 +225,8 @@ class Workers(WithBroker):
 
         await self.work(handle, tries=1)
         self.assertEqual(
-            ([each.text() for each in self.letters()], self.lag()), (["of its own client", "of a thread", "nested"], 0)
+            ([letter.text() for letter in self.letters()], self.lag()),
+            (["of its own client", "of a thread", "nested"], 0),
         )
 
     @program
@@ -240,7 +241,7 @@ class Workers(WithBroker):
             return [self.other.publish_later("in-dead", "k", value) for value in ("first", "x" * 30_000)]
 
         await self.work(handle, tries=1)
-        self.assertEqual([each.text() for each in self.letters()], ["first", "v"])
+        self.assertEqual([letter.text() for letter in self.letters()], ["first", "v"])
 
     @program
     async def test_time_limit(self):
@@ -256,7 +257,7 @@ class Workers(WithBroker):
             self.stop.set()
 
         await self.work(handle, tries=1, time_limit=0.2)
-        letters = [(each.text(), dict(each.headers)["dead.error"]) for each in self.letters()]
+        letters = [(letter.text(), dict(letter.headers)["dead.error"]) for letter in self.letters()]
         self.assertEqual(letters, [("hangs", b"TimeoutError: the handler has exceeded time_limit=0.2")])
         self.assertEqual((finished[0], self.lag()), (1, 0))
 
@@ -274,7 +275,7 @@ class Workers(WithBroker):
             return future if record.offset else failure
 
         await self.work(handle, tries=1)
-        letters = [(each.text(), b"no space" in dict(each.headers)["dead.error"]) for each in self.letters()]
+        letters = [(letter.text(), b"no space" in dict(letter.headers)["dead.error"]) for letter in self.letters()]
         self.assertEqual((letters, self.lag()), ([("returned", True), ("in a future", True)], 0))
 
     @program
@@ -388,22 +389,22 @@ class TwistedTests(Cancellable, TestCase):
             return batch
 
         await self.work(handle, tries=1, concurrency=3)
-        self.assertEqual(sorted(each.text() for each in self.letters()), ["a", "b", "c"])
+        self.assertEqual(sorted(letter.text() for letter in self.letters()), ["a", "b", "c"])
 
 
 class MistakeTests(WithBroker, SynchronousTestCase):
-    """What a worker does about its program's mistakes, and about signals."""
+    """A worker's handling of programming errors and signals."""
 
     @in_tier("quick")
     def test_mistakes(self):
-        """If this failed, a slip would make a dead letter of every record,
+        """If this failed, a mistake would make a dead letter of every record,
         or commit records that were never handled."""
         self.other.publish("in", "k", b"\0\0\0\0\1" + bytes(30_000))
 
         async def coroutine(record):
             pass
 
-        for handler, given, said in (
+        for handler, options, message in (
             (coroutine, {}, "aio.Client"),
             (lambda record: coroutine(record), {}, "aio.Client"),
             (lambda: None, {}, r"a function of \(record\)"),
@@ -418,7 +419,7 @@ class MistakeTests(WithBroker, SynchronousTestCase):
             (print, {"stop": True}, "Event"),
             (print, {"dead_letter_topic": "in"}, "does not read"),
         ):
-            self.assertRaisesRegex(InvalidArgument, said, self.other.run, handler, "in", group="g", **given)
+            self.assertRaisesRegex(InvalidArgument, message, self.other.run, handler, "in", group="g", **options)
         with NebulaClient(self.broker.bootstrap) as without_registry:
             self.assertRaisesRegex(
                 InvalidArgument, "registry_url", without_registry.run, print, "in", group="g", into=Order
@@ -443,20 +444,24 @@ class MistakeTests(WithBroker, SynchronousTestCase):
     def test_unknown_arguments(self):
         """If this failed, the error for a misspelt argument would list those of `consume`,
         which `run` does not take."""
-        for name, said in (
+        for name, message in (
             ("concurency", "did you mean 'concurrency'"),
             ("protocl", "did you mean 'protocol'"),
             ("retries", "use tries"),
             ("linger", "argument of the client"),
             ("max_workers", "valid arguments are group, concurrency"),
         ):
-            self.assertRaisesRegex(TypeError, said, self.other.run, print, "in", group="g", **{name: 2})
+            self.assertRaisesRegex(TypeError, message, self.other.run, print, "in", group="g", **{name: 2})
 
     def test_a_time_in_the_wrong_unit(self):
         """If this failed, a delay or milliseconds in `at` would be refused with the advice to give a
         number, which they are."""
-        for at, said in ((60, "before September 2001.*timedelta"), (1.8e12, "milliseconds"), (float("nan"), "1970")):
-            self.assertRaisesRegex(InvalidArgument, said, self.other.publish, "in", "k", "v", at=at)
+        for due, message in (
+            (60, "before September 2001.*timedelta"),
+            (1.8e12, "milliseconds"),
+            (float("nan"), "1970"),
+        ):
+            self.assertRaisesRegex(InvalidArgument, message, self.other.publish, "in", "k", "v", at=due)
 
     @in_tier("quick")
     def test_a_forgotten_class_and_wrong_topics(self):
@@ -514,7 +519,7 @@ class MistakeTests(WithBroker, SynchronousTestCase):
         self.other.publish_many("in", [(None, "0"), (None, "1")])
         seen = []
         self.other.run(seen.append, "in", group="g", timeout=2)
-        self.assertEqual(([each.offset for each in seen], self.lag()), ([0, 1], 0))
+        self.assertEqual(([job.offset for job in seen], self.lag()), ([0, 1], 0))
 
     def test_sigterm(self):
         """If this failed, a deployment would interrupt a handler, or the next instance would repeat its record."""

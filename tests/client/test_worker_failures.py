@@ -60,12 +60,12 @@ class ThreadTests(WorkerCase):
             self.start(self.client, handle, retry_for=2 * 86_400, pause=3600)
             for attempts in (1, 2):
                 eventually("the attempt is made", lambda attempts=attempts: len(seen) == attempts)
-                eventually("the retry waits", lambda: [each.pending for each in self.client.schedules()] == [1])
+                eventually("the retry waits", lambda: [schedule.pending for schedule in self.client.schedules()] == [1])
                 self.assertRaisesRegex(AssertionError, "retry.g", self.broker.wait_until_consumed, "g", timeout=1)
                 self.broker.advance(hours=25)
             self.broker.wait_until_consumed("g")
-        self.assertEqual((seen, [each.exc_info[0] for each in logs.records]), ([None] * 3, [OSError]))
-        self.assertEqual([each.key for each in self.client.consume("in-dead", until_end=True)], [b"k"])
+        self.assertEqual((seen, [record.exc_info[0] for record in logs.records]), ([None] * 3, [OSError]))
+        self.assertEqual([record.key for record in self.client.consume("in-dead", until_end=True)], [b"k"])
 
     def test_a_traceback_has_no_control_characters(self):
         """If this failed, a record that an error quotes could steer the terminal which shows the worker's log."""
@@ -116,7 +116,7 @@ class ThreadTests(WorkerCase):
             end_other = self.start(self.broker.client(), others.append)
             eventually("another worker has the job", lambda: others)
             end_other()
-            self.assertEqual([each.attempt for each in started], [1, 2, 3, 4, 5])
+            self.assertEqual([job.attempt for job in started], [1, 2, 3, 4, 5])
             release.set()
             self.client.publish("in", None, "later")
             eventually("the worker continues", lambda: started[-1].text() == "later")
@@ -162,7 +162,7 @@ class ThreadTests(WorkerCase):
             self.broker.wait_until_consumed("g")
         self.assertEqual((len(attempts), "in-dead" in self.client.topics()), (1, False))
 
-    def test_where_a_thread_hangs(self):
+    def test_the_stack_of_a_hung_thread(self):
         """If this failed, the dead letter of a time limit would not show where its handler has hung."""
         self.addCleanup((over := threading.Event()).set)
 
@@ -222,11 +222,11 @@ class PermissionTests(WorkerCase):
         with self.assertLogs("nebula.client") as logs:
             bob().run(len, "in", timeout=0.1, **QUEUE)
         for operations, kind, name in re.findall(r"nebula acl add bob (\S+) (\S+) ([\w.]+)", logs.output[0]):
-            self.admin.add_acls([Acl("User:bob", each, kind, name) for each in operations.split(",")])
+            self.admin.add_acls([Acl("User:bob", operation, kind, name) for operation in operations.split(",")])
         self.admin.publish("in", None, "v")
         with self.assertNoLogs("nebula.client", "WARNING"):
             self.start(bob(), Mock(side_effect=Retry(3600, count=False)))
-            eventually("the retry waits", lambda: [each.pending for each in self.admin.schedules()] == [1])
+            eventually("the retry waits", lambda: [schedule.pending for schedule in self.admin.schedules()] == [1])
         self.assertIn("dlq.g", self.admin.topics())
 
     def test_the_acls_of_the_retry_topic(self):
@@ -235,7 +235,7 @@ class PermissionTests(WorkerCase):
         admin.create_topic("hidden", 1)
         for added, is_scheduled in (((), True), (("create", "write"), False), (("read",), True)):
             if added:
-                admin.add_acls([Acl("User:bob", each, "topic", "retry.g") for each in added])
+                admin.add_acls([Acl("User:bob", operation, "topic", "retry.g") for operation in added])
             admin.publish("in", None, "v")
             seen = []
 
@@ -249,7 +249,7 @@ class PermissionTests(WorkerCase):
                 eventually("the job has finished", lambda seen=seen: len(seen) == 8)
                 end()
             self.assertEqual("cannot wait in retry.g" in str(logs.output), not is_scheduled, logs.output)
-            advice = [each for each in logs.output if "cannot wait" in each and "create,read,write topic" in each]
+            advice = [line for line in logs.output if "cannot wait" in line and "create,read,write topic" in line]
             self.assertEqual(len(advice), not is_scheduled)
             admin.alter_topic_configs("retry.g", {"nebula.retries.topics": "in,hidden"})
         self.assertEqual(len(list(admin.consume("retry.g", until_end=True))), 14)
@@ -290,7 +290,7 @@ class PermissionTests(WorkerCase):
         stop = threading.Event()
         admin.run(lambda _job: stop.set(), ["in", "hidden"], stop=stop, **QUEUE)
         self.assertEqual(self.retries_after_a_job(), 0)
-        admin.add_acls([Acl("User:bob", each, "topic", "retry.g") for each in ("create", "read", "write")])
+        admin.add_acls([Acl("User:bob", operation, "topic", "retry.g") for operation in ("create", "read", "write")])
         admin.delete_topic("retry.g")
         self.assertEqual(self.retries_after_a_job(), 1)
         admin.delete_topic("retry.g")

@@ -1,4 +1,4 @@
-"""`run` and `dead_letters` in a consumer group, on simulated time: what is committed, retried and dead-lettered."""
+"""`run` and `dead_letters` in a consumer group, on simulated time: commits, retries and dead letters."""
 
 from concurrent.futures import Future
 from threading import Event
@@ -191,8 +191,8 @@ class LetterTests(GroupCase):
         self.respond(apis.CREATE_TOPICS, one_row(errors.INVALID_CONFIG), create)
         self.result(self.work(raising(KeyError("x")), dead_letter_topic="failed"))
         sent = [
-            {row["name"]: row["value"] for row in each["topics"][0]["configs"]}
-            for each in self.sent(apis.CREATE_TOPICS)
+            {row["name"]: row["value"] for row in body["topics"][0]["configs"]}
+            for body in self.sent(apis.CREATE_TOPICS)
         ]
         configs = {"retention.ms": "-1", "max.message.bytes": str(50_000 + LETTER_BYTES)}
         self.assertEqual((sent, self.values("failed")), ([configs | {LETTERS_ALLOWED: "true"}, configs], [b"0"]))
@@ -231,18 +231,18 @@ class LetterTests(GroupCase):
 class StopTests(GroupCase):
     def test_stop_waits_for_the_running_handler(self):
         """If this failed, a stop would commit an unfinished record, forget a finished one, or start another."""
-        for way in ("event", "cancel", "close"):
+        for method in ("event", "cancel", "close"):
             for finishes in (True, False):
                 self.begin()
                 self.append(b"1", key=b"k")
                 running = self.work(handler := ManualHandler(), stop=(stop := Event()), stop_timeout=1, concurrency=2)
-                {"event": stop.set, "cancel": running.cancel, "close": self.client.close}[way]()
+                {"event": stop.set, "cancel": running.cancel, "close": self.client.close}[method]()
                 self.world.run(0.8)
                 self.assertNoResult(running)
                 if finishes:
                     handler.finish(0)
                 self.world.run(0.4)
-                self.failureResultOf(running, CancelledError) if way == "cancel" else self.successResultOf(running)
+                self.failureResultOf(running, CancelledError) if method == "cancel" else self.successResultOf(running)
                 self.assertEqual((handler.started, self.outcome()), ([0], (finishes, 0)))
                 self.assertEqual((self.warnings("still running"), len(self.sent(apis.LEAVE_GROUP))), (not finishes, 1))
 
@@ -301,7 +301,7 @@ class StopTests(GroupCase):
 
         self.world.on_request = delay_second_node
         self.result(self.work(seen.append))
-        self.assertEqual([each.value for each in seen], [b"0", b"slow"])
+        self.assertEqual([job.value for job in seen], [b"0", b"slow"])
 
     def test_first_error_survives_the_stop(self):
         """If this failed, a worker whose handler has failed would report success once it is also told to stop."""
@@ -326,7 +326,7 @@ class StopTests(GroupCase):
         self.fails(OSError, running)
         seen = []
         self.result(self.work(seen.append))
-        self.assertEqual([each.offset for each in seen], [0])
+        self.assertEqual([job.offset for job in seen], [0])
 
     def test_stop_while_a_letter_is_not_stored(self):
         """If this failed, a record would be committed without its dead letter."""
@@ -386,7 +386,7 @@ class BlockTests(GroupCase):
             raise error
 
     def test_errors_that_leave_the_block(self):
-        """If this failed, the program would go on although its record is neither handled nor set aside."""
+        """If this failed, the program would continue although its record is neither handled nor set aside."""
         for kind in (ConnectionRefused, DeliveryUnknown, KeyboardInterrupt):
             self.fails(kind, self.fail_in_block(kind()))
         self.respond(apis.PRODUCE, produced(errors.TOPIC_AUTHORIZATION_FAILED, "stars-dead"))

@@ -29,7 +29,7 @@ class Transactor:
         self._open: dict[str, list[tuple[str, bytes | None]]] = {}
         self._offsets: dict[str, dict[tuple[str, str, int], int]] = {}
         if groups is not None:
-            groups.unstable = lambda place: any(place in each for each in self._offsets.values())
+            groups.unstable = lambda place: any(place in offsets for offsets in self._offsets.values())
         self.markers_at = 0.0
         """Until when a committed transaction is described as lacking its markers."""
         self._ids = 1000
@@ -38,7 +38,7 @@ class Transactor:
         world.body = self.body  # type: ignore[method-assign]
 
     def body(self, number: int, request: wire.Request) -> Body:
-        """What a node answers."""
+        """Return the body of a node's response."""
         key, body = request.api_key, request.body
         transactional = key in (Api.AddPartitionsToTxn, Api.AddOffsetsToTxn, Api.EndTxn, Api.TxnOffsetCommit) or (
             key in (Api.Produce, Api.InitProducerId) and body["transactional_id"] is not None
@@ -53,7 +53,7 @@ class Transactor:
             return self._node(number, request)
         self.calls.append(key)
         self._version = request.version
-        made = {
+        respond = {
             Api.Produce: self._produce,
             Api.InitProducerId: self._begin,
             Api.AddPartitionsToTxn: self._add,
@@ -62,11 +62,11 @@ class Transactor:
             Api.TxnOffsetCommit: self._commit_offsets,
         }[key]
         if self.refuse.get(key):
-            return made(number, body, self.refuse[key].pop(0))
+            return respond(number, body, self.refuse[key].pop(0))
         try:
-            return made(number, body, 0)
+            return respond(number, body, 0)
         except TransactionRefused as refused:
-            return made(number, body, refused.kafka_code)
+            return respond(number, body, refused.kafka_code)
 
     def time_out(self, name: str) -> None:
         """The open transaction took too long."""
@@ -83,9 +83,9 @@ class Transactor:
     def _begin(self, _number: int, body: Body, code: int) -> Body:
         if code:
             return {"error_code": code, "producer_id": -1, "producer_epoch": -1}
-        name, asker = body["transactional_id"], ProducerEpoch(body["producer_id"], body["producer_epoch"])
+        name, producer = body["transactional_id"], ProducerEpoch(body["producer_id"], body["producer_epoch"])
         self._ids += 1
-        row = transitions.begin(self.rows.get(name), asker if asker.epoch >= 0 else None, 60_000, 0, self._ids)
+        row = transitions.begin(self.rows.get(name), producer if producer.epoch >= 0 else None, 60_000, 0, self._ids)
         if row.status.ending:
             self._over(name, row, False)
             raise TransactionRefused(errors.CONCURRENT_TRANSACTIONS)
@@ -95,9 +95,9 @@ class Transactor:
     def _add(self, _number: int, body: Body, code: int) -> Body:
         topics = body["v3_and_below_topics"]
         if not code:
-            asker = ProducerEpoch(body["v3_and_below_producer_id"], body["v3_and_below_producer_epoch"])
-            places = [(topic["name"], index) for topic in topics for index in topic["partitions"]]
-            self._added(body["v3_and_below_transactional_id"], asker, places)
+            producer = ProducerEpoch(body["v3_and_below_producer_id"], body["v3_and_below_producer_epoch"])
+            partitions = [(topic["name"], index) for topic in topics for index in topic["partitions"]]
+            self._added(body["v3_and_below_transactional_id"], producer, partitions)
         return {
             "results_by_topic_v3_and_below": [
                 {
@@ -110,8 +110,8 @@ class Transactor:
             ]
         }
 
-    def _added(self, name: str, asker: ProducerEpoch, places: list[tuple[str, int]]) -> None:
-        self.rows[name] = transitions.add(self.rows.get(name), asker, places, 0)
+    def _added(self, name: str, asker: ProducerEpoch, partitions: list[tuple[str, int]]) -> None:
+        self.rows[name] = transitions.add(self.rows.get(name), asker, partitions, 0)
 
     def _produce(self, number: int, body: Body, code: int) -> Body:
         name = body["transactional_id"]
@@ -133,27 +133,27 @@ class Transactor:
                 header = read_header(part["records"])
                 if not header.attributes & TRANSACTIONAL:
                     raise TransactionRefused(errors.INVALID_TXN_STATE)
-                asker = ProducerEpoch(header.producer_id, header.producer_epoch)
+                producer = ProducerEpoch(header.producer_id, header.producer_epoch)
                 if self._version >= 12:
-                    self._added(name, asker, [(topic["name"], part["index"])])
-                transitions.verify(self.rows.get(name), asker, [(topic["name"], part["index"])])
-        before = {place: log.end for place, log in self.world.logs.items()}
-        answer = self.world._produce(number, body)
+                    self._added(name, producer, [(topic["name"], part["index"])])
+                transitions.verify(self.rows.get(name), producer, [(topic["name"], part["index"])])
+        before = {tp: log.end for tp, log in self.world.logs.items()}
+        response = self.world._produce(number, body)
         for topic in body["topic_data"]:
             for part in topic["partition_data"]:
-                place = topic["name"], part["index"]
-                if place in before and self.world.logs[place].end > before[place]:
+                topic_partition = topic["name"], part["index"]
+                if topic_partition in before and self.world.logs[topic_partition].end > before[topic_partition]:
                     values = [(topic["name"], record.value) for record in read_records(part["records"])]
                     self._open.setdefault(name, []).extend(values)
-        return answer
+        return response
 
     def _end(self, _number: int, body: Body, code: int) -> Body:
         if code:
             return {"error_code": code}
-        name, asker = body["transactional_id"], ProducerEpoch(body["producer_id"], body["producer_epoch"])
+        name, producer = body["transactional_id"], ProducerEpoch(body["producer_id"], body["producer_epoch"])
         self._ids += 1
         row = transitions.end(
-            self.rows.get(name), asker, body["committed"], 0, self._ids, next_epoch=self._version >= 5
+            self.rows.get(name), producer, body["committed"], 0, self._ids, next_epoch=self._version >= 5
         )
         self.rows[name] = row
         if row.status.ending:
@@ -162,18 +162,18 @@ class Transactor:
 
     def _add_offsets(self, _number: int, body: Body, code: int) -> Body:
         if not code:
-            asker = ProducerEpoch(body["producer_id"], body["producer_epoch"])
-            self._added(body["transactional_id"], asker, [("__consumer_offsets", 0)])
+            producer = ProducerEpoch(body["producer_id"], body["producer_epoch"])
+            self._added(body["transactional_id"], producer, [("__consumer_offsets", 0)])
         return {"error_code": code}
 
     def _commit_offsets(self, _number: int, body: Body, code: int) -> Body:
         assert self.groups is not None
         name, group = body["transactional_id"], self.groups.group(body["group_id"])
         if not code:
-            asker = ProducerEpoch(body["producer_id"], body["producer_epoch"])
+            producer = ProducerEpoch(body["producer_id"], body["producer_epoch"])
             if self._version >= 5:
-                self._added(name, asker, [("__consumer_offsets", 0)])
-            transitions.verify(self.rows.get(name), asker, [("__consumer_offsets", 0)])
+                self._added(name, producer, [("__consumer_offsets", 0)])
+            transitions.verify(self.rows.get(name), producer, [("__consumer_offsets", 0)])
         try:
             group.check_commit(
                 body["member_id"],
@@ -187,8 +187,8 @@ class Transactor:
         rows: list[dict[str, Any]] = []
         for topic in body["topics"]:
             for part in topic["partitions"] if not code else ():
-                place = group.name, topic["name"], part["partition_index"]
-                self._offsets.setdefault(name, {})[place] = part["committed_offset"]
+                key = group.name, topic["name"], part["partition_index"]
+                self._offsets.setdefault(name, {})[key] = part["committed_offset"]
             parts = [{"partition_index": part["partition_index"], "error_code": code} for part in topic["partitions"]]
             rows.append({"name": topic["name"], "partitions": parts})
         return {"topics": rows}

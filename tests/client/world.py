@@ -111,8 +111,8 @@ class Log:
         return [record.value for batch in self.batches for record in read_records(batch)]
 
     def read(self, offset: int) -> bytes:
-        at = bisect_left(self.batches, offset + 1, key=lambda batch: read_header(batch).end_offset)
-        return b"".join(self.batches[at : at + 2])
+        position = bisect_left(self.batches, offset + 1, key=lambda batch: read_header(batch).end_offset)
+        return b"".join(self.batches[position : position + 2])
 
 
 class World:
@@ -173,13 +173,13 @@ class World:
             link.end()
 
     def elect(self, lost: int) -> None:
-        """What a node led is led by the next one."""
+        """Move a node's leaderships to the next node."""
         for log in self.logs.values():
             if log.leader == lost:
                 log.leader, log.term = log.leader % len(self.nodes) + 1, log.term + 1
 
     def freeze(self, number: int, election_s: float = 1.0) -> None:
-        """It hangs from now on; after a while the others notice."""
+        """Freeze a node. The other nodes notice it after `election_s`."""
         self.silent.add(self.nodes[number])
         self.loop.at(self.loop.now + election_s, self.elect, number)
 
@@ -224,10 +224,10 @@ class World:
         link.answer(request, body, request.body["max_wait_ms"] / 1000 if empty else LATENCY)  # a long poll
 
     def body(self, number: int, request: wire.Request) -> Body:
-        """What node `number` answers."""
+        """Return the body of node `number`'s response."""
         if request.api_key in self.answers:
             return self.answers[request.api_key](request)
-        made: dict[int, Callable[[int, Body], Body]] = {
+        responders: dict[int, Callable[[int, Body], Body]] = {
             Api.Produce: self._produce,
             Api.Fetch: self._fetch,
             Api.ListOffsets: self._list_offsets,
@@ -238,7 +238,7 @@ class World:
             Api.DescribeConfigs: self._configs,
             Api.DescribeCluster: self._described,
         }
-        return made[request.api_key](number, request.body)
+        return responders[request.api_key](number, request.body)
 
     def _versions(self, _number: int, _body: Body) -> Body:
         rows = [{"name": name, "min_version_level": n, "max_version_level": n} for name, n in self.features.items()]
@@ -265,8 +265,8 @@ class World:
         return {"results": [{key: value for key, value in row.items() if key != "configuration_keys"} for row in rows]}
 
     def _metadata(self, _number: int, body: Body) -> Body:
-        asked = body["topics"]
-        names = sorted({name for name, _ in self.logs}) if asked is None else [row["name"] for row in asked]
+        topics = body["topics"]
+        names = sorted({name for name, _ in self.logs}) if topics is None else [row["name"] for row in topics]
         return {
             "brokers": [
                 {"node_id": n, "host": a.host, "port": a.port} for n, a in self.nodes.items() if a not in self.down

@@ -87,9 +87,9 @@ class Coordinator:
 
     def commit(self) -> None:
         """Commit the oldest batch that is in flight."""
-        rows, then = self.in_flight.pop(0)
+        rows, callback = self.in_flight.pop(0)
         self.batches.append(rows)
-        then(None)
+        callback(None)
 
     def downgrade(self, group: ConsumerGroup) -> None:
         """No story has classic members."""
@@ -117,33 +117,33 @@ class Coordinator:
         """The group as the next coordinator finds it."""
         group = ConsumerGroup("g", settings, self)
         for key, value in self.records().items():
-            found = CONSUMER_RECORDS.decode_key(key)
-            assert found is not None
-            group.take_record(found[1], CONSUMER_RECORDS.decode_value(found[1].kind, value), self.time)
+            decoded = CONSUMER_RECORDS.decode_key(key)
+            assert decoded is not None
+            group.take_record(decoded[1], CONSUMER_RECORDS.decode_value(decoded[1].kind, value), self.time)
         return group
 
 
 class ConsumerStory(SynchronousTestCase):
-    """A group, and what its members were answered."""
+    """A group, and the responses to its members."""
 
     def setUp(self) -> None:
         self.host = Coordinator()
         self.settings = ConsumerGroupSettings()
         self.group = ConsumerGroup("g", self.settings, self.host)
 
-    def ask(self, member_id: str, epoch: int, **more: Any) -> list[MembershipResult]:
+    def ask(self, member_id: str, epoch: int, **options: Any) -> list[MembershipResult]:
         """The answers to a heartbeat; none while it waits."""
         answers: list[MembershipResult] = []
-        asked(self.group.heartbeat, ConsumerHeartbeat(member_id, epoch, **more), self.host.time, answers.append)
+        asked(self.group.heartbeat, ConsumerHeartbeat(member_id, epoch, **options), self.host.time, answers.append)
         return answers
 
-    def beat(self, member_id: str, epoch: int, **more: Any) -> MembershipResult:
-        (answer,) = self.ask(member_id, epoch, **more)
+    def beat(self, member_id: str, epoch: int, **options: Any) -> MembershipResult:
+        (answer,) = self.ask(member_id, epoch, **options)
         return answer
 
-    def join(self, member_id: str, *topics: str, **more: Any) -> MembershipResult:
-        wanted = {"topics": frozenset(topics or ("t",)), "owned": frozenset(), "rebalance_ms": 60_000, **more}
-        return self.beat(member_id, 0, **wanted)
+    def join(self, member_id: str, *topics: str, **overrides: Any) -> MembershipResult:
+        options = {"topics": frozenset(topics or ("t",)), "owned": frozenset(), "rebalance_ms": 60_000, **overrides}
+        return self.beat(member_id, 0, **options)
 
     def later(self, seconds: float) -> None:
         self.host.time += seconds

@@ -44,14 +44,14 @@ class World:
         """Stories tick their group themselves."""
 
     def grown(self, group: Group, nbytes: int, client_host: str = "") -> None:
-        """Nobody counts."""
+        """Ignore a group's growth."""
 
     def has_space(self, nbytes: int, client_host: str = "") -> bool:
         return True
 
 
 class Story(SynchronousTestCase):
-    """A group, the log it writes to, and what its members were answered."""
+    """A group, its log, and the responses to its members."""
 
     def setUp(self) -> None:
         self.now = 100.0
@@ -71,33 +71,33 @@ class Story(SynchronousTestCase):
         asked(self.group.join, ask, self.now, answers.append)
         return answers
 
-    def join(self, member_id: str = "", instance: str | None = None, **more: Any) -> list[JoinResult]:
-        metadata = more.get("metadata", b"m")
+    def join(self, member_id: str = "", instance: str | None = None, **options: Any) -> list[JoinResult]:
+        metadata = options.get("metadata", b"m")
         return self.joined_with(
             JoinRequest(
                 member_id,
                 instance,
                 "c",
                 "/h",
-                more.get("session", 10_000),
-                more.get("rebalance", 60_000),
-                more.get("kind", "consumer"),
-                tuple((name, metadata) for name in more.get("protocols", ["range"])),
-                more.get("require_id", False),
-                more.get("reason", ""),
-                more.get("can_skip", True),
-                more.get("line"),
+                options.get("session", 10_000),
+                options.get("rebalance", 60_000),
+                options.get("kind", "consumer"),
+                tuple((name, metadata) for name in options.get("protocols", ["range"])),
+                options.get("require_id", False),
+                options.get("reason", ""),
+                options.get("can_skip", True),
+                options.get("line"),
             )
         )
 
-    def sync(self, joined: JoinResult, assignments: dict[str, bytes] | None = None, **more: Any) -> list[SyncResult]:
+    def sync(self, joined: JoinResult, assignments: dict[str, bytes] | None = None, **options: Any) -> list[SyncResult]:
         answers: list[SyncResult] = []
         asked(
             self.group.sync,
             joined.member_id,
-            more.get("instance"),
-            more.get("generation", joined.generation),
-            more.get("protocol", (None, None)),
+            options.get("instance"),
+            options.get("generation", joined.generation),
+            options.get("protocol", (None, None)),
             assignments or {},
             self.now,
             answers.append,

@@ -14,7 +14,7 @@ def code(outcome: object) -> int:
 
 
 def codes(outcomes: list[Any]) -> list[int]:
-    return [code(each) for each in outcomes]
+    return [code(outcome) for outcome in outcomes]
 
 
 def refusal(request: Callable[..., None], *args: Any) -> int:

@@ -21,7 +21,7 @@ class AccessTests(SynchronousTestCase):
     """Commands and snapshots."""
 
     def test_a_user_survives_a_snapshot(self) -> None:
-        """Broken: nobody can log in after a restart, or a password that was taken away works again."""
+        """If this fails, nobody can log in after a restart, or a password that was taken away works again."""
         state = ClusterState()
         self.assertEqual(state.apply(encode(ALICE)), {})
         again = ClusterState.decode(state.encode())
@@ -32,8 +32,8 @@ class AccessTests(SynchronousTestCase):
         self.assertEqual(again.apply(encode(DropCredential("alice", "SCRAM-SHA-256")))["kind"], "UnknownUser")
 
     def test_the_first_user(self) -> None:
-        """Broken: nodes that are started with two passwords of the first user would each set theirs,
-        or a restart would set it back."""
+        """If this failed, nodes that are started with two passwords of the first user would each set theirs, or a
+        restart would set it back."""
         state = ClusterState()
         first = replace(ALICE, first=True)
         self.assertEqual(state.apply(encode(first)), {})
@@ -41,7 +41,7 @@ class AccessTests(SynchronousTestCase):
         self.assertEqual(state.access.users.credentials, {"alice": {"SCRAM-SHA-256": first}})
 
     def test_keys_are_not_shown(self) -> None:
-        """Broken: a log line that names a command has what a password is checked with."""
+        """If this fails, a log line that names a command has what a password is checked with."""
         secret = replace(ALICE, salt="5a17", stored_key="5ec2e7", server_key="5ec2e7")
         self.assertNotIn("5ec2e7", repr(decode(encode(secret))))
         self.assertIn('"user": "alice"', describe_command(encode(secret)))
@@ -50,7 +50,7 @@ class AccessTests(SynchronousTestCase):
         self.assertNotIn("5ec2e7", str(self.assertRaises(DecodeError, decode, spoiled)))
 
     def test_older_snapshots(self) -> None:
-        """Broken: a node does not start after an upgrade."""
+        """If this fails, a node does not start after an upgrade."""
         state = ClusterState("c")
         fields = json.loads(state.encode())
         del fields["access"]

@@ -1,4 +1,4 @@
-"""ACLs: the decision, the index behind it, and what removes rules."""
+"""ACLs: the decision, its index, and the removal of rules."""
 
 from __future__ import annotations
 
@@ -59,10 +59,10 @@ def of(*rules: Rule) -> Acls:
 def naive(rules: set[Rule], who: Requester, operation: Operation, resource: Resource, name: str) -> bool:
     """The decision as Kafka's documentation words it, one rule after the other."""
     allowed = False
-    for principal, host, about, kind, pattern, named, allow in rules:
+    for principal, host, about, kind, pattern, resource_name, allow in rules:
         if principal not in (who.principal, "User:*") or host not in (who.host, "*") or kind != resource:
             continue
-        if not (name.startswith(named) if pattern == PREFIXED else named in (name, "*")):
+        if not (name.startswith(resource_name) if pattern == PREFIXED else resource_name in (name, "*")):
             continue
         if not allow and about in (operation, ALL):
             return False
@@ -76,7 +76,7 @@ class DecisionTests(SynchronousTestCase):
     """May they?"""
 
     def test_the_order_of_the_decision(self) -> None:
-        """Broken: somebody who was denied gets in, or somebody without any rule does."""
+        """If this fails, a user who was denied gets in, or a user without any rule does."""
         acls = of(rule(READ, "orders"), rule(READ, "orders", allow=False), rule(WRITE, "pay", pattern=PREFIXED))
         self.assertTrue(decide_access(acls, {"User:alice"}, ALICE, READ, TOPIC, "orders").allowed)
         self.assertEqual(
@@ -90,30 +90,30 @@ class DecisionTests(SynchronousTestCase):
     @in_tier("gate")
     @given(st.lists(RULES, max_size=12), st.lists(RULES, max_size=4), RULES)
     def test_the_index_decides_as_a_loop_does(self, rules: list[Rule], gone: list[Rule], ask: Rule) -> None:
-        """Broken: a rule is overlooked, perhaps after another one was removed (CVE-2024-27309)."""
+        """If this fails, a rule is overlooked, perhaps after another one was removed (CVE-2024-27309)."""
         acls = of(*rules)
         acls.apply(RemoveRules(tuple(Filter(*row) for row in gone)))
         left = set(rules) - set(gone)
         self.assertEqual(acls.rules, left)
-        for who in (ALICE, Requester("User:carol", "10.0.0.2")):
+        for requester in (ALICE, Requester("User:carol", "10.0.0.2")):
             for name in ("a", "ab", "abcd", "b", "c"):
                 for operation in (ask.operation, DESCRIBE):
-                    told = acls.verdict(who, operation, ask.resource, name)
-                    self.assertEqual(told.allowed, naive(left, who, operation, ask.resource, name))
-                    self.assertTrue(told.rule in left or (told.rule is None and not told.allowed))
+                    verdict = acls.verdict(requester, operation, ask.resource, name)
+                    self.assertEqual(verdict.allowed, naive(left, requester, operation, ask.resource, name))
+                    self.assertTrue(verdict.rule in left or (verdict.rule is None and not verdict.allowed))
 
     @in_tier("gate")
     @given(st.lists(RULES, max_size=8))
     def test_somewhere(self, rules: list[Rule]) -> None:
-        """Broken: an idempotent producer is refused though it may write a topic,
+        """If this fails, an idempotent producer is refused though it may write a topic,
         or is let in though it may write none."""
-        names = [name + more for name in ("a", "ab", "abc", "b", "c", "*") for more in ("", "!")]
-        found = any(naive({*rules}, ALICE, WRITE, TOPIC, name) for name in names)
-        self.assertEqual(of(*rules).somewhere(ALICE, WRITE, TOPIC), found)
+        names = [name + extra for name in ("a", "ab", "abc", "b", "c", "*") for extra in ("", "!")]
+        is_allowed = any(naive({*rules}, ALICE, WRITE, TOPIC, name) for name in names)
+        self.assertEqual(of(*rules).somewhere(ALICE, WRITE, TOPIC), is_allowed)
 
 
 class LookedAt(str):
-    """The address of somebody who asks. It counts the rules that are compared with it."""
+    """A requester's address, which counts the rules that are compared with it."""
 
     count = 0
 
@@ -133,18 +133,18 @@ class WorkTests(SynchronousTestCase):
         counts = []
         for users in (2, 300):
             acls = of(*(rule(WRITE, name, who=f"User:{n}") for n in range(users) for name in ("shared", f"t{n}")))
-            who = Requester("User:1", LookedAt("10.0.0.1"))
+            requester = Requester("User:1", LookedAt("10.0.0.1"))
             LookedAt.count = 0
-            self.assertTrue(acls.verdict(who, WRITE, TOPIC, "shared").allowed)
-            self.assertTrue(acls.somewhere(who, WRITE, TOPIC))
-            self.assertFalse(acls.somewhere(who, READ, TOPIC))
+            self.assertTrue(acls.verdict(requester, WRITE, TOPIC, "shared").allowed)
+            self.assertTrue(acls.somewhere(requester, WRITE, TOPIC))
+            self.assertFalse(acls.somewhere(requester, READ, TOPIC))
             counts.append(LookedAt.count)
         self.assertEqual(counts[0], counts[1])
         self.assertGreater(counts[0], 0)
 
     def test_versions(self) -> None:
-        """If this failed, somebody would keep a right that was taken away,
-        or all answers would be forgotten for nothing."""
+        """If this failed, a user would keep a right that was taken away,
+        or all answers would be forgotten needlessly."""
         acls = of(rule(READ, "a"))
         before = acls.version
         acls.apply(AddRules((rule(READ, "a"),)))
@@ -167,12 +167,12 @@ class WorkTests(SynchronousTestCase):
 
 
 class SentenceTests(SynchronousTestCase):
-    """Rules as people read them."""
+    """The descriptions of rules."""
 
     def test_a_rule_that_denies(self) -> None:
-        """Broken: a rule that forbids everything reads as if it forbade little."""
+        """If this fails, a rule that forbids everything reads as if it forbade little."""
         every = module.Operation.ALL
-        for made, sentence in (
+        for rule, sentence in (
             (
                 Rule("User:eve", "*", every, TOPIC, module.Pattern.LITERAL, "news", False),
                 "eve may do nothing with topic news",
@@ -191,14 +191,14 @@ class SentenceTests(SynchronousTestCase):
                 "eve may perform any operation on topic a…",
             ),
         ):
-            self.assertEqual(module.describe_rule(made), sentence)
+            self.assertEqual(module.describe_rule(rule), sentence)
 
 
 class RegisterTests(SynchronousTestCase):
     """Rules in the cluster's state."""
 
     def test_rules_survive_a_snapshot(self) -> None:
-        """Broken: after a restart somebody has lost a right, or is no more denied."""
+        """If this fails, after a restart somebody has lost a right, or is no more denied."""
         state = ClusterState()
         deny = rule(ALL, "pay", allow=False, pattern=PREFIXED)
         self.assertEqual(state.apply(encode(AddRules((rule(READ, "orders"), deny)))), {})
@@ -210,28 +210,28 @@ class RegisterTests(SynchronousTestCase):
         self.assertEqual((again.access.version, again.access.acls.rules), (2, set()))
 
     def test_commands_are_read_as_they_were_written(self) -> None:
-        """Broken: a node stops at a change of ACLs, or applies another one."""
+        """If this fails, a node stops at a change of ACLs, or applies another one."""
         for command in (AddRules((rule(READ, "é", allow=False),)), RemoveRules((Filter(), Filter("User:a", "*")))):
             self.assertEqual(decode(encode(command)), command)
 
     def test_filters(self) -> None:
-        """Broken: an administrator removes or sees other rules than those asked for."""
+        """If this fails, an administrator removes or sees other rules than those asked for."""
         star, literal, prefix = rule(READ, "*"), rule(READ, "orders"), rule(WRITE, "ord", pattern=PREFIXED)
         acls = of(star, literal, prefix)
 
-        def found(**wanted: object) -> set[Rule]:
-            return {*acls.listed(Filter(**wanted))}  # type: ignore[arg-type]
+        def matching(**options: object) -> set[Rule]:
+            return {*acls.listed(Filter(**options))}  # type: ignore[arg-type]
 
-        self.assertEqual(found(), {star, literal, prefix})
-        self.assertEqual(found(name="orders", pattern=Pattern.MATCH), {star, literal, prefix})
-        self.assertEqual(found(name="ord", pattern=Pattern.MATCH), {star, prefix})
-        self.assertEqual(found(name="ord"), {prefix})
-        self.assertEqual(found(name="ord", pattern=LITERAL), set())
-        self.assertEqual(found(operation=WRITE), {prefix})
-        self.assertEqual(found(principal="User:bob"), set())
+        self.assertEqual(matching(), {star, literal, prefix})
+        self.assertEqual(matching(name="orders", pattern=Pattern.MATCH), {star, literal, prefix})
+        self.assertEqual(matching(name="ord", pattern=Pattern.MATCH), {star, prefix})
+        self.assertEqual(matching(name="ord"), {prefix})
+        self.assertEqual(matching(name="ord", pattern=LITERAL), set())
+        self.assertEqual(matching(operation=WRITE), {prefix})
+        self.assertEqual(matching(principal="User:bob"), set())
 
     def test_too_many(self) -> None:
-        """Broken: one client fills the memory of every node with rules."""
+        """If this fails, one client fills the memory of every node with rules."""
         self.patch(module, "MAX_RULES", 2)
         acls = of(rule(READ, "a"), rule(READ, "b"))
         self.assertEqual(acls.apply(AddRules((rule(READ, "a"),))), {})

@@ -1,4 +1,4 @@
-"""Which batches a topic accepts, and the rules of schedule topics."""
+"""The batches that a topic accepts, and the rules of schedule topics."""
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -19,10 +19,10 @@ from nebula.records.schedules import PREFIX as SCHEDULES_OF
 TIER = "quick"
 
 
-def admit(configs, *timestamps, key=b"k", **more):
+def admit(configs, *timestamps, key=b"k", **options):
     """The header that a batch gets at the time 1000."""
     batch, rules = (
-        memoryview(build_batch([(key, b"v", (), each) for each in timestamps], **more)),
+        memoryview(build_batch([(key, b"v", (), timestamp) for timestamp in timestamps], **options)),
         Admission.of(configs),
     )
     return rules.take("t-0", batch, rules.check("t-0", batch), 1000)[1]
@@ -127,8 +127,8 @@ class ScheduleTopicTests(SynchronousTestCase):
             ("in the place of", (AT, start[1]), daily),
         ):
             for codec in 0, 1:
-                ((number, found),) = self.refusals(*headers, codec=codec)
-                self.assertEqual((number, reason in found), (0, True), found)
+                ((number, refusal),) = self.refusals(*headers, codec=codec)
+                self.assertEqual((number, reason in refusal), (0, True), refusal)
         self.assertIn("a progress record needs", self.refusals(start, daily, key=progress[0])[0][1])
         self.assertEqual(self.refusals(start, daily, level=levels.SEVENTH), [(0, f"NEB-1111 {LEVEL_TOO_LOW}")])
 
@@ -158,10 +158,10 @@ class ContradictionTests(SynchronousTestCase):
         """If this failed, a topic that a later default contradicts could not be restored, mirrored or fenced."""
         lags = {"min.compaction.lag.ms": "9", "max.compaction.lag.ms": "5"}
         self.assertRaises(BadConfig, validate_topic, lags, {}, levels.NEWEST)
-        for more, before in (
+        for extra, before in (
             ({MIRROR: "m"}, None),
             ({RESTORING: "true"}, None),
             ({}, {RESTORING: "true"}),
             ({FENCED: "true"}, lags),
         ):
-            validate_topic(lags | more, {}, levels.NEWEST, before)
+            validate_topic(lags | extra, {}, levels.NEWEST, before)

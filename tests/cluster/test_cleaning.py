@@ -42,7 +42,7 @@ class LimitTests(SynchronousTestCase):
     """Time, bytes, number."""
 
     def test_by_time(self) -> None:
-        """Broken: records are deleted too early, or a younger segment goes because an old one lies behind it."""
+        """If this fails, records are deleted too early, or a younger segment goes because an old one lies behind it."""
         rows = pieces(NOW - 500, NOW - 10, NOW - 500, NOW)
         self.assertEqual(new_start(rows, 40, NOW, policy(retention_ms=100), NOBODY), 10)
         self.assertEqual(new_start(rows, 40, NOW, policy(retention_ms=500), NOBODY), 0)
@@ -57,24 +57,24 @@ class LimitTests(SynchronousTestCase):
         self.assertEqual(new_start(pieces(-1, NOW - 500, -1, NOW), 40, NOW, limited, NOBODY), 20)
 
     def test_by_bytes(self) -> None:
-        """Broken: fewer bytes are kept than were promised."""
+        """If this fails, fewer bytes are kept than were promised."""
         rows = pieces(0, 0, 0, 0)
         for limit, start in ((400, 0), (301, 0), (300, 10), (200, 20), (0, 30)):
             self.assertEqual(new_start(rows, 40, NOW, policy(retention_bytes=limit), NOBODY), start, limit)
 
     def test_by_number(self) -> None:
-        """Broken: the number of files is not bounded by the config that says so."""
+        """If this fails, the number of files is not bounded by the config that says so."""
         rows = pieces(0, 0, 0, 0)
         for limit, start in ((4, 0), (2, 20), (1, 30), (0, 0), (-1, 0)):
             self.assertEqual(new_start(rows, 40, NOW, policy(nebula_retention_segments=limit), NOBODY), start, limit)
 
     def test_never_above_the_high_watermark(self) -> None:
-        """Broken: what no majority has is deleted (scenario 64)."""
+        """If this fails, what no majority has is deleted (scenario 64)."""
         rows = pieces(0, 0, 0, 0)
         self.assertEqual(new_start(rows, 25, NOW, policy(retention_ms=0), NOBODY), 20)
 
     def test_compacted_topics_are_not_shortened(self) -> None:
-        """Broken: a compacted topic loses keys by age."""
+        """If this fails, a compacted topic loses keys by age."""
         only = policy(retention_ms=0)._replace(delete=False)
         self.assertEqual(new_start(pieces(0, 0), 20, NOW, only, NOBODY), 0)
 
@@ -85,7 +85,7 @@ class GroupTests(SynchronousTestCase):
     rows = pieces(0, 0, 0, 0)
 
     def test_a_live_group_keeps_what_it_has_not_consumed(self) -> None:
-        """Broken: a group that lags finds its records deleted."""
+        """If this fails, a group that lags finds its records deleted."""
         for live, start in ((0, 0), (9, 0), (10, 10), (25, 20), (40, 30)):
             self.assertEqual(
                 new_start(self.rows, 40, NOW, policy(retention_ms=0), NeededOffsets(True, live, live)), start
@@ -94,13 +94,13 @@ class GroupTests(SynchronousTestCase):
         self.assertEqual(new_start(self.rows, 40, NOW, off, NeededOffsets(True, 0, 0)), 30)
 
     def test_but_no_more_than_the_cap(self) -> None:
-        """Broken: a group that stopped reading fills the disk."""
+        """If this fails, a group that stopped reading fills the disk."""
         for cap, start in ((300, 0), (299, 10), (100, 20), (0, 30), (-1, 0)):
             capped = policy(retention_ms=0, nebula_retention_group_bytes=cap)
             self.assertEqual(new_start(self.rows, 40, NOW, capped, NeededOffsets(True, 3, 3)), start, cap)
 
     def test_not_knowing_is_keeping(self) -> None:
-        """Broken: while a coordinator is down, what its groups have not consumed is deleted."""
+        """If this fails, while a coordinator is down, what its groups have not consumed is deleted."""
         self.assertEqual(new_start(self.rows, 40, NOW, policy(retention_ms=0), NeededOffsets(False)), 0)
         capped = policy(retention_ms=0, nebula_retention_group_bytes=100)
         self.assertEqual(new_start(self.rows, 40, NOW, capped, NeededOffsets(False)), 20)
@@ -108,7 +108,8 @@ class GroupTests(SynchronousTestCase):
         self.assertEqual(new_start(self.rows, 40, NOW, eager, NeededOffsets(False)), 0)
 
     def test_consumed_by_every_group(self) -> None:
-        """Broken: records are kept that every group has read, or one group's progress deletes another's records."""
+        """If this fails, records are kept that every group has read,
+        or one group's progress deletes another's records."""
         eager = policy(nebula_retention_consumed="true")
         for every, start in ((0, 0), (19, 10), (20, 20), (40, 30), (None, 0)):
             self.assertEqual(new_start(self.rows, 40, NOW, eager, NeededOffsets(True, every, every)), start, every)
@@ -135,7 +136,8 @@ class GroupTests(SynchronousTestCase):
         live: int | None,
         known: bool,
     ) -> None:
-        """Broken: some mixture of limits deletes above the commit, or what an uncapped live group still needs."""
+        """If this fails, some mixture of limits deletes above the commit,
+        or what an uncapped live group still needs."""
         log = [SegmentSummary(10 * i, 10 * i + 10, bytes_, newest) for i, (bytes_, newest) in enumerate(rows)]
         chosen = policy(
             retention_ms=ms,
@@ -154,10 +156,11 @@ class GroupTests(SynchronousTestCase):
 
 
 class RollTests(SynchronousTestCase):
-    """When the segment that is written to ends though it is not full."""
+    """Rolling the active segment before it is full."""
 
     def test_reasons(self) -> None:
-        """Broken: a quiet topic keeps its last records for ever, or segments of no records come into being."""
+        """If this fails, a quiet topic keeps its last records indefinitely,
+        or segments of no records come into being."""
         calm = policy(segment_ms=1000)
         young = SegmentSummary(0, 10, 100, NOW)
         self.assertFalse(wants_roll(young, NOW - 999, 0, 10, NOW, calm))
@@ -176,12 +179,12 @@ class RollTests(SynchronousTestCase):
 
 
 class CompactionTests(SynchronousTestCase):
-    """When a log is worth a pass."""
+    """The conditions under which compaction is due."""
 
     rows = pieces(NOW, NOW, NOW, NOW)
 
     def tick(self, clean: int, *first_ms: int, **configs: str) -> tuple[CompactionGain, bool, list[int]]:
-        """What a pass would gain, whether it is due, and the segments whose first batch was read for that."""
+        """Return the gain of a compaction pass, whether it is due, and the segments whose first batch was read."""
         policy = CompactionConfig.of({name.replace("_", "."): text for name, text in configs.items()})
         read: list[int] = []
 
@@ -189,11 +192,12 @@ class CompactionTests(SynchronousTestCase):
             read.append(number)
             return first_ms[number]
 
-        found = compaction_gain(self.rows, clean, NOW, policy, first)
-        return found, is_due(found, policy), read
+        gain = compaction_gain(self.rows, clean, NOW, policy, first)
+        return gain, is_due(gain, policy), read
 
     def test_by_the_ratio_alone(self) -> None:
-        """Broken: a log without `max.compaction.lag.ms` is read for nothing, or compacted before it is dirty enough."""
+        """If this failed, a log without `max.compaction.lag.ms` would be read needlessly,
+        or compacted before it is dirty enough."""
         self.assertEqual(self.tick(20, cleanup_policy="compact"), (CompactionGain(4, 0.5), True, []))
         self.assertEqual(self.tick(30, cleanup_policy="compact"), (CompactionGain(4, 0.25), False, []))
         self.assertFalse(self.tick(0, 1, 1, 1, 1, max_compaction_lag_ms="1")[1], "the topic is not compacted")
@@ -202,15 +206,15 @@ class CompactionTests(SynchronousTestCase):
         self.assertFalse(self.tick(20, cleanup_policy="compact", **patient)[1])
 
     def test_young_records_wait(self) -> None:
-        """Broken: `min.compaction.lag.ms` has no effect: a consumer that is a little behind misses
-        what was replaced."""
+        """If this fails, `min.compaction.lag.ms` has no effect:
+        a consumer that is a little behind misses what was replaced."""
         self.rows = pieces(NOW - 60, NOW - 50, NOW - 49, NOW - 70)
         lag = {"cleanup_policy": "compact", "min_compaction_lag_ms": "50"}
         self.assertEqual(self.tick(0, **lag)[0].segments, 2)
         self.assertEqual(self.tick(20, **lag)[1:], (False, []), "what may be compacted is clean")
 
     def test_a_record_that_waited_too_long(self) -> None:
-        """Broken: `max.compaction.lag.ms` has no effect, counts what is clean,
+        """If this fails, `max.compaction.lag.ms` has no effect, counts what is clean,
         or counts a segment without records as old."""
         lag = {"cleanup_policy": "compact", "max_compaction_lag_ms": "50", "min_cleanable_dirty_ratio": "1"}
         old, young = NOW - 51, NOW - 50
@@ -220,15 +224,15 @@ class CompactionTests(SynchronousTestCase):
         self.assertEqual(self.tick(20, 0, 0, young, old, **lag)[1:], (True, [2, 3]), "whichever it is")
         self.assertFalse(self.tick(40, old, old, old, old, **lag)[1], "all is clean")
 
-    def test_few_are_read_in_one_look(self) -> None:
-        """Broken: a log of a million segments is read on the reactor's thread."""
+    def test_few_segments_are_read_in_one_pass(self) -> None:
+        """If this fails, a log of a million segments is read on the reactor's thread."""
         self.rows = pieces(*[NOW] * 100)
         lag = {"cleanup_policy": "compact", "max_compaction_lag_ms": "50"}
         self.assertEqual(len(self.tick(0, *[NOW] * 100, **lag)[2]), MAX_AGE_CHECKS)
 
     def test_the_active_segment_ends_by_then(self) -> None:
-        """Broken: the records of a quiet topic stay uncompacted for `segment.ms`,
-        whatever `max.compaction.lag.ms` says."""
+        """If this fails, the records of a quiet topic stay uncompacted for `segment.ms`, whatever
+        `max.compaction.lag.ms` says."""
         young = SegmentSummary(0, 10, 100, NOW)
         for cleanup, rolled in (("compact", True), ("compact,delete", True), ("delete", False)):
             chosen = policy(cleanup_policy=cleanup, max_compaction_lag_ms=50)

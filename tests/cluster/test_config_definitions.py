@@ -19,15 +19,15 @@ class DefinitionTests(SynchronousTestCase):
         self.enterContext(mock.patch.dict(DEFINITIONS, {definition.name: definition}))
 
     def test_a_new_config_keeps_a_topic_off_both_shortcuts(self):
-        """Broken: a new config has no effect on most produce requests,
+        """If this fails, a new config has no effect on most produce requests,
         because they never reach the code that implements it."""
         self.define("nebula.frozen boolean default=false since=6")
         for value, allowed in (("true", False), ("false", True)):
-            given = {"nebula.frozen": value}
-            self.assertEqual([Admission.of(given).plain, allows_shortcut(given, fast_path=True)], [allowed] * 2)
+            configs = {"nebula.frozen": value}
+            self.assertEqual([Admission.of(configs).plain, allows_shortcut(configs, fast_path=True)], [allowed] * 2)
 
     def test_a_definition_can_allow_the_shortcuts(self):
-        """Broken: a topic loses the fast path for a config that does not affect writes,
+        """If this fails, a topic loses the fast path for a config that does not affect writes,
         or keeps a shortcut that ignores one."""
         for name, value, python, fast_path in (
             ("retention.ms", "5", True, True),
@@ -36,24 +36,24 @@ class DefinitionTests(SynchronousTestCase):
             ("compression.type", "lz4", False, False),
             ("nebula.mirror", "old", False, False),
         ):
-            found = allows_shortcut({name: value}), allows_shortcut({name: value}, fast_path=True)
-            self.assertEqual(found, (python, fast_path), name)
+            allowed = allows_shortcut({name: value}), allows_shortcut({name: value}, fast_path=True)
+            self.assertEqual(allowed, (python, fast_path), name)
 
     def test_a_config_needs_a_level(self):
-        """Broken: a config without a level is accepted while older nodes cannot apply it,
+        """If this fails, a config without a level is accepted while older nodes cannot apply it,
         or a misspelled field is ignored."""
         self.assertRaises(ValueError, self.define, "nebula.frozen boolean default=false")
         self.assertRaises(KeyError, self.define, "nebula.frozen boolean default=false since=6 shortcut=both")
-        self.assertEqual({each.shortcuts for each in DEFINITIONS.values()}, {"none", "fast_path", "both"})
+        self.assertEqual({definition.shortcuts for definition in DEFINITIONS.values()}, {"none", "fast_path", "both"})
 
     def test_every_writer_gets_the_refusal(self):
-        """Broken: a writer other than the Produce API takes offsets of a mirrored or restoring topic."""
+        """If this fails, a writer other than the Produce API takes offsets of a mirrored or restoring topic."""
         batch = memoryview(build_batch([(b"k", b"v", (), 0)]))
-        for given in ({"nebula.mirror": "old"}, {"nebula.restoring": "true"}):
-            self.assertRaises(TopicNotWritable, Admission.of(given).check, "t-0", batch)
+        for overrides in ({"nebula.mirror": "old"}, {"nebula.restoring": "true"}):
+            self.assertRaises(TopicNotWritable, Admission.of(overrides).check, "t-0", batch)
 
     def test_a_change_that_deletes_records_has_a_warning(self):
-        """Broken: records are deleted without a warning, or a harmless change has one."""
+        """If this fails, records are deleted without a warning, or a harmless change has one."""
         self.define("nebula.retention.records long default=-1 low=-1 since=6 deletes=delete")
         for before, after, words in (
             ({}, {"retention.ms": "7"}, "older than 7 ms"),

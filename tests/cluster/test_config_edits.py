@@ -29,8 +29,8 @@ class EditedTests(SynchronousTestCase):
 
     def test_lists(self) -> None:
         """If this failed, an appended value would replace the others, or stand in a list twice."""
-        one = apply_edits({}, [(THROTTLED, "append", "0:1,0:2")])
-        two = apply_edits(one, [(THROTTLED, "append", "0:2,1:1")])
+        first = apply_edits({}, [(THROTTLED, "append", "0:1,0:2")])
+        two = apply_edits(first, [(THROTTLED, "append", "0:2,1:1")])
         self.assertEqual(two, {THROTTLED: "0:1,0:2,1:1"})
         self.assertEqual(apply_edits(two, [(THROTTLED, "subtract", "0:1,9:9")]), {THROTTLED: "0:2,1:1"})
 
@@ -123,7 +123,7 @@ class StateTests(SynchronousTestCase):
         self.assertEqual(self.state.broker_configs, {"1": {"leader.replication.throttled.rate": "7"}})
 
     def test_old_snapshots(self) -> None:
-        """If this failed, a cluster would go on deleting unread records after it was updated,
+        """If this failed, a cluster would keep deleting unread records after it was updated,
         because a former version stored `True`."""
         self.apply(EditConfigs("topic", "a", (("nebula.retention.groups", "set", "true"),), replace=True))
         self.apply(EditConfigs("cluster", "", (("log.cleanup.policy", "set", "compact,delete"),)))

@@ -17,7 +17,7 @@ class ReferenceTests(SynchronousTestCase):
     """docs/configs.md."""
 
     def test_page_is_the_code_s(self) -> None:
-        """If this failed, people would read of defaults and bounds that are not those in force: generate it again."""
+        """If this failed, users would read of defaults and bounds that are not those in force: generate it again."""
         self.assertEqual(PAGE.read_text(), page())
 
     def test_every_config_is_explained(self) -> None:

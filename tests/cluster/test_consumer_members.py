@@ -34,13 +34,13 @@ class Reader:
         """What its last heartbeat named as owned; None if the next one has to say everything."""
 
     def ask(self) -> ConsumerHeartbeat:
-        more: dict[str, Any] = {}
+        extra: dict[str, Any] = {}
         if self.said is None:
             self.reads = self.wanted  # what it was told before is done, or given up, before it says everything again
-            more = {"topics": self.topics, "rebalance_ms": self.patience_s * 1000}
+            extra = {"topics": self.topics, "rebalance_ms": self.patience_s * 1000}
         owned = self.reads if self.reads != self.said else None
         self.said = self.reads
-        return ConsumerHeartbeat(self.member_id, self.epoch, owned=owned, **more)
+        return ConsumerHeartbeat(self.member_id, self.epoch, owned=owned, **extra)
 
     def hear(self, answer: MembershipResult) -> None:
         if code(answer):
@@ -77,8 +77,8 @@ class World:
 
     def check(self) -> None:
         """No partition is read by two clients."""
-        places = [place for reader in self.readers for place in reader.reads]
-        assert len(places) == len(set(places)), f"read twice: {sorted(places)}"
+        partitions = [tp for reader in self.readers for tp in reader.reads]
+        assert len(partitions) == len(set(partitions)), f"read twice: {sorted(partitions)}"
 
     def join(self) -> None:
         self.born += 1
@@ -93,8 +93,8 @@ class World:
                 self.send(ConsumerHeartbeat(reader.member_id, -1))
 
     def restart(self) -> None:
-        """The coordinator dies with some of what it has written, and the next one takes over.
-        Whoever waits hears of it."""
+        """Crash the coordinator with only some of its writes stored, and start the next one.
+        Waiting members are notified."""
         for _ in range(self.rng.randint(0, len(self.host.in_flight))):
             self.host.batches.append(self.host.in_flight.pop(0)[0])
         self.host.in_flight = []
@@ -125,8 +125,8 @@ class World:
     def send(self, ask: ConsumerHeartbeat) -> list[MembershipResult]:
         answers: list[MembershipResult] = []
         asked(self.group.heartbeat, ask, self.host.time, answers.append)
-        for task, then in self.host.beside or ():
-            then(task.run())
+        for task, callback in self.host.beside or ():
+            callback(task.run())
         self.host.beside = [] if self.host.beside is not None else None
         while self.host.in_flight and self.rng.random() < 0.95:
             self.host.commit()
@@ -143,7 +143,7 @@ class World:
             reader.said = None  # it tries again, and says everything
 
     def calm(self) -> None:
-        """Nothing more goes wrong: after a while all partitions are read."""
+        """Run without faults until all partitions are read."""
         for _ in range(40):
             self.host.time += 2
             self.group.tick(self.host.time)
@@ -157,22 +157,22 @@ class World:
 
 
 class RandomTests(SynchronousTestCase):
-    """What holds whatever happens."""
+    """Invariants under random events."""
 
     @in_tier("gate")
     def test_each_partition_has_one_reader(self) -> None:
-        """Broken: under some order of events two members read one partition, or nobody does for ever."""
+        """If this fails, under some order of events two members read one partition, or nobody does indefinitely."""
         for seed in range(25):
             world = World(seed)
             try:
                 world.run(250)
                 world.join()
                 world.calm()
-                read = {place.topic_id.strip().decode() for reader in world.readers for place in reader.reads}
-                wanted = frozenset().union(*(reader.topics for reader in world.readers))
-                self.assertEqual(read, wanted)
-                places = sum(len(reader.reads) for reader in world.readers)
-                self.assertEqual(places, sum(world.host.topics[name] for name in wanted))
+                read = {tp.topic_id.strip().decode() for reader in world.readers for tp in reader.reads}
+                subscribed = frozenset().union(*(reader.topics for reader in world.readers))
+                self.assertEqual(read, subscribed)
+                count = sum(len(reader.reads) for reader in world.readers)
+                self.assertEqual(count, sum(world.host.topics[name] for name in subscribed))
                 self.assertEqual(world.group.state, "Stable")
             except Exception as failed:
                 failed.add_note(f"seed {seed}")

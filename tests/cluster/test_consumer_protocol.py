@@ -1,5 +1,4 @@
-"""The state machine of groups whose members speak the consumer protocol (KIP-848):
-epochs, refusals, and what its log holds."""
+"""The state machine of groups that use the consumer protocol (KIP-848): epochs, refusals, and log records."""
 
 from __future__ import annotations
 
@@ -20,7 +19,7 @@ ALL, FIRST, SECOND = places("t", 0, 1, 2, 3), places("t", 0, 1), places("t", 2, 
 
 
 class RebalanceTests(ConsumerStory):
-    """From the first member to the last."""
+    """Rebalances while members join and leave."""
 
     def two(self) -> None:
         """Two members, `a` and `b`, who share four partitions."""
@@ -34,7 +33,7 @@ class RebalanceTests(ConsumerStory):
         self.assertEqual(self.group.state, "Stable")
 
     def test_as_kafka_answers(self) -> None:
-        """Broken: clients that know Kafka hear other epochs, or two members read one partition."""
+        """If this fails, clients that know Kafka hear other epochs, or two members read one partition."""
         self.assertEqual(self.join("a"), MembershipResult("a", 2, ALL))
         self.assertEqual(self.join("b"), MembershipResult("b", 2, ()))
         self.assertEqual(self.group.state, "Assigning")
@@ -66,8 +65,8 @@ class RebalanceTests(ConsumerStory):
         """If this failed, a group would return to the classic protocol with an outdated generation."""
         self.assertEqual((latest_counter(0, 2**31 - 1, -2), latest_counter(2**31 - 2, 2, 2**31 - 1)), (2**31 - 1, 2))
 
-    def test_nothing_new_is_told_as_null(self) -> None:
-        """Broken: members lose their partitions with each heartbeat, for an empty list means none."""
+    def test_an_unchanged_assignment_is_null(self) -> None:
+        """If this fails, members lose their partitions with each heartbeat, for an empty list means none."""
         self.join("a")
         self.assertEqual(self.beat("a", 2).assigned, None)
         full = {"topics": frozenset(("t",)), "rebalance_ms": 60_000, "owned": frozenset(ALL)}
@@ -76,7 +75,7 @@ class RebalanceTests(ConsumerStory):
         self.assertEqual(self.beat("a", 2, topics=frozenset()), MembershipResult("a", 2, ()))
 
     def test_a_lost_answer(self) -> None:
-        """Broken: one lost answer costs a member all its partitions."""
+        """If this fails, one lost answer costs a member all its partitions."""
         self.two()
         self.beat("b", -1)
         self.later(2)
@@ -90,7 +89,7 @@ class RebalanceTests(ConsumerStory):
             self.assertEqual(code(self.beat("a", epoch, owned=frozenset())), errors.FENCED_MEMBER_EPOCH)
 
     def test_silence(self) -> None:
-        """Broken: a dead member's partitions are read by nobody."""
+        """If this fails, a dead member's partitions are read by nobody."""
         self.two()
         self.later(30)
         self.beat("a", 3)
@@ -99,7 +98,7 @@ class RebalanceTests(ConsumerStory):
         self.assertEqual(code(self.beat("b", 3)), errors.UNKNOWN_MEMBER_ID)
 
     def test_a_member_that_gives_nothing_up(self) -> None:
-        """Broken: a member that hangs in its own code keeps partitions from all others for ever."""
+        """If this fails, a member that hangs in its own code keeps partitions from all others indefinitely."""
         self.join("a", rebalance_ms=10_000)
         self.later(2)
         self.join("b")
@@ -111,7 +110,7 @@ class RebalanceTests(ConsumerStory):
         self.assertEqual(self.beat("b", 3).assigned, ALL)
 
     def test_topics_change(self) -> None:
-        """Broken: new partitions are read by nobody until somebody joins."""
+        """If this fails, new partitions are read by nobody until somebody joins."""
         self.join("a", "t", "later")
         self.later(2)
         self.host.set_topic("t", 5)
@@ -123,7 +122,7 @@ class RebalanceTests(ConsumerStory):
         self.assertEqual(self.beat("a", 4), MembershipResult("a", 4, None))
 
     def test_the_assignor_that_most_want(self) -> None:
-        """Broken: members have no say in who reads what."""
+        """If this fails, members have no say in who reads what."""
         self.join("a", assignor="range")
         self.assertEqual(self.group.assignor, "range")
         refused = self.join("b", assignor="sticky")
@@ -132,7 +131,7 @@ class RebalanceTests(ConsumerStory):
         self.assertNotIn("b", self.group.roster.members)
 
     def test_static_members(self) -> None:
-        """Broken: each restart of a static member moves partitions, or two processes have one name."""
+        """If this fails, each restart of a static member moves partitions, or two processes have one name."""
         self.join("a", instance_id="i")
         self.assertEqual(code(self.join("b", instance_id="i")), errors.UNRELEASED_INSTANCE_ID)
         self.assertEqual(self.beat("a", -2, instance_id="i"), MembershipResult("a", -2))
@@ -140,8 +139,8 @@ class RebalanceTests(ConsumerStory):
         self.assertEqual(code(self.beat("a", 2, instance_id="i")), errors.FENCED_INSTANCE_ID)
         self.assertEqual((code(self.beat("b", -1, instance_id="i")), self.group.state), (0, "Empty"))
 
-    def test_a_paused_member_that_stays_away(self) -> None:
-        """Broken: a static member that never comes back keeps its partitions for ever."""
+    def test_a_paused_member_that_never_returns(self) -> None:
+        """If this fails, a static member that never comes back keeps its partitions indefinitely."""
         self.join("a", instance_id="i")
         self.beat("a", -2, instance_id="i")
         self.later(44)
@@ -150,7 +149,7 @@ class RebalanceTests(ConsumerStory):
         self.assertEqual(self.group.state, "Empty")
 
     def test_patterns(self) -> None:
-        """Broken: members that subscribe by a regular expression read nothing, or miss new topics."""
+        """If this fails, members that subscribe by a regular expression read nothing, or miss new topics."""
         self.assertEqual(self.join("a", topics=None, pattern="t.*").assigned, ())
         self.later(2)
         self.group.resolved("t.*", frozenset(("t",)), self.host.time)
@@ -164,30 +163,33 @@ class RebalanceTests(ConsumerStory):
 
     def kinds(self) -> set[RecordKind]:
         """The kinds of all records that the log has now."""
-        return {found[1].kind for key in self.host.records() if (found := CONSUMER_RECORDS.decode_key(key)) is not None}
+        return {
+            decoded[1].kind for key in self.host.records() if (decoded := CONSUMER_RECORDS.decode_key(key)) is not None
+        }
 
     def test_requests_that_are_not_valid(self) -> None:
-        """Broken: a client's mistake is taken for something else, and its author looks for it in the wrong place."""
-        whole: dict[str, Any] = {"owned": frozenset(), "rebalance_ms": 1, "topics": frozenset(("t",))}
+        """If this fails, a client's mistake is taken for something else,
+        and its author looks for it in the wrong place."""
+        complete: dict[str, Any] = {"owned": frozenset(), "rebalance_ms": 1, "topics": frozenset(("t",))}
         for epoch, fields, text in (
-            (0, {**whole, "owned": None}, "TopicPartitions"),
-            (0, {**whole, "owned": frozenset(ALL)}, "TopicPartitions"),
-            (0, {**whole, "topics": None}, "SubscribedTopicNames"),
-            (0, {**whole, "rebalance_ms": -1}, "RebalanceTimeoutMs"),
-            (0, {**whole, "instance_id": ""}, "InstanceId"),
-            (0, {**whole, "rack": " "}, "RackId"),
+            (0, {**complete, "owned": None}, "TopicPartitions"),
+            (0, {**complete, "owned": frozenset(ALL)}, "TopicPartitions"),
+            (0, {**complete, "topics": None}, "SubscribedTopicNames"),
+            (0, {**complete, "rebalance_ms": -1}, "RebalanceTimeoutMs"),
+            (0, {**complete, "instance_id": ""}, "InstanceId"),
+            (0, {**complete, "rack": " "}, "RackId"),
             (-3, {}, "MemberEpoch"),
             (-2, {}, "InstanceId"),
         ):
             refused = self.beat("a", epoch, **fields)
             self.assertEqual(code(refused), errors.INVALID_REQUEST)
             self.assertIn(text, str(refused))
-        self.assertEqual(code(self.beat("", 0, **whole)), errors.INVALID_REQUEST)
+        self.assertEqual(code(self.beat("", 0, **complete)), errors.INVALID_REQUEST)
         self.assertEqual(code(self.beat("a", 1)), errors.UNKNOWN_MEMBER_ID)
         self.assertEqual((self.group.state, self.host.batches), ("Empty", []))
 
     def test_limits(self) -> None:
-        """Broken: clients can fill the coordinator's memory."""
+        """If this fails, clients can fill the coordinator's memory."""
         self.group = type(self.group)("g", ConsumerGroupSettings(max_size=1, member_bytes_max=100), self.host)
         self.assertEqual(code(self.join("a", "x" * 101)), errors.INVALID_REQUEST)
         self.join("a")
@@ -198,17 +200,17 @@ class RebalanceTests(ConsumerStory):
 
 
 class CommitTests(ConsumerStory):
-    """Which offsets members may commit."""
+    """The offsets that members may commit."""
 
-    def refusal(self, member_id: str, epoch: int, version: int = 9, **more: Any) -> int:
+    def refusal(self, member_id: str, epoch: int, version: int = 9, **overrides: Any) -> int:
         try:
-            committing_member(self.group, member_id, None, epoch, version, **{"in_transaction": False, **more})
+            committing_member(self.group, member_id, None, epoch, version, **{"in_transaction": False, **overrides})
         except GroupError as refused:
             return refused.kafka_code
         return 0
 
     def test_commits(self) -> None:
-        """Broken: a commit that crosses a rebalance is lost,
+        """If this fails, a commit that crosses a rebalance is lost,
         or a member that was fenced moves the offsets of another one."""
         self.assertEqual(self.refusal("", -1), 0, "a tool, while nobody reads")
         self.join("a")
@@ -220,15 +222,13 @@ class CommitTests(ConsumerStory):
         self.assertTrue(may_commit(member, SECOND[0], 2), "it is just giving this up")
         self.beat("a", 2, owned=frozenset(FIRST))
         self.beat("b", 3)
-        self.assertEqual([may_commit(member, place, 2) for place in ALL], [True, True, False, False])
-        self.assertTrue(
-            all(may_commit(member, place, member.epoch) for place in (*ALL, None)), "by its present epoch, any"
-        )
+        self.assertEqual([may_commit(member, tp, 2) for tp in ALL], [True, True, False, False])
+        self.assertTrue(all(may_commit(member, tp, member.epoch) for tp in (*ALL, None)), "by its present epoch, any")
         other = self.group.roster.members["b"]
         self.assertEqual([may_commit(other, SECOND[0], epoch) for epoch in (2, 3)], [False, True])
 
     def test_refusals(self) -> None:
-        """Broken: clients do not hear what is wrong, and try for ever."""
+        """If this fails, clients do not learn what is wrong, and try indefinitely."""
         self.join("a")
         self.assertEqual(self.refusal("a", 2, version=8), errors.UNSUPPORTED_VERSION)
         self.assertEqual(self.refusal("a", 3), errors.STALE_MEMBER_EPOCH)
@@ -239,7 +239,7 @@ class CommitTests(ConsumerStory):
         self.assertEqual(self.refusal("a", 2, version=3, in_transaction=True), 0)
 
     def test_readers(self) -> None:
-        """Broken: a member that was fenced begins at offsets that another one still moves."""
+        """If this fails, a member that was fenced begins at offsets that another one still moves."""
         self.join("a")
         check_reader(self.group, None, -1)
         check_reader(self.group, "a", 2)
@@ -249,30 +249,30 @@ class CommitTests(ConsumerStory):
 
 
 class LogTests(ConsumerStory):
-    """What a coordinator writes, and the next one reads."""
+    """The records that a coordinator writes and the next one loads."""
 
     def test_one_batch(self) -> None:
-        """Broken: a coordinator that dies between two records leaves half a member behind."""
+        """If this fails, a coordinator that dies between two records leaves half a member behind."""
         self.join("a")
         self.assertEqual(len(self.host.batches), 1)
         kinds = {
-            found[1].kind
+            decoded[1].kind
             for key, _value in self.host.batches[0]
-            if (found := CONSUMER_RECORDS.decode_key(key)) is not None
+            if (decoded := CONSUMER_RECORDS.decode_key(key)) is not None
         }
         self.assertEqual(kinds, set(RecordKind) - {RecordKind.PATTERN})
 
     def test_answers_wait_for_the_log(self) -> None:
-        """Broken: a coordinator dies, and the next one gives the same partitions to somebody else."""
+        """If this fails, a coordinator dies, and the next one gives the same partitions to somebody else."""
         self.host.at_once = False
-        whole: dict[str, Any] = {"owned": frozenset(), "rebalance_ms": 1, "topics": frozenset(("t",))}
-        joined, again = self.ask("a", 0, **whole), self.ask("a", 0, **whole)
+        complete: dict[str, Any] = {"owned": frozenset(), "rebalance_ms": 1, "topics": frozenset(("t",))}
+        joined, again = self.ask("a", 0, **complete), self.ask("a", 0, **complete)
         self.assertEqual((joined, again, len(self.host.in_flight)), ([], [], 1))
         self.host.commit()
         self.assertEqual((joined, again), ([MembershipResult("a", 2, ALL)],) * 2)
 
-    def test_what_could_not_be_written(self) -> None:
-        """Broken: a full disk for a moment, and the log never hears of a member that reads."""
+    def test_a_failed_write(self) -> None:
+        """If this failed, a brief lack of disk space would keep an active member out of the log permanently."""
         self.host.refuses = errors.COORDINATOR_NOT_AVAILABLE
         self.assertEqual(code(self.join("a")), errors.COORDINATOR_NOT_AVAILABLE)
         self.host.refuses = 0
@@ -281,7 +281,7 @@ class LogTests(ConsumerStory):
         self.assertEqual(self.beat("a", 2), MembershipResult("a", 2, ALL))
 
     def test_the_next_coordinator(self) -> None:
-        """Broken: partitions move, or have two readers, whenever a coordinator dies."""
+        """If this fails, partitions move, or have two readers, whenever a coordinator dies."""
         self.join("a", instance_id="i", rack="r", assignor="range", client_id="c", client_host="/h")
         self.later(2)
         self.join("b")
@@ -302,30 +302,30 @@ class LogTests(ConsumerStory):
         self.assertEqual(self.beat("b", 3).assigned, SECOND)
 
     def test_members_that_leave_leave_nothing(self) -> None:
-        """Broken: the log grows with every member that ever was."""
+        """If this fails, the log grows with every member that ever was."""
         self.join("a")
         self.beat("a", -1)
         kinds = {
-            found[1].kind for key in self.host.records() if (found := CONSUMER_RECORDS.decode_key(key)) is not None
+            decoded[1].kind for key in self.host.records() if (decoded := CONSUMER_RECORDS.decode_key(key)) is not None
         }
         self.assertEqual(kinds, {RecordKind.GROUP, RecordKind.TARGET})
 
     def test_an_assignment_that_is_out_of_date(self) -> None:
-        """Broken: a member that left meanwhile is given partitions that nobody reads then."""
+        """If this fails, a member that left meanwhile is given partitions that nobody reads then."""
         self.host.beside = []
         self.assertEqual(self.join("a"), MembershipResult("a", 1, ()))
         self.join("b")
-        (task, then), *others = self.host.beside
+        (task, callback), *others = self.host.beside
         self.assertEqual((len(task.members), others), (1, []))
-        then(task.run())
+        callback(task.run())
         self.assertEqual(self.group.assignment_epoch, 1)
         self.later(0)
-        task, then = self.host.beside[1]
-        then(task.run())
+        task, callback = self.host.beside[1]
+        callback(task.run())
         self.assertEqual((self.beat("a", 1).assigned, self.beat("b", 1).assigned), (FIRST, SECOND))
 
     def test_after_the_end(self) -> None:
-        """Broken: a coordinator that was deposed still tells members what to read."""
+        """If this fails, a coordinator that was deposed still tells members what to read."""
         self.join("a")
         self.group.abandon(errors.NOT_COORDINATOR)
         self.assertEqual(code(self.beat("a", 2)), errors.NOT_COORDINATOR)

@@ -22,7 +22,7 @@ def compare(source, copy, is_compacted):
     """Compare two logs, in which "." stands for an offset without a record."""
 
     def read(side):
-        return [each for each in read_records(batch(source if side == "source" else copy)) if each.key != b"."]
+        return [record for record in read_records(batch(source if side == "source" else copy)) if record.key != b"."]
 
     return equality.compare_records(read, len(copy.split()), is_compacted)
 
@@ -50,23 +50,26 @@ class CopyTests(SynchronousTestCase):
 
     def test_batches_and_partitions(self):
         """If this failed, a shorter or different log would pass as the same without a comparison."""
-        one, other = batch("a1 b1 c1"), batch("a2")
-        moved = (5).to_bytes(8) + one[8:]
+        first, other = batch("a1 b1 c1"), batch("a2")
+        moved = (5).to_bytes(8) + first[8:]
         self.assertEqual(
-            [equality.have_same_batches([one], each) for each in ([one], [other], [moved], [], [one, one])],
+            [
+                equality.have_same_batches([first], batches)
+                for batches in ([first], [other], [moved], [], [first, first])
+            ],
             [True] + [False] * 4,
         )
-        self.assertEqual([each.offset for each in equality.records_between([one], 1, 2)], [1])
-        self.assertEqual([equality.missing_partitions(2, each) for each in (1, 2, 3)], [1, 0, None])
+        self.assertEqual([record.offset for record in equality.records_between([first], 1, 2)], [1])
+        self.assertEqual([equality.missing_partitions(2, count) for count in (1, 2, 3)], [1, 0, None])
 
     def test_schemas_that_records_name(self):
         """If this failed, a copy would count as complete although its records cannot be decoded."""
-        named = equality.named_schemas(
+        schema_ids = equality.named_schemas(
             read_records(build_batch([(b"\0\0\0\0\1k", b"\0\0\0\0\2v", (), 1), (None, bytes(6), (), 1)]))
         )
-        self.assertEqual(named, {1, 2})
-        registry = SimpleNamespace(last_ids=["", "other"], having=lambda *asked: asked == (1, "other"))
-        self.assertEqual(equality.missing_schemas(named, registry), ["2"])
+        self.assertEqual(schema_ids, {1, 2})
+        registry = SimpleNamespace(last_ids=["", "other"], having=lambda *args: args == (1, "other"))
+        self.assertEqual(equality.missing_schemas(schema_ids, registry), ["2"])
 
     def test_positions_end_with_the_copy(self):
         """If this failed, a group would skip the next records that are written to the copy."""
@@ -75,7 +78,7 @@ class CopyTests(SynchronousTestCase):
             self.assertEqual(equality.copied_queue_position(2, [span], end), expected)
 
     def test_restored_spans_are_validated(self):
-        """If this failed, a corrupt backup could leave jobs locked or settled for ever."""
+        """If this failed, a corrupt backup could leave jobs locked or settled indefinitely."""
         first, second = StoredSpan(0, 4, RecordState.ARCHIVED, 0), StoredSpan(4, 5, RecordState.AVAILABLE, 1, 7)
         self.assertEqual(unpack_spans(pack_spans([first, second])), [first, second])
         self.assertRaises(DecodeError, unpack_spans, pack_spans([first])[1:])

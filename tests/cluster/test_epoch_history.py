@@ -1,4 +1,4 @@
-"""Why groups whose coordinator assigns began new epochs, as people are told."""
+"""The reported reasons for new epochs of groups whose coordinator assigns the partitions."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ class EpochHistoryTests(ConsumerStory):
         self.restart()  # its journal takes the function of before
 
     def told(self) -> list[tuple[str, int, int | None]]:
-        """What happened, the members then, and after it; the oldest first."""
+        """Return each event with the members before and after it, oldest first."""
         rows = reversed(self.log.newest())
         return [(" + ".join([row.text, *row.notes]), row.members, row.ended_with if row.over else None) for row in rows]
 
     def test_members_come_and_go(self) -> None:
-        """Broken: nobody can find out why partitions moved last night, or everything is told twice."""
+        """If this failed, the history would not explain why partitions moved, or would list everything twice."""
         self.join("a", client_id="one", client_host="/10.0.0.1")
         self.later(2)
         self.join("b", client_id="two", client_host="/10.0.0.2")
@@ -50,13 +50,13 @@ class EpochHistoryTests(ConsumerStory):
         self.assertEqual(self.told()[2][:2], ("member b left", 3))
 
     def test_silence(self) -> None:
-        """Broken: a member that died is said to have left."""
+        """If this fails, a member that died is said to have left."""
         self.join("a", client_id="one")
         self.later(46)
         self.assertEqual(self.told()[1], ("member one sent no heartbeat for 46 s", 1, 0))
 
     def test_the_next_coordinator(self) -> None:
-        """Broken: after a node's death all members are told of as new."""
+        """If this failed, all members would be reported as new after a node's failure."""
         self.join("a", client_id="one")
         self.restart()
         self.history.remember(self.group)
@@ -64,7 +64,7 @@ class EpochHistoryTests(ConsumerStory):
         self.assertEqual(self.told()[1:], [("member one sent no heartbeat for 46 s", 1, 0)])
 
     def test_topics_grow(self) -> None:
-        """Broken: a rebalance for new partitions has no reason."""
+        """If this fails, a rebalance for new partitions has no reason."""
         self.join("a", client_id="one")
         self.later(2)
         self.host.set_topic("t", 6)

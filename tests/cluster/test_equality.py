@@ -21,13 +21,14 @@ rows = st.lists(st.tuples(st.sampled_from([b"a", b"b"]), st.booleans(), st.sampl
 
 def logs_of(drawn) -> dict[str, list[Record]]:
     records = [
-        (Record(at, 0, key, b"%d" % at if value else None, ()), sides) for at, (key, value, sides) in enumerate(drawn)
+        (Record(index, 0, key, b"%d" % index if value else None, ()), sides)
+        for index, (key, value, sides) in enumerate(drawn)
     ]
     return {side: [record for record, sides in records if side[0] in sides] for side in ("source", "copy")}
 
 
 def last_values(log: list[Record]) -> dict:
-    return {key: value for key, value in {each.key: each.value for each in log}.items() if value is not None}
+    return {key: value for key, value in {record.key: record.value for record in log}.items() if value is not None}
 
 
 class EqualityTests(SynchronousTestCase):
@@ -39,15 +40,15 @@ class EqualityTests(SynchronousTestCase):
         logs = logs_of(drawn)
         source, copy = map(last_values, logs.values())
         wrong = {key for key in source.keys() | copy.keys() if source.get(key) != copy.get(key)}
-        self.assertEqual({drawn[each.offset][0] for each in compare_records(logs.get, len(drawn), True)[1]}, wrong)
+        self.assertEqual({drawn[record.offset][0] for record in compare_records(logs.get, len(drawn), True)[1]}, wrong)
 
     @in_tier("gate")
     @given(rows)
     def test_other_logs(self, drawn) -> None:
         """If this failed, a record that only one log has would pass, or be attributed to the other."""
-        count, found = compare_records(logs_of(drawn).get, len(drawn), False)
-        single = [(at, sides) for at, (_key, _value, sides) in enumerate(drawn) if sides != "sc"]
-        self.assertEqual(([(at, side[0]) for at, side in found], count), (single, len(drawn) - len(single)))
+        count, mismatches = compare_records(logs_of(drawn).get, len(drawn), False)
+        single = [(index, sides) for index, (_key, _value, sides) in enumerate(drawn) if sides != "sc"]
+        self.assertEqual(([(index, side[0]) for index, side in mismatches], count), (single, len(drawn) - len(single)))
 
     def test_records_after_the_end_of_the_copy(self) -> None:
         """If this failed, a copy that lags would differ because its source has compacted, or a changed record would be
@@ -59,11 +60,11 @@ class EqualityTests(SynchronousTestCase):
 
     def test_the_same_batch(self) -> None:
         """If this failed, another history would pass for the copied one, or a compacted batch for another history."""
-        one, other = (read_header(build_batch([(b"k", value, (), 0)])) for value in (b"1", b"2"))
+        first, other = (read_header(build_batch([(b"k", value, (), 0)])) for value in (b"1", b"2"))
         emptied = read_header(filler_batch(0, 1, 0))
-        found = [is_same_batch(each, 1, batch_fingerprint(one)) for each in (one, other, emptied, None)]
-        self.assertEqual(found, [True, False, None, None])
-        self.assertEqual([is_same_batch(one, 2, batch_fingerprint(one)), is_same_batch(one, 1, 0)], [False, None])
+        matches = [is_same_batch(batch, 1, batch_fingerprint(first)) for batch in (first, other, emptied, None)]
+        self.assertEqual(matches, [True, False, None, None])
+        self.assertEqual([is_same_batch(first, 2, batch_fingerprint(first)), is_same_batch(first, 1, 0)], [False, None])
 
 
 class ConfigTests(SynchronousTestCase):

@@ -1,4 +1,4 @@
-"""Which offsets expire: a table of groups in each state."""
+"""Offset expiry, for a table of groups in each state."""
 
 from __future__ import annotations
 
@@ -24,19 +24,20 @@ class ExpiryTests(Story):
     def setUp(self) -> None:
         super().setUp()
         times = {("read", 0): OLD, ("read", 1): NEW, ("left", 0): OLD, ("left", 1): NEW}
-        self.group.offsets.keep({place: Committed(1, -1, "", time_ms) for place, time_ms in times.items()})
+        self.group.offsets.keep({tp: Committed(1, -1, "", time_ms) for tp, time_ms in times.items()})
 
     def gone(self) -> set[PartitionKey]:
         return set(expired_offsets(self.group, 150))
 
     def test_a_simple_consumer(self) -> None:
-        """If this failed, a simple consumer would lose offsets that it still commits, or keep all of them for ever."""
+        """If this failed, a simple consumer would lose offsets that it still commits,
+        or keep all of them indefinitely."""
         self.assertEqual(self.gone(), {("read", 0), ("left", 0)})
         self.group.offsets.in_flight["read", 0] += 1
         self.assertEqual(self.gone(), {("left", 0)})
 
     def test_with_members(self) -> None:
-        """If this failed, a consumer of a quiet topic would begin anew after a week,
+        """If this failed, a consumer of a quiet topic would start over after a week,
         or a topic that was dropped would be kept."""
         (joined,) = self.join(metadata=subscription("read"))
         self.assertEqual(self.gone(), set())

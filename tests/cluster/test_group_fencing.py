@@ -1,4 +1,4 @@
-"""Which members may commit, when a group may be deleted, and which of its offsets expire."""
+"""The conditions for committing offsets, deleting a group, and expiring its offsets."""
 
 from functools import partial
 
@@ -165,7 +165,7 @@ class ConsumerGroupTests(OffsetRules, ConsumerStory):
         )
 
     def test_classic_members_are_fenced(self):
-        """If this failed, a replaced member would go on reading and committing while its group is upgraded."""
+        """If this failed, a replaced member would keep reading and committing while its group is upgraded."""
         new = self.join("new")
         self.assertEqual(self.join_classic(""), errors.MEMBER_ID_REQUIRED)
         self.assertEqual(self.join_classic("gone", owned=OWNS_T_0), errors.UNKNOWN_MEMBER_ID)
@@ -238,7 +238,7 @@ class CommitTests(Story):
         """If this failed, a replaced member could commit through a transaction,
         or a producer without a member could not."""
         commit, (member,) = partial(self.group.check_commit, now=self.now, in_transaction=True), self.join()
-        for *who, code in (
+        for *identity, code in (
             ("", None, -1, errors.NONE),
             (member.member_id, None, member.generation, errors.NONE),
             (member.member_id, None, -1, errors.ILLEGAL_GENERATION),
@@ -246,7 +246,7 @@ class CommitTests(Story):
             ("", "gone", -1, errors.UNKNOWN_MEMBER_ID),
             ("", None, 0, errors.UNKNOWN_MEMBER_ID),
         ):
-            self.assertEqual(refusal(commit, *who), code, who)
+            self.assertEqual(refusal(commit, *identity), code, identity)
 
     def test_a_stored_assignment_does_not_end_the_next_rebalance(self):
         """If this failed, a member that joins while an assignment is being stored would break its group."""
@@ -261,23 +261,23 @@ class AssignedCommitTests(ConsumerStory):
     def test_who_may_commit_without_a_member(self):
         """If this failed, a tool or a replaced member could overwrite the offsets of a running group."""
         self.join("m")
-        for *who, in_transaction in (
+        for *identity, in_transaction in (
             ("", None, -1, False),
             ("gone", None, -1, True),
             ("", "gone", -1, True),
             ("", None, 0, True),
         ):
             self.assertEqual(
-                refusal(partial(committing_member, in_transaction=in_transaction), self.group, *who, 9),
+                refusal(partial(committing_member, in_transaction=in_transaction), self.group, *identity, 9),
                 errors.UNKNOWN_MEMBER_ID,
             )
         self.assertIsNone(committing_member(self.group, "", None, -1, 9, in_transaction=True))
 
 
 class MigrationTests(Story):
-    def upgrade(self, user_data=b"", **more):
+    def upgrade(self, user_data=b"", **overrides):
         """Return the consumer group that replaces a classic group whose only member reads t-0."""
-        (joined,) = self.join(**{"metadata": SUBSCRIPTION + OWNS_NOTHING} | more)
+        (joined,) = self.join(**{"metadata": SUBSCRIPTION + OWNS_NOTHING} | overrides)
         self.sync(joined, {joined.member_id: b"\0\1" + OWNS_T_0 + len(user_data).to_bytes(4) + user_data})
         group = ConsumerGroup("g", ConsumerGroupSettings(), Coordinator())
         group.begin(upgraded_members(self.group, group, self.now), joined.generation)
@@ -297,9 +297,9 @@ class MigrationTests(Story):
     def test_only_standard_consumers_are_upgraded(self):
         """If this failed, an upgrade would discard assignments that the coordinator does not understand."""
         custom, data = {"protocols": ["custom"]}, {"user_data": b"x"}
-        for more in (custom, data, custom | data, {"kind": "connect"}, {"metadata": b"?"}):
+        for extra in (custom, data, custom | data, {"kind": "connect"}, {"metadata": b"?"}):
             self.setUp()
             self.assertEqual(
-                refusal(partial(self.upgrade, **more)),
-                errors.NONE if more in (custom, data) else errors.GROUP_ID_NOT_FOUND,
+                refusal(partial(self.upgrade, **extra)),
+                errors.NONE if extra in (custom, data) else errors.GROUP_ID_NOT_FOUND,
             )

@@ -1,4 +1,4 @@
-"""How far groups have come, as retention sees it."""
+"""The progress of groups, as retention sees it."""
 
 from __future__ import annotations
 
@@ -15,28 +15,28 @@ class FloorTests(Story):
     def idle(self, offsets: dict[tuple[str, int], tuple[int, int]]) -> Group:
         """A group without members and {place: (offset, time_ms)}."""
         group = self.make(0.0)
-        group.offsets.keep({place: Committed(at, -1, "", time_ms) for place, (at, time_ms) in offsets.items()})
+        group.offsets.keep({tp: Committed(offset, -1, "", time_ms) for tp, (offset, time_ms) in offsets.items()})
         return group
 
     def test_the_slowest_counts(self) -> None:
-        """Broken: retention deletes what the slower of two groups has not read."""
-        one, two = self.idle({("t", 0): (10, 500), ("t", 1): (3, 500)}), self.idle({("t", 0): (7, 600)})
-        self.assertEqual(consumed_floors([one, two], 400), {("t", 0): Floor(7, 7), ("t", 1): Floor(3, 3)})
+        """If this fails, retention deletes what the slower of two groups has not read."""
+        first, two = self.idle({("t", 0): (10, 500), ("t", 1): (3, 500)}), self.idle({("t", 0): (7, 600)})
+        self.assertEqual(consumed_floors([first, two], 400), {("t", 0): Floor(7, 7), ("t", 1): Floor(3, 3)})
 
     def test_idle_groups_have_no_say(self) -> None:
-        """Broken: a group that was given up years ago keeps a log from ever being cleaned,
+        """If this fails, a group that was given up years ago keeps a log from ever being cleaned,
         or counts as having read it."""
         old, new = self.idle({("t", 0): (2, 100)}), self.idle({("t", 0): (9, 500)})
         self.assertEqual(consumed_floors([old, new], 400), {("t", 0): Floor(9, 2)})
         self.assertEqual(consumed_floors([old], 400), {("t", 0): Floor(None, 2)})
 
     def test_one_commit_keeps_a_group_live(self) -> None:
-        """Broken: a partition without new records loses the offset of a group that is busy with the others."""
+        """If this fails, a partition without new records loses the offset of a group that is busy with the others."""
         group = self.idle({("t", 0): (2, 100), ("t", 1): (5, 500)})
         self.assertEqual(consumed_floors([group], 400)["t", 0], Floor(2, 2))
 
     def test_offsets_of_an_earlier_topic(self) -> None:
-        """Broken: a topic made again under its name loses records that a group of the old one has never seen."""
+        """If this fails, a topic made again under its name loses records that a group of the old one has never seen."""
         group = self.idle({("t", 0): (10, 500)})
         self.assertEqual(consumed_floors([group], 400, lambda _topic, row: row.offset < 10), {})
 
@@ -45,27 +45,27 @@ class MemberTests(Story):
     """A group with members."""
 
     def test_members_keep_a_group_live(self) -> None:
-        """Broken: what a slow but running consumer has not read is deleted."""
+        """If this fails, what a slow but running consumer has not read is deleted."""
         self.stable(1)
         self.group.offsets["t", 0] = Committed(4, -1, "", 0)
         self.assertEqual(consumed_floors([self.group], 10**12), {("t", 0): Floor(4, 4)})
 
 
 class HandfulTests(Story):
-    """How many groups are read in one reactor turn."""
+    """The number of groups that are read in one reactor turn."""
 
     def test_by_offsets_not_by_groups(self) -> None:
         """If this failed, retention would stop a node whose groups have offsets in thousands of partitions."""
         groups = [self.make(0.0) for _ in range(5)]
         for group, size in zip(groups, [3, 0, 9, 1, 1], strict=True):
             group.offsets.keep({("t", index): Committed(size, -1, "", 0) for index in range(size)})
-        found: Floors = {}
+        floors: Floors = {}
         counts = []
-        for some in group_chunks(groups, 5):
-            counts.append([len(group.offsets) for group in some])
-            consumed_floors(some, 0, before=found)
+        for chunk in group_chunks(groups, 5):
+            counts.append([len(group.offsets) for group in chunk])
+            consumed_floors(chunk, 0, before=floors)
         self.assertEqual(counts, [[3, 0], [9], [1, 1]])
-        self.assertEqual(found, consumed_floors(groups, 0))
+        self.assertEqual(floors, consumed_floors(groups, 0))
 
 
 del Story

@@ -91,25 +91,29 @@ class AssignorTests(SynchronousTestCase):
         rng = random.Random(3)
         for _ in range(300):
             partitions = {topic: rng.randrange(7) for topic in "tuvwx"}
-            places = [TopicPartition(topic, number) for topic in partitions for number in range(partitions[topic])]
+            tps = [TopicPartition(topic, number) for topic in partitions for number in range(partitions[topic])]
             members = {
                 str(number): TopicSubscription(
-                    rng.sample("tuvwx", rng.randrange(1, 5)), rng.sample(places, len(places) // 2), number
+                    rng.sample("tuvwx", rng.randrange(1, 5)), rng.sample(tps, len(tps) // 2), number
                 )
                 for number in range(rng.randrange(1, 7))
             }
-            found = ASSIGNORS["sticky"](partitions, members)
-            read = [place for place in places if any(place.topic in each.topics for each in members.values())]
-            self.assertEqual(sorted(place for some in found.values() for place in some), read)
-            for giver, some in found.items():
-                for place in some:
-                    loads = [len(found[name]) for name, each in members.items() if place.topic in each.topics]
-                    self.assertIn(place.topic, members[giver].topics)
+            assignment = ASSIGNORS["sticky"](partitions, members)
+            read = [tp for tp in tps if any(tp.topic in subscription.topics for subscription in members.values())]
+            self.assertEqual(sorted(tp for some in assignment.values() for tp in some), read)
+            for giver, some in assignment.items():
+                for topic_partition in some:
+                    loads = [
+                        len(assignment[name])
+                        for name, subscription in members.items()
+                        if topic_partition.topic in subscription.topics
+                    ]
+                    self.assertIn(topic_partition.topic, members[giver].topics)
                     self.assertLess(len(some) - min(loads), 2)
 
 
 class CoordinatorTests(SynchronousTestCase):
-    """What a coordinator does again and again."""
+    """A coordinator's recurring work."""
 
     def test_a_heartbeat(self) -> None:
         """If this failed, each heartbeat that says nothing new would go through all topics."""
@@ -133,13 +137,13 @@ class CoordinatorTests(SynchronousTestCase):
     def test_a_member_joins_and_leaves(self) -> None:
         """If this failed, each join and each leave would go through all members."""
 
-        def prepare(size: int, **wanted) -> Action:
+        def prepare(size: int, **options) -> Action:
             host, history = host_with(1), EpochHistory(RebalanceLog())
-            group = consumers(host, size, **wanted)
+            group = consumers(host, size, **options)
             history.remember(group)
 
             def join_and_leave() -> None:
-                join = ConsumerHeartbeat("new", 0, rebalance_ms=1000, owned=frozenset(), **wanted)
+                join = ConsumerHeartbeat("new", 0, rebalance_ms=1000, owned=frozenset(), **options)
                 for request, members in ((join, size + 1), (ConsumerHeartbeat("new", -1), size)):
                     group.heartbeat(request, host.time, [].append)
                     history.observe(group, host.time)
@@ -148,10 +152,10 @@ class CoordinatorTests(SynchronousTestCase):
             join_and_leave()  # the next assignment then waits for its interval
             return join_and_leave
 
-        for wanted in ({"pattern": "t.*"}, {"topics": frozenset({"t0"})}):
-            self.assertLess(growth(partial(prepare, **wanted), 20), 1.05)
+        for overrides in ({"pattern": "t.*"}, {"topics": frozenset({"t0"})}):
+            self.assertLess(growth(partial(prepare, **overrides), 20), 1.05)
 
-    def test_what_members_read(self) -> None:
+    def test_subscribed_topics(self) -> None:
         """If this failed, a description of a group would cost members times topics."""
 
         def prepare(size: int) -> Action:
@@ -230,7 +234,7 @@ class CoordinatorTests(SynchronousTestCase):
             topics = {number.to_bytes(16): SimpleNamespace(name=name) for number, name in enumerate(names(size))}
             cluster = SimpleNamespace(topic=lambda _name, topic_id: topics[topic_id])
             rounds = ConsumedRounds(None, None, cluster, None, Coordinator())
-            shard = SimpleNamespace(states={ShareKey("g", each.hex(), 0): ShareState(1, start=5) for each in topics})
+            shard = SimpleNamespace(states={ShareKey("g", topic.hex(), 0): ShareState(1, start=5) for topic in topics})
             return partial(self.assertRaises, StopIteration, rounds._queue_rows(set(names(size)), shard).send, None)
 
         self.assertLess(growth(prepare, 30), LINEAR)

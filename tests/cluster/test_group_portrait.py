@@ -18,7 +18,7 @@ class PortraitTests(Story):
         return describe_group(self.group, self.rebalances.newest("g", 5), self.now, 1_000_000.0 + self.now)
 
     def test_a_silent_member(self) -> None:
-        """Broken: a crashed consumer cannot be seen, while its partitions stand still for the whole session."""
+        """If this fails, a crashed consumer cannot be seen, while its partitions stand still for the whole session."""
         (only,) = self.join(session=45_000)
         self.sync(only, {only.member_id: b"all"})
         line = SimpleNamespace(open=True)
@@ -30,8 +30,8 @@ class PortraitTests(Story):
             (row["heard_s"], row["connected"], row["given_up_in_s"], row["joining"]), (31.0, False, 14.0, False)
         )
 
-    def test_whom_a_rebalance_waits_for(self) -> None:
-        """Broken: a rebalance stands still for a minute, and nobody can say because of whom."""
+    def test_the_members_that_a_rebalance_waits_for(self) -> None:
+        """If this fails, a rebalance stands still for a minute, and nobody can say because of whom."""
         (first,) = self.join(session=45_000)
         self.sync(first, {first.member_id: b"all"})
         self.now += 5
@@ -43,8 +43,8 @@ class PortraitTests(Story):
         latest = told["rebalances"][0]
         self.assertEqual((latest["cause"], latest["seconds"], latest["at"]), ("joined", None, 1_000_105.0))
 
-    def test_whom_an_assignment_waits_for(self) -> None:
-        """Broken: a leader that died between joining and assigning stops its group, and is not named."""
+    def test_the_member_that_an_assignment_waits_for(self) -> None:
+        """If this fails, a leader that died between joining and assigning stops its group, and is not named."""
         (only,) = self.join(session=45_000)
         self.now += 2
         told = self.told()

@@ -1,5 +1,4 @@
-"""Consumer groups where it hurts: members that misbehave, static members, re-entrant clients,
-and what is remembered."""
+"""Edge cases of consumer groups: misbehaving members, static members, re-entrant clients, and the rebalance history."""
 
 from __future__ import annotations
 
@@ -18,7 +17,7 @@ TIER = "quick"
 
 
 def subscription(*topics: str, rest: bytes = b"") -> bytes:
-    """What a consumer says it wants to read; `rest` stands for user data and owned partitions."""
+    """Encode a consumer's subscription. `rest` stands for user data and owned partitions."""
     names = b"".join(struct.pack(">h", len(name)) + name.encode() for name in topics)
     return struct.pack(">hi", 1, len(topics)) + names + rest
 
@@ -27,7 +26,7 @@ class BadMemberTests(Story):
     """One member misbehaves, and the others must not notice it."""
 
     def test_a_member_that_never_syncs(self) -> None:
-        """Broken: a member that only sends heartbeats keeps partitions for ever that nobody reads."""
+        """If this fails, a member that only sends heartbeats keeps partitions indefinitely that nobody reads."""
         first, second = self.stable(2)
         self.assertEqual(self.join(self.group.leader or ""), [])
         other = next(m for m in (first, second) if m.member_id != self.group.leader)
@@ -44,7 +43,7 @@ class BadMemberTests(Story):
         self.assertEqual(self.beat(leader), errors.REBALANCE_IN_PROGRESS)
 
     def test_megabytes_of_metadata(self) -> None:
-        """Broken: one member fills the coordinator's memory, or stops its group from ever being stored."""
+        """If this fails, one member fills the coordinator's memory, or stops its group from ever being stored."""
         (first,) = self.stable(1)
         self.assertEqual(code(self.join(metadata=b"m" * 3_000_000)[0]), errors.MESSAGE_TOO_LARGE)
         self.assertEqual(code(self.join(instance="i" * 3_000_000)[0]), errors.MESSAGE_TOO_LARGE)
@@ -54,7 +53,7 @@ class BadMemberTests(Story):
         self.assertEqual(code(self.join(metadata=b"m" * 60)[0]), errors.MESSAGE_TOO_LARGE)
 
     def test_thousands_of_topics(self) -> None:
-        """If this failed, a consumer of 4,500 topics could join its group, and would be refused for good at the next
+        """If this failed, a consumer of 4,500 topics could join its group, and would be refused permanently at the next
         rebalance. Then it sends more, because it names the partitions that it owns under both protocols."""
         both = ["range", "cooperative-sticky"]
         (joined,) = self.join(protocols=both, metadata=b"t" * 211_520)
@@ -64,7 +63,7 @@ class BadMemberTests(Story):
         (synced,) = self.sync(again, {joined.member_id: b"a" * 283_510})
         self.assertEqual(code(synced), 0)
 
-    def test_who_was_taken_may_come_back_with_what_it_owns(self) -> None:
+    def test_an_admitted_member_may_rejoin_with_its_partitions(self) -> None:
         """If this failed, a group that new members filled to its limit would lose one of them at every rebalance."""
         self.group = self.make(0.0, group_bytes_max=140)
         (first,) = self.join(metadata=b"m" * 60)
@@ -76,20 +75,21 @@ class BadMemberTests(Story):
         self.assertEqual(code(too_much), errors.MESSAGE_TOO_LARGE)
 
     def test_too_large_an_assignment(self) -> None:
-        """Broken: a group whose leader assigns too much rebalances for ever."""
+        """If this fails, a group whose leader assigns too much rebalances indefinitely."""
         self.group = self.make(0.0, group_bytes_max=100)
         (first,) = self.join()
         second = self.join()
         (first,) = self.join(first.member_id)
         waiting = self.sync(second[0])
-        answer = self.sync(first, {first.member_id: b"x" * 200})
-        self.assertEqual(codes(answer), [errors.MESSAGE_TOO_LARGE])
+        response = self.sync(first, {first.member_id: b"x" * 200})
+        self.assertEqual(codes(response), [errors.MESSAGE_TOO_LARGE])
         self.assertEqual(codes(waiting), [errors.REBALANCE_IN_PROGRESS])
         (alone,) = self.join(second[0].member_id)
         self.assertEqual((alone.leader, len(alone.members)), (alone.member_id, 1))
 
     def test_silent_while_the_others_join(self) -> None:
-        """Broken: a dead member holds a rebalance up for the rebalance timeout, minutes, instead of its session."""
+        """If this fails, a dead member holds a rebalance up for the rebalance timeout, minutes,
+        instead of its session."""
         first, second = self.stable(2)
         third = self.join()
         self.assertEqual(self.join(first.member_id), [])
@@ -98,18 +98,19 @@ class BadMemberTests(Story):
         self.assertIn(f"member {second.member_id} sent no heartbeat for 10.1 s", self.rebalances.newest()[0].notes)
 
     def test_an_id_that_nobody_uses(self) -> None:
-        """Broken: a client that dies after it was given an id holds everybody's rebalance up for its whole session."""
+        """If this fails, a client that dies after it was given an id holds everybody's rebalance up for its whole
+        session."""
         (first,) = self.stable(1)
-        (told,) = self.join(require_id=True, session=45_000)
+        (response,) = self.join(require_id=True, session=45_000)
         second = self.join()
         (again, early) = (self.join(first.member_id), list(second))
         self.later(1.1)
         self.assertEqual((early, len(again), len(second)), ([], 1, 1))
-        self.assertEqual(self.join(told.member_id, require_id=True, session=45_000), [])
+        self.assertEqual(self.join(response.member_id, require_id=True, session=45_000), [])
         self.assertEqual(self.group.state, "PreparingRebalance")
 
     def test_a_refused_join_changes_nothing(self) -> None:
-        """Broken: a client with the wrong assignor, or an id that ran out, costs the group a rebalance."""
+        """If this fails, a client with the wrong assignor, or an id that ran out, costs the group a rebalance."""
         self.stable(1)
         before = self.causes()
         self.join(protocols=["other"])
@@ -117,7 +118,7 @@ class BadMemberTests(Story):
         self.assertEqual((self.causes(), self.group.state, len(self.group.members)), (before, "Stable", 1))
 
     def test_clients_that_answer_at_once(self) -> None:
-        """Broken: a client whose next request is handled inside our answer finds the group half changed."""
+        """If this fails, a client whose next request is handled inside our answer finds the group half changed."""
         first, second = self.stable(2)
         left: list[int] = []
         ask = JoinRequest(first.member_id, None, "c", "/h", 10_000, 60_000, "consumer", (("range", b"m"),), False)
@@ -127,14 +128,16 @@ class BadMemberTests(Story):
             self.now,
             lambda joined: left.append(refusal(self.group.leave, joined.member_id, None, self.now)),
         )
-        answer = self.join(second.member_id)
-        self.assertEqual((left, len(answer), code(answer[0])), ([0], 1, 0))
-        self.assertEqual((list(self.group.members), answer[0].generation), ([second.member_id], self.group.generation))
-        self.assertEqual(self.sync(answer[0], {second.member_id: b"all"})[0].assignment, b"all")
+        response = self.join(second.member_id)
+        self.assertEqual((left, len(response), code(response[0])), ([0], 1, 0))
+        self.assertEqual(
+            (list(self.group.members), response[0].generation), ([second.member_id], self.group.generation)
+        )
+        self.assertEqual(self.sync(response[0], {second.member_id: b"all"})[0].assignment, b"all")
 
 
 class CommitTests(Story):
-    """Who may commit."""
+    """The members that may commit."""
 
     def code(self, member: str, generation: int, instance: str | None = None) -> int:
         try:
@@ -144,7 +147,8 @@ class CommitTests(Story):
         return 0
 
     def test_simple_consumers(self) -> None:
-        """Broken: a tool overwrites what a running group has committed, or cannot reset a group that is empty."""
+        """If this fails, a tool overwrites what a running group has committed,
+        or cannot reset a group that is empty."""
         self.assertEqual(self.code("", -1), 0)
         self.assertEqual(self.code("any", -1), 0)
         (member,) = self.stable(1)
@@ -155,7 +159,7 @@ class CommitTests(Story):
         self.assertEqual(self.code(member.member_id, 1), errors.UNKNOWN_MEMBER_ID)
 
     def test_while_it_is_deleted(self) -> None:
-        """Broken: a member joins a group in the moment of its deletion, and is lost with it."""
+        """If this fails, a member joins a group in the moment of its deletion, and is lost with it."""
         (member,) = self.stable(1)
         self.assertFalse(self.group.seal())
         self.group.leave(member.member_id, None, self.now)
@@ -176,13 +180,14 @@ class StaticTests(Story):
         return first
 
     def test_back_without_what_it_owned(self) -> None:
-        """Broken: cooperative members say what they own, so every restart of one would be a rebalance of all."""
+        """If this failed, cooperative members say what they own,
+        so every restart of one would be a rebalance of all."""
         self.settled(subscription("t", rest=b"owned partitions"))
         (back,) = self.join(instance="i1", metadata=subscription("t"))
         self.assertEqual((code(back), back.generation, self.group.state), (0, 1, "Stable"))
 
     def test_back_with_other_topics(self) -> None:
-        """Broken: a static member that is deployed with one more topic never reads it."""
+        """If this fails, a static member that is deployed with one more topic never reads it."""
         self.settled(subscription("t"))
         (back,) = self.join(instance="i1", metadata=subscription("t", "u"))
         self.assertEqual((back.generation, self.group.state), (2, "CompletingRebalance"))
@@ -190,28 +195,28 @@ class StaticTests(Story):
         self.assertEqual((cause, text[:25]), (Cause.RETURNED, "static member i1 rejoined"))
 
     def test_a_leader_of_an_old_client(self) -> None:
-        """Broken: a leader that comes back with JoinGroup below version 9 assigns alone what all
-        agreed on (KIP-814)."""
+        """If this fails, a leader that comes back with JoinGroup below version 9 assigns alone what all agreed on
+        (KIP-814)."""
         first = self.settled(b"")
         (back,) = self.join(instance="i1", metadata=b"", can_skip=False)
         self.assertEqual((back.leader, back.members, back.skip_assignment), (first.member_id, (), False))
         self.assertEqual(self.sync(back, instance="i1")[0].assignment, b"mine")
 
     def test_back_in_the_middle_of_a_rebalance(self) -> None:
-        """Broken: the leader assigns to the old id, and the member that came back reads nothing."""
+        """If this fails, the leader assigns to the old id, and the member that came back reads nothing."""
         (first,) = self.join(instance="i1")
         (back,) = self.join(instance="i1")
         self.assertEqual((self.group.state, back.generation), ("CompletingRebalance", 2))
         self.assertEqual(codes(self.sync(first, instance="i1")), [errors.FENCED_INSTANCE_ID])
 
     def test_back_with_another_assignor(self) -> None:
-        """Broken: a static member that is alone can never change its assignor."""
+        """If this fails, a static member that is alone can never change its assignor."""
         self.settled(b"")
         (back,) = self.join(instance="i1", protocols=["sticky"])
         self.assertEqual((code(back), back.protocol), (0, "sticky"))
 
-    def test_away_for_a_rebalance(self) -> None:
-        """Broken: a static member loses its place because others rebalance while it restarts."""
+    def test_absent_during_a_rebalance(self) -> None:
+        """If this fails, a static member loses its place because others rebalance while it restarts."""
         first = self.settled(b"m")
         second = self.join()
         self.later(5)
@@ -222,7 +227,7 @@ class StaticTests(Story):
 
 
 class CauseTests(Story):
-    """What graphs of rebalances count."""
+    """The causes by which rebalances are counted."""
 
     def test_members_come_ask_again_and_go(self) -> None:
         """If this failed, a graph of rebalances would blame the wrong thing."""
@@ -239,10 +244,10 @@ class CauseTests(Story):
 
 
 class MemoryTests(SynchronousTestCase):
-    """What a coordinator remembers of rebalances."""
+    """A coordinator's history of rebalances."""
 
     def test_bounded(self) -> None:
-        """Broken: a bad night fills the memory."""
+        """If this fails, a bad night fills the memory."""
         log = RebalanceLog()
         for count in range(MAX_REBALANCES + 10):
             log.begin(f"g{count}", 1, 1, Cause.OTHER, "c", float(count))
@@ -251,7 +256,7 @@ class MemoryTests(SynchronousTestCase):
         self.assertEqual(log.begin("g", 1, 1, Cause.OTHER, "x" * 10_000, 0.0).text, "x" * 300)
 
     def test_a_noisy_group_leaves_room(self) -> None:
-        """Broken: one group that rebalances all the time hides why another one did."""
+        """If this fails, one group that rebalances all the time hides why another one did."""
         log = RebalanceLog()
         log.begin("quiet", 1, 1, Cause.SESSION, "member c-7 sent no heartbeat for 10.2 s", 0.0)
         for count in range(MAX_REBALANCES + 10):
@@ -259,32 +264,32 @@ class MemoryTests(SynchronousTestCase):
         self.assertEqual(log.newest("quiet")[0].text, "member c-7 sent no heartbeat for 10.2 s")
         self.assertEqual(len(log.newest("noisy", 1000)), MAX_GROUP_REBALANCES)
 
-    def test_begin_and_end_are_heard(self) -> None:
-        """Broken: the node's log does not say when a group stood still."""
-        heard: list[tuple[str, float | None]] = []
-        log = RebalanceLog(lambda row: heard.append((row.text, row.over)))
+    def test_the_start_and_end_are_logged(self) -> None:
+        """If this fails, the node's log does not say when a group stood still."""
+        logged: list[tuple[str, float | None]] = []
+        log = RebalanceLog(lambda row: logged.append((row.text, row.over)))
         row = log.begin("g", 1, 1, Cause.OTHER, "c", 1.0)
         for _ in range(MAX_NOTES + 3):
             row.note("n")
         log.end(row, 1, 3.0)
-        self.assertEqual((heard, len(row.notes)), ([("c", None), ("c", 3.0)], MAX_NOTES))
+        self.assertEqual((logged, len(row.notes)), ([("c", None), ("c", 3.0)], MAX_NOTES))
 
 
 class SubscriptionTests(SynchronousTestCase):
-    """What is looked up in a consumer's metadata."""
+    """The fields that are read from a consumer's metadata."""
 
     def test_topics(self) -> None:
-        """Broken: OffsetDelete deletes offsets of a topic that is being read."""
+        """If this fails, OffsetDelete deletes offsets of a topic that is being read."""
         self.assertEqual(topics_of(subscription("a", "b", rest=b"\xff\xff")), {"a", "b"})
         self.assertEqual(topics_of(subscription()), frozenset())
 
     def test_garbage(self) -> None:
-        """Broken: a client of another make brings the coordinator down."""
-        whole = subscription("abc", "d")
+        """If this fails, a client of another make brings the coordinator down."""
+        complete = subscription("abc", "d")
         for data in (
             b"",
             b"m",
-            *(whole[:cut] for cut in range(len(whole))),
+            *(complete[:cut] for cut in range(len(complete))),
             b"\0\1\x7f\xff\xff\xff",
             b"\0\0\0\0\0\1\0\1\xff",
         ):

@@ -1,4 +1,4 @@
-"""Levels: what a cluster that is being upgraded writes, and what it does not use yet."""
+"""Levels: the formats that a cluster writes during an upgrade, and the features that it does not use yet."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ class FinalizedLevelTests(SynchronousTestCase):
         self.assertEqual(ClusterState.decode(state.encode()).level, THIRD)
 
     def test_an_access_command_raises_the_level_to_two(self) -> None:
-        """If this failed, it would take up a snapshot without the users that are in force, and let everybody in."""
+        """If this failed, a node would load a snapshot without the current users, and admit everyone."""
         self.assertEqual(state_of(replace(NODE, raft=None), DropCredential("ann", "SCRAM-SHA-256")).level, SECOND)
 
     def test_a_newer_level_is_refused(self) -> None:
@@ -80,7 +80,7 @@ class FinalizedLevelTests(SynchronousTestCase):
 
 
 class NeededTests(SynchronousTestCase):
-    """Which commands wait until the level is finalized that all their parts need."""
+    """The commands that wait until the level that they need is finalized."""
 
     def test_a_command_needs_the_level_of_its_newest_part(self) -> None:
         """If this failed, an older node would refuse a topic that the others make,
@@ -137,7 +137,8 @@ class SnapshotTests(SynchronousTestCase):
         return create, DeleteTopic("a", "1", 7), replace(create, topic_id="2")
 
     def test_level_one_keeps_the_first_format(self) -> None:
-        """If this failed, nodes of the first release could not start from it: they know rows of one length."""
+        """If this failed, nodes of the first release could not start from the snapshot,
+        because they expect rows of a fixed length."""
         state = state_of(replace(NODE, raft=None), NODE, *self.topics())
         fields = json.loads(state.encode())
         self.assertEqual((fields["version"], len(fields["nodes"][0]), len(fields["topics"][0][2][0])), (1, 6, 5))
@@ -166,7 +167,7 @@ class SnapshotTests(SynchronousTestCase):
 
 
 class HelloTests(SynchronousTestCase):
-    """What a node says of itself."""
+    """The levels in a node's hello."""
 
     def test_the_hello_reveals_the_supported_level(self) -> None:
         """If this failed, a node would be sent what it cannot read,

@@ -1,4 +1,4 @@
-"""How a queue's slots and tokens are divided among nodes."""
+"""The division of a queue's slots and tokens among nodes."""
 
 from bisect import bisect_left
 from collections import Counter
@@ -65,6 +65,6 @@ class TokenTests(SynchronousTestCase):
                 times += [now] * grant.tokens
                 counts[node] += grant.tokens
                 asks_at[node] += grant.wait_s + 0.002
-            most = max(bisect_left(times, first + 10 + TOKEN_LIFE_S) - at for at, first in enumerate(times))
-            self.assertLessEqual(most, ceil(10 * limit))
+            busiest = max(bisect_left(times, first + 10 + TOKEN_LIFE_S) - index for index, first in enumerate(times))
+            self.assertLessEqual(busiest, ceil(10 * limit))
             self.assertGreaterEqual(min(counts.values()), 9 * limit)

@@ -46,10 +46,10 @@ class MaintenanceTests(SynchronousTestCase):
             AddPartitions("t", 2, ((0, ("n2",)),)),
             Reassign("u", 0, ("n1", "n2")),
         )
-        self.assertEqual([self.apply(each) for each in placements[:2]], ["InvalidPlacement"] * 2)
+        self.assertEqual([self.apply(placement) for placement in placements[:2]], ["InvalidPlacement"] * 2)
         self.assertIsNone(self.apply(Reassign("t", 1, ("n3", "n2"))), "it may keep a replica for now")
         self.apply(SetDrained("n2", False))
-        self.assertEqual([self.apply(each) for each in placements], [None] * 3)
+        self.assertEqual([self.apply(placement) for placement in placements], [None] * 3)
 
     def test_one_node_stays_active(self) -> None:
         """If this failed, the controller could be left without voters, or a removed node would come back drained."""
@@ -85,4 +85,4 @@ class MaintenanceTests(SynchronousTestCase):
             AddJoinToken("i", "d", "s", 1),
             RevokeJoinToken("i"),
         )
-        self.assertEqual({needed_level(each) for each in commands}, {FIFTH})
+        self.assertEqual({needed_level(command) for command in commands}, {FIFTH})

@@ -43,8 +43,8 @@ class MirrorStateTests(SynchronousTestCase):
     def test_level(self) -> None:
         """If this failed, a mirror that is created during a rolling upgrade would stop the nodes of the
         earlier release."""
-        self.assertEqual({needed_level(each) for each in (*COMMANDS, PromoteMirror("old"))}, {FIFTH})
-        self.assertEqual({needed_level(each) for each in (CLAIM, SET, RecordPromotion("old"))}, {SIXTH})
+        self.assertEqual({needed_level(command) for command in (*COMMANDS, PromoteMirror("old"))}, {FIFTH})
+        self.assertEqual({needed_level(command) for command in (CLAIM, SET, RecordPromotion("old"))}, {SIXTH})
         self.assertEqual(sorted(self.state.mirrors.to_json()), ["acls", "definitions", "losses", "promoted"])
         self.assertNotIn(b"mirrors", state_of(NODE).encode())
 
@@ -82,7 +82,7 @@ class MirrorStateTests(SynchronousTestCase):
         self.assertEqual((self.state.mirrors.logs, self.state.topics.topics["t"].own), ({}, {PROMOTED: "id"}))
 
     def test_commands_after_the_promotion(self) -> None:
-        """If this failed, a round that overlaps a promotion would close a topic for ever, or remove an ACL."""
+        """If this failed, a round that overlaps a promotion would close a topic indefinitely, or remove an ACL."""
         self.assertEqual(self.state.carry_out(PromoteMirror("old")), {"topics": ["t"]})
         for late in (
             replace(TOPIC, name="u", topic_id="c" * 32),

@@ -46,7 +46,8 @@ class StateTests(SynchronousTestCase):
         return self.state.topics.topics["t"].partitions[index]
 
     def test_there(self) -> None:
-        """If this failed, a replica that was moved would be forgotten by somebody, or its old files kept for ever."""
+        """If this failed, a replica that was moved would be forgotten by somebody,
+        or its old files kept indefinitely."""
         self.assertEqual(self.info().founders, (Voter("n1", "i"), Voter("n2", "i"), Voter("n3", "i")))
         self.assertEqual(self.apply(Reassign("t", 0, ("n4", "n2"))), {})
         info = self.info()
@@ -103,7 +104,7 @@ class StateTests(SynchronousTestCase):
     def test_more_partitions(self) -> None:
         """If this failed, added partitions would share groups with others, or be found under no topic."""
         self.assertEqual(self.apply(AddPartitions("t", 2, ((0, ("n4",)), (0, ("n5",)))))["groups"], [3, 4])
-        self.assertEqual([p.group for p in self.state.topics.topics["t"].partitions], [1, 2, 3, 4])
+        self.assertEqual([partition.group for partition in self.state.topics.topics["t"].partitions], [1, 2, 3, 4])
         self.assertEqual(self.state.topics.by_group[4], ("t", 3))
         self.assertEqual(len(self.state.topics.by_id["t"].partitions), 4)
         self.apply(DeleteTopic("t"))
@@ -111,7 +112,7 @@ class StateTests(SynchronousTestCase):
 
     @in_tier("gate")
     @given(st.lists(st.one_of(places, st.none(), st.just(True)), max_size=12))
-    def test_nobody_is_forgotten(self, wishes: list[tuple[str, ...] | bool | None]) -> None:
+    def test_no_replica_is_forgotten(self, wishes: list[tuple[str, ...] | bool | None]) -> None:
         """If this failed, some node would hold files of a replica for ever, or drop those it still needs.
 
         A tuple asks for replicas, None gives up, True is the group's report that it has come to the goal.

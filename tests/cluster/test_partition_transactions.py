@@ -66,7 +66,10 @@ class PartitionTests(SynchronousTestCase):
         return self.state.transactions.first_unstable(self.end if high is None else high)
 
     def aborted(self, low: int, high: int) -> list[tuple[int, int]]:
-        return [(each.producer_id, each.first) for each in self.state.transactions.aborted.between(low, high)]
+        return [
+            (transaction.producer_id, transaction.first)
+            for transaction in self.state.transactions.aborted.between(low, high)
+        ]
 
     def test_it_waits_for_the_commit_of_the_end(self) -> None:
         """If this failed, readers would see records of a transaction whose end is lost with its leader."""
@@ -156,11 +159,12 @@ class PartitionTests(SynchronousTestCase):
         offsets = {sequence: self.write(7, sequence) for sequence in range(1, 5)}
         for state in (self.state, ProducerState.decode(self.state.encode())):
             self.assertRaises(SequenceReused, state.check, written(7, 0))
-            self.assertEqual({each: state.check(written(7, each)).base_offset for each in offsets}, offsets)
+            self.assertEqual({offset: state.check(written(7, offset)).base_offset for offset in offsets}, offsets)
             self.assertTrue(state.skips(written(7, 6)))
 
     def test_an_end_fences(self) -> None:
-        """If this failed, a late batch would begin a transaction that nobody ends, or the producer could not go on."""
+        """If this failed, a late batch would begin a transaction that nobody ends,
+        or the producer could not continue."""
         self.write(7, 0)
         self.write(7, 1)
         self.finish(7, epoch=1)
@@ -204,26 +208,26 @@ class PartitionTests(SynchronousTestCase):
         again = ProducerState.decode(data)
         self.assertEqual(again.encode(), data)
         self.assertEqual(list(again.rows.items()), list(self.state.rows.items()))
-        one, other = self.state.transactions, again.transactions
-        self.assertEqual((list(one.open.items()), one.last_ends), (list(other.open.items()), other.last_ends))
-        self.assertEqual(list(one.aborted), list(other.aborted))
+        first, other = self.state.transactions, again.transactions
+        self.assertEqual((list(first.open.items()), first.last_ends), (list(other.open.items()), other.last_ends))
+        self.assertEqual(list(first.aborted), list(other.aborted))
         for high in range(0, self.end + 1, 50):
-            self.assertEqual(one.first_unstable(high), other.first_unstable(high))
-        self.assertEqual(one.aborted.between(5, 50), other.aborted.between(5, 50))
-        self.assertEqual(PartitionTransactions.decode(one.encode() + b"\0" * 9).open, one.open)
+            self.assertEqual(first.first_unstable(high), other.first_unstable(high))
+        self.assertEqual(first.aborted.between(5, 50), other.aborted.between(5, 50))
+        self.assertEqual(PartitionTransactions.decode(first.encode() + b"\0" * 9).open, first.open)
 
     def test_versions_without_transactions_read_them(self) -> None:
         """If this failed, a node could not go back to an earlier version after its first transaction."""
         for producer in range(300):
             self.write(producer, 0)
             self.finish(producer, ABORTED) if producer % 2 else None
-        data, at, rows = self.state.encode(), 1, {}
-        while at < len(data):  # as they do it
-            number, _epoch, _time, count = PRODUCER.unpack_from(data, at)
-            end = at + PRODUCER.size + count * BATCH.size
-            rows[number] = data[at:end]
-            at = end
-        self.assertEqual((at, len(rows)), (len(data), 301))
+        data, position, rows = self.state.encode(), 1, {}
+        while position < len(data):  # as they do it
+            number, _epoch, _time, count = PRODUCER.unpack_from(data, position)
+            end = position + PRODUCER.size + count * BATCH.size
+            rows[number] = data[position:end]
+            position = end
+        self.assertEqual((position, len(rows)), (len(data), 301))
         self.assertEqual({len(row) for number, row in rows.items() if number >= 0}, {PRODUCER.size + BATCH.size})
         strange = rows[-2]
         self.assertEqual(BATCH.unpack_from(strange, len(strange) - BATCH.size)[2], 0, "it is forgotten as silent")

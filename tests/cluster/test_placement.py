@@ -22,7 +22,7 @@ PAIRS = st.dictionaries(st.sampled_from(NODES), st.sampled_from("abcd"))
 
 
 def racks_of(replicas: tuple[str, ...] | list[str], racks: dict[str, str]) -> set[str]:
-    return {racks.get(each, each) for each in replicas}
+    return {racks.get(replica, replica) for replica in replicas}
 
 
 class RackTests(SynchronousTestCase):
@@ -31,17 +31,19 @@ class RackTests(SynchronousTestCase):
     def test_replicas_use_as_many_racks_as_possible(self) -> None:
         """If this failed, the loss of one rack would take more replicas than necessary."""
         for rf in range(1, 7):
-            spreads = {(len(set(each)), len(racks_of(each, RACKS))) for each in place(NODES, 12, rf, {}, RACKS)}
+            spreads = {
+                (len(set(replicas)), len(racks_of(replicas, RACKS))) for replicas in place(NODES, 12, rf, {}, RACKS)
+            }
             self.assertEqual(spreads, {(rf, min(rf, 3))})
 
     @in_tier("gate")
     @given(PAIRS, st.integers(1, 6), st.integers(1, 12))
     def test_new_topics(self, racks: dict[str, str], rf: int, partitions: int) -> None:
         """If this failed, the loss of one rack could take all replicas of a partition though there are others."""
-        there = len(racks_of(NODES, racks))
+        rack_count = len(racks_of(NODES, racks))
         for replicas in place(NODES, partitions, rf, {}, racks):
             self.assertEqual(len(set(replicas)), rf)
-            self.assertEqual(len(racks_of(replicas, racks)), min(rf, there))
+            self.assertEqual(len(racks_of(replicas, racks)), min(rf, rack_count))
 
     def test_without_racks(self) -> None:
         """If this failed, topics would be placed otherwise than before where nobody names racks."""
@@ -80,15 +82,15 @@ class RackTests(SynchronousTestCase):
         moved = known | spread_over_racks(known, NODES, racks)
         for key, row in known.items():
             self.assertEqual(len(moved[key]), len(set(moved[key])))
-            there = len(racks_of(NODES, racks))
-            self.assertEqual(len(racks_of(moved[key], racks)), min(len(row), there))
+            rack_count = len(racks_of(NODES, racks))
+            self.assertEqual(len(racks_of(moved[key], racks)), min(len(row), rack_count))
 
     def test_a_drain_drops_replicas_only_if_allowed(self):
         """If this failed, a drain would lower a replication factor unasked, or remove the only replica."""
-        one, two = ("t", 0), ("t", 1)
-        known = {one: ["n1"], two: ["n1", "n2"], ("t", 2): ["n2"]}
-        self.assertEqual(plan_drain(known, "n1", ["n2"]), ({one: ["n2"]}, [two]))
-        self.assertEqual(plan_drain(known, "n1", [], fewer=True), ({two: ["n2"]}, [one]))
+        first, two = ("t", 0), ("t", 1)
+        known = {first: ["n1"], two: ["n1", "n2"], ("t", 2): ["n2"]}
+        self.assertEqual(plan_drain(known, "n1", ["n2"]), ({first: ["n2"]}, [two]))
+        self.assertEqual(plan_drain(known, "n1", [], fewer=True), ({two: ["n2"]}, [first]))
 
     def test_min_insync_replicas_during_a_move(self):
         """If this failed, a move would need more or fewer acknowledgements than both replica sets can give."""
@@ -104,7 +106,7 @@ MACHINE_RACKS = st.dictionaries(st.sampled_from(["n1", "n2", "n3"]), st.sampled_
 
 
 def machines_of(replicas: tuple[str, ...] | list[str]) -> set[str]:
-    return {machine_of(each) for each in replicas}
+    return {machine_of(replica) for replica in replicas}
 
 
 class MachineTests(SynchronousTestCase):
@@ -173,7 +175,9 @@ class BalanceTests(SynchronousTestCase):
         or a second run would move replicas again."""
         before, nodes = self.on_three_nodes(topics), NODES[:size]
         after = before | plan_balance(before, nodes)
-        self.assertEqual([len(set(each)) for each in after.values()], [len(each) for each in before.values()])
+        self.assertEqual(
+            [len(set(replicas)) for replicas in after.values()], [len(replicas) for replicas in before.values()]
+        )
         for topic in [None, *{name for name, _index in after}]:
             counts = Counter(node for (name, _index), held in after.items() if topic in (None, name) for node in held)
             self.assertLessEqual(max(counts.values()) - min(counts[node] for node in nodes), 1, topic)
@@ -192,5 +196,5 @@ class BalanceTests(SynchronousTestCase):
         or leave the old nodes with all the leaders."""
         before = self.on_three_nodes([(50, 3)])
         moves = plan_balance(before, NODES[:5])
-        self.assertEqual(sum(len({*goal} - {*before[place]}) for place, goal in moves.items()), 60)
+        self.assertEqual(sum(len({*goal} - {*before[tp]}) for tp, goal in moves.items()), 60)
         self.assertEqual(Counter(held[0] for held in (before | moves).values()), dict.fromkeys(NODES[:5], 10))

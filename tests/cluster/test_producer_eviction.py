@@ -1,4 +1,4 @@
-"""Which producers and aborted transactions a partition forgets."""
+"""The eviction of producers and aborted transactions from a partition's state."""
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -43,6 +43,6 @@ class EvictionTests(SynchronousTestCase):
         aborted = producers.AbortedTransactions()
         aborted.add(7, 3, 5, 6)
         aborted.forget(5)
-        self.assertEqual([len(aborted.between(*each)) for each in ((0, 3), (0, 4), (5, 9), (6, 9))], [0, 1, 1, 0])
+        self.assertEqual([len(aborted.between(*bounds)) for bounds in ((0, 3), (0, 4), (5, 9), (6, 9))], [0, 1, 1, 0])
         aborted.forget(6)
         self.assertEqual(len(aborted), 0)

@@ -56,14 +56,14 @@ class StateTests(SynchronousTestCase):
                 with self.assertRaises(SequenceGap):
                     state.check(batch(7, number))
 
-    def test_what_older_logs_hold(self) -> None:
+    def test_the_state_of_older_logs(self) -> None:
         """If this failed, a node that is upgraded could not open its logs whose beginning was deleted."""
         older = b"[[7, 2, [[0, 2, 10, [4, 13], 1000], [3, 5, 13, [4, 16], 2000]]], [8, 0, []]]"
         state = ProducerState.decode(older)
         self.assertEqual([tuple(known) for known in state.active()], [(7, 2, 5, 2000)])
         self.assertEqual(state.check(batch(7, 0, epoch=2)), DuplicateBatch(10, Position(4, 13)))
 
-    def test_a_new_epoch_begins_anew(self) -> None:
+    def test_a_new_epoch_resets_the_sequence(self) -> None:
         """If this failed, a fenced producer could write, or its successor could not."""
         self.append(7, 0)
         self.append(7, 1)
@@ -76,7 +76,7 @@ class StateTests(SynchronousTestCase):
         self.assertEqual([tuple(known) for known in self.state.active()], [(7, 1, RECORDS - 1, 1000)])
 
     def test_sequences_begin_again_at_zero(self) -> None:
-        """If this failed, a producer would be refused for good after two thousand million records."""
+        """If this failed, a producer would be refused permanently after two thousand million records."""
         last = TEMPLATE._replace(producer_id=7, producer_epoch=0, base_sequence=(1 << 31) - 2)
         self.state.append(last, Position(4, RECORDS))
         self.assertIsNone(self.state.check(last._replace(base_sequence=1)))
@@ -155,8 +155,10 @@ class RewindTests(SynchronousTestCase):
                 self.assertEqual(state.encode(), replayed(headers, 0, 30).encode(), seed)
                 continue
             self.assertEqual(replayed(headers, start, 30, state.encode()).encode(), replayed(headers, 0, 30).encode())
-            cut, whole = replayed(headers, start, commit, state.encode()), replayed(headers, 0, commit)
-            self.assertEqual([each[:3] for each in cut.active()], [each[:3] for each in whole.active()], seed)
+            cut, uninterrupted = replayed(headers, start, commit, state.encode()), replayed(headers, 0, commit)
+            self.assertEqual(
+                [producer[:3] for producer in cut.active()], [producer[:3] for producer in uninterrupted.active()], seed
+            )
         self.assertEqual(outcomes, {True, False})
 
     def test_transactions_need_the_log(self) -> None:

@@ -20,9 +20,9 @@ MAX = 1 << 20
 ROWS: list[Any] = [(b"k%d" % i, b"value " * 20, (("h", b"x"),), 1000 + i) for i in range(50)]
 
 
-def stored(batch: bytearray | memoryview, wanted: str, **more: str) -> tuple[memoryview, Header]:
+def stored(batch: bytearray | memoryview, wanted: str, **options: str) -> tuple[memoryview, Header]:
     """The batch as a topic with this compression.type has it."""
-    configs = {"compression.type": wanted} | {name.replace("_", "."): value for name, value in more.items()}
+    configs = {"compression.type": wanted} | {name.replace("_", "."): value for name, value in options.items()}
     return Admission.of(configs).take("t-0", memoryview(batch), read_header(batch), 1000)
 
 
@@ -31,10 +31,10 @@ class RecompressTests(SynchronousTestCase):
 
     def test_every_pair(self) -> None:
         """If this failed, a topic's records would be lost, changed or unreadable because of its compression."""
-        for wanted, codec in CODECS.items():
-            for given in range(5):
-                batch = build_batch(ROWS, codec=given, producer_id=7, producer_epoch=1, base_sequence=3)
-                kept, header = stored(batch, wanted)
+        for configured, codec in CODECS.items():
+            for source_codec in range(5):
+                batch = build_batch(ROWS, codec=source_codec, producer_id=7, producer_epoch=1, base_sequence=3)
+                kept, header = stored(batch, configured)
                 self.assertEqual(check_produced(kept, max_bytes=MAX), header)
                 self.assertEqual((header.codec, header.producer_id, header.base_sequence), (codec, 7, 3))
                 self.assertEqual(read_records(kept), read_records(batch))
@@ -42,8 +42,8 @@ class RecompressTests(SynchronousTestCase):
     def test_the_same_is_left_alone(self) -> None:
         """If this failed, batches that are right already would be copied on their way to the log."""
         batch = build_batch(ROWS, codec=4)
-        for wanted in ("producer", "zstd"):
-            self.assertIs(stored(batch, wanted)[0].obj, batch)
+        for configured in ("producer", "zstd"):
+            self.assertIs(stored(batch, configured)[0].obj, batch)
 
     def test_levels(self) -> None:
         """If this failed, a level that was set would have no effect."""
@@ -60,10 +60,10 @@ class RecompressTests(SynchronousTestCase):
         self.assertEqual(caught.exception.reason, "too_large")
 
     def test_large_ones_come_in_pieces(self) -> None:
-        """If this failed, a large batch would be unreadable where it was compressed anew."""
+        """If this failed, a large batch would be unreadable where it was compressed again."""
         rows: list[Any] = [(None, b"%d " % number * 100_000, (), 0) for number in range(10)]
-        for wanted in CODECS:
-            kept, _header = stored(build_batch(rows), wanted, max_message_bytes=str(8 * MAX))
+        for configured in CODECS:
+            kept, _header = stored(build_batch(rows), configured, max_message_bytes=str(8 * MAX))
             self.assertEqual([record.value for record in read_records(kept)], [value for _key, value, *_ in rows])
 
     @in_tier("gate")

@@ -219,7 +219,7 @@ class AccessTests(StateTestCase):
         self.apply(token("b", made_ms=100), token("c", "User:v"), tokens.EndToken("c", 999, 0))
         self.assert_refused(token("d", "User:w"), tokens.EndToken("a", 999, 0))
         self.apply(tokens.EndToken("b", 150, 150))
-        self.assertEqual([(each.id, each.ends_ms) for each in self.state.access.tokens.rows.values()], [("c", 200)])
+        self.assertEqual([(token.id, token.ends_ms) for token in self.state.access.tokens.rows.values()], [("c", 200)])
 
     def test_an_ended_token_makes_room(self):
         """If this failed, an owner's count would keep tokens that have ended, and nodes could disagree on a refusal."""
@@ -255,16 +255,16 @@ class AccessTests(StateTestCase):
                 denied,
             )
 
-    def test_what_each_acl_grants(self):
+    def test_the_operations_of_each_acl(self):
         """If this failed, an ACL would grant or deny other operations than Kafka's."""
         implied = dict.fromkeys(("READ", "WRITE", "DELETE", "ALTER"), "DESCRIBE") | {
             "ALTER_CONFIGS": "DESCRIBE_CONFIGS"
         }
         operations = {*Operation} - {Operation.ANY, Operation.ALL}
         for operation in operations:
-            for allow, more in ((True, implied.get(operation.name, operation.name)), (False, operation.name)):
+            for allow, extra in ((True, implied.get(operation.name, operation.name)), (False, operation.name)):
                 rule = acl("t", allow)._replace(operation=operation)
-                self.assertEqual({each.name for each in operations if rule.is_about(each)}, {operation.name, more})
+                self.assertEqual({each.name for each in operations if rule.is_about(each)}, {operation.name, extra})
 
     def test_a_prefix_outlasts_the_removal_of_another(self):
         """If this failed, removing one ACL would disable a denial whose prefix has the same length."""
@@ -285,10 +285,10 @@ class AccessTests(StateTestCase):
         self.assertEqual([*map(topics.acl_name, (real, ordinary, SCHEDULES_OF + "c"))], ["a", ordinary, "c"])
         self.assertEqual((topics.schedules_of("a").name, topics.schedules_of("b")), (real, None))
 
-    def test_whom_a_token_concerns(self):
+    def test_the_principals_of_a_token(self):
         """If this failed, a stranger could renew a token, or one of its principals could not."""
-        made = tokens.DelegationToken("t", "owner", "requester", ("a", "b"), 0, 1, 1, "s")
-        self.assertEqual([*map(made.concerns, ("owner", "requester", "a", "b", "own"))], [True] * 4 + [False])
+        token = tokens.DelegationToken("t", "owner", "requester", ("a", "b"), 0, 1, 1, "s")
+        self.assertEqual([*map(token.concerns, ("owner", "requester", "a", "b", "own"))], [True] * 4 + [False])
 
     def test_a_new_password_replaces_the_old_one(self):
         """If this failed, a changed password would stay valid, or removing an unknown one would delete the user."""
@@ -311,7 +311,7 @@ class AccessTests(StateTestCase):
         )
         self.assertEqual([*map(self.state.access.quotas.of_address, ("127.0.0.1", "::ffff:127.0.0.2"))], [1, 2])
         self.assert_refused(
-            *(AlterQuotas(users[0], (each,)) for each in ((PRODUCED, 0), (PRODUCED, float("inf")), (CONNECTIONS, 1)))
+            *(AlterQuotas(users[0], (quota,)) for quota in ((PRODUCED, 0), (PRODUCED, float("inf")), (CONNECTIONS, 1)))
         )
 
     def test_an_upgrade_keeps_ordinary_topics_ordinary(self):
@@ -435,8 +435,8 @@ class AclMatchTests(StateTestCase):
             {"name": "*", "pattern": Pattern.PREFIXED},
         ]
         for fields in (*matching, *other):
-            for allow, more in ((True, ()), (False, (acl("ab"),))):
-                self.apply(RemoveRules((Filter(),)), AddRules((acl("ab", allow)._replace(**fields), *more)))
+            for allow, extra in ((True, ()), (False, (acl("ab"),))):
+                self.apply(RemoveRules((Filter(),)), AddRules((acl("ab", allow)._replace(**fields), *extra)))
                 decision = self.state.access.acls.verdict(
                     Requester("User:u", "h"), Operation.WRITE, Resource.TOPIC, "ab"
                 )
@@ -463,10 +463,10 @@ class AclMatchTests(StateTestCase):
 
     def test_a_removed_acl_grants_nothing(self):
         """If this failed, a removed ACL would stay in force until the next restart."""
-        acls, asked = self.state.access.acls, (Requester("User:u", "h"), Operation.WRITE, Resource.TOPIC)
+        acls, question = self.state.access.acls, (Requester("User:u", "h"), Operation.WRITE, Resource.TOPIC)
         for command, allowed in ((AddRules((acl("t"),)), True), (RemoveRules((Filter(),)), False)):
             acls.apply(command)
-            self.assertEqual((acls.somewhere(*asked), acls.verdict(*asked, "t").allowed), (allowed, allowed))
+            self.assertEqual((acls.somewhere(*question), acls.verdict(*question, "t").allowed), (allowed, allowed))
 
     def test_which_acls_give_a_permission_on_any_topic(self):
         """If this failed, the check for any topic would follow other rules than the check for one."""

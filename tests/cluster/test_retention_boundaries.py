@@ -19,7 +19,7 @@ from nebula.cluster.mirrors import MIRROR
 
 TIER = "quick"
 
-SEGMENTS = [SegmentSummary(10 * each, 10 * each + 10, 100, 100 * each + 100) for each in range(4)]
+SEGMENTS = [SegmentSummary(10 * index, 10 * index + 10, 100, 100 * index + 100) for index in range(4)]
 """Each has 10 offsets and 100 bytes. Their newest timestamps are 100 to 400."""
 NOW = 1000
 KEEP_ALL = RetentionConfig(True, -1, -1, -1, False, -1, 0, False, 5000)
@@ -34,20 +34,22 @@ def start(needs=UNKNOWN, high=40, **limits):
 class RetentionTests(SynchronousTestCase):
     def test_each_limit_at_its_boundary(self):
         """If this failed, retention would delete a segment early, or take a limit of 0 for none."""
-        self.assertEqual([start(ms=each) for each in (-1, 900, 899, 0)], [0, 0, 10, 30])
-        self.assertEqual([start(bytes=each) for each in (301, 300, 0)], [0, 10, 30])
-        self.assertEqual([start(segments=each) for each in (0, 4, 3, 1)], [0, 0, 10, 30])
-        self.assertEqual([start(high=each, ms=0) for each in (19, 20)], [10, 20])
+        self.assertEqual([start(ms=limit_value) for limit_value in (-1, 900, 899, 0)], [0, 0, 10, 30])
+        self.assertEqual([start(bytes=limit_value) for limit_value in (301, 300, 0)], [0, 10, 30])
+        self.assertEqual([start(segments=limit_value) for limit_value in (0, 4, 3, 1)], [0, 0, 10, 30])
+        self.assertEqual([start(high=high, ms=0) for high in (19, 20)], [10, 20])
 
-    def test_what_groups_need_at_its_boundary(self):
+    def test_the_boundary_of_the_offsets_that_groups_need(self):
         """If this failed, a group would lose its next record, or records would be deleted on incomplete knowledge."""
         self.assertEqual(
-            [start(NeededOffsets(True, each, 0), groups=True, ms=0) for each in (0, 19, 20, None)], [0, 10, 20, 30]
+            [start(NeededOffsets(True, offset, 0), groups=True, ms=0) for offset in (0, 19, 20, None)], [0, 10, 20, 30]
         )
         self.assertEqual(start(NeededOffsets(True, 40, 40), groups=True), 0)
-        self.assertEqual([start(groups=True, ms=0, group_bytes=each) for each in (300, 299, 0)], [0, 10, 30])
         self.assertEqual(
-            [start(NeededOffsets(True, 40, each), consumed=True) for each in (None, 19, 20, 40)], [0, 10, 20, 30]
+            [start(groups=True, ms=0, group_bytes=limit_value) for limit_value in (300, 299, 0)], [0, 10, 30]
+        )
+        self.assertEqual(
+            [start(NeededOffsets(True, 40, offset), consumed=True) for offset in (None, 19, 20, 40)], [0, 10, 20, 30]
         )
         self.assertEqual(start(NeededOffsets(False, 40, 40), groups=True, consumed=True, ms=0), 0)
 
@@ -55,10 +57,10 @@ class RetentionTests(SynchronousTestCase):
         """If this failed, retention would decide without the offsets that it depends on."""
         for limit in ("ms", "bytes", "segments"):
             self.assertEqual(
-                [KEEP_ALL._replace(groups=each, **{limit: 0}).asks_groups for each in (True, False)], [True, True]
+                [KEEP_ALL._replace(groups=flag, **{limit: 0}).asks_groups for flag in (True, False)], [True, True]
             )
         self.assertEqual(
-            [KEEP_ALL._replace(consumed=True, delete=each).asks_groups for each in (True, False)], [True, False]
+            [KEEP_ALL._replace(consumed=True, delete=flag).asks_groups for flag in (True, False)], [True, False]
         )
         self.assertFalse(KEEP_ALL._replace(groups=True).asks_groups)
 
@@ -84,7 +86,7 @@ class RetentionTests(SynchronousTestCase):
     def test_the_segment_limit_spares_the_bucket(self):
         """If this failed, a limit on local files would delete a tiered topic's records."""
         limit = {"nebula.retention.segments": "2"}
-        self.assertEqual([RetentionConfig.of(each).segments for each in (limit, limit | TIERED)], [2, -1])
+        self.assertEqual([RetentionConfig.of(configs).segments for configs in (limit, limit | TIERED)], [2, -1])
 
     def test_consumption_and_other_limits_add_up(self):
         """If this failed, consumed retention would pass the high watermark, or switch off the other limits."""
@@ -94,7 +96,7 @@ class RetentionTests(SynchronousTestCase):
 
     def test_the_size_limit_with_unequal_segments(self):
         """If this failed, retention would leave less than retention.bytes, or less than a group may keep."""
-        segments = [each._replace(size=size) for each, size in zip(SEGMENTS, (10, 500, 20, 30), strict=True)]
+        segments = [segment._replace(size=size) for segment, size in zip(SEGMENTS, (10, 500, 20, 30), strict=True)]
         for limits, expected in (
             ({"bytes": 51}, 10),
             ({"bytes": 50}, 20),
@@ -106,13 +108,13 @@ class RetentionTests(SynchronousTestCase):
 class CompactionTests(SynchronousTestCase):
     def test_which_topics_are_compacted(self):
         """If this failed, compaction would drop tombstones that a bucket or a former mirror still needs."""
-        for more, expected in (
+        for extra, expected in (
             ({}, True),
             (TIERED, False),
             ({UNRECONCILED: "x"}, False),
             ({UNRECONCILED: "x", MIRROR: "m"}, True),
         ):
-            self.assertEqual(CompactionConfig.of(COMPACTED | more).compact, expected, more)
+            self.assertEqual(CompactionConfig.of(COMPACTED | extra).compact, expected, extra)
 
     def test_lags_and_ratio_at_their_boundaries(self):
         """If this failed, records would be compacted before min.compaction.lag.ms, or not after the maximum."""
@@ -120,17 +122,17 @@ class CompactionTests(SynchronousTestCase):
         self.assertEqual(compaction_gain(SEGMENTS, 10, NOW, policy, lambda _at: 100), (2, 0.5, False))
         self.assertEqual(compaction_gain(SEGMENTS, 9, NOW - 1, policy, lambda _at: 98), (1, 1.0, True))
         gains = ((0.5, False), (0.49, False), (0.1, True), (0, True))
-        self.assertEqual([is_due(CompactionGain(1, *each), policy) for each in gains], [True, False, True, False])
+        self.assertEqual([is_due(CompactionGain(1, *gain), policy) for gain in gains], [True, False, True, False])
         self.assertFalse(is_due(CompactionGain(1, 1.0), policy._replace(compact=False)))
 
     def test_an_unfinished_promotion_holds_compaction(self):
         """If this failed, compaction would remove schedules that the promotion has yet to compare."""
-        for more, expected in (
+        for extra, expected in (
             ({PROMOTION: UNFINISHED}, False),
             ({PROMOTION: "x" + UNFINISHED}, True),
             ({PROMOTION: UNFINISHED, MIRROR: "m"}, True),
         ):
-            self.assertEqual(CompactionConfig.of(COMPACTED | more).compact, expected, more)
+            self.assertEqual(CompactionConfig.of(COMPACTED | extra).compact, expected, extra)
 
     def test_each_config_has_its_own_effect(self):
         """If this failed, tombstones would be deleted by another limit than delete.retention.ms."""
@@ -162,6 +164,6 @@ class WarningTests(SynchronousTestCase):
             safe, unsafe = base | {name: keeps}, base | {name: deletes}
             self.assertIn("cannot be recovered", deletion_warning(safe, unsafe) or name)
             self.assertEqual(
-                {deletion_warning(*each) for each in ((unsafe, safe), (safe, safe), (unsafe, unsafe))}, {None}, name
+                {deletion_warning(*pair) for pair in ((unsafe, safe), (safe, safe), (unsafe, unsafe))}, {None}, name
             )
         self.assertIsNone(deletion_warning(COMPACTED, COMPACTED | {"retention.ms": "1"}))

@@ -24,7 +24,7 @@ class SimpleTests(SynchronousTestCase):
     """The assignor `simple`."""
 
     def test_everybody_has_something(self) -> None:
-        """Broken: nobody reads some partition of a share group, or a member stands idle."""
+        """If this fails, nobody reads some partition of a share group, or a member stands idle."""
         rng = random.Random(4)
         for _ in range(200):
             topics = {name: places(name, rng.randrange(1, 9)) for name in "tuv"}
@@ -32,23 +32,21 @@ class SimpleTests(SynchronousTestCase):
                 str(number): frozenset(rng.sample("tuv", rng.randrange(1, 4))) for number in range(rng.randrange(1, 12))
             }
             goals = ShareAssignment(1, topics, members).run()
-            wanted = frozenset().union(*members.values())
-            self.assertEqual(
-                {*frozenset().union(*goals.values())}, {place for name in wanted for place in topics[name]}
-            )
+            subscribed = frozenset().union(*members.values())
+            self.assertEqual({*frozenset().union(*goals.values())}, {tp for name in subscribed for tp in topics[name]})
             for member, goal in goals.items():
                 self.assertTrue(goal)
-                self.assertLessEqual({place.topic_id.decode() for place in goal}, members[member])
+                self.assertLessEqual({tp.topic_id.decode() for tp in goal}, members[member])
 
     def test_shared_evenly(self) -> None:
-        """Broken: one partition has many readers, and another one only one."""
+        """If this fails, one partition has many readers, and another one only one."""
         for members, partitions, readers, each in (
             (200, 150, {1, 2}, {1}),
             (10, 64, {4}, {25, 26}),
             (10, 500, {1}, {50}),
         ):
             goals = self.assigned(members, partitions)
-            self.assertEqual({sum(place in goal for goal in goals) for place in places("t", partitions)}, readers)
+            self.assertEqual({sum(tp in goal for goal in goals) for tp in places("t", partitions)}, readers)
             self.assertEqual({len(goal) for goal in goals}, each)
 
     def test_all_read_all_in_a_small_group(self) -> None:
@@ -68,23 +66,23 @@ class InitializationTests(SynchronousTestCase):
         self.host.initialize_states = lambda _group, rows, then: self.asked.append((rows, then))
         self.group = ShareGroup("g", ShareGroupSettings(), self.host)
 
-    def join(self, topics="t", **more):
+    def join(self, topics="t", **options):
         self.group.heartbeat(
-            ShareHeartbeat("m", 0, topics=frozenset(topics), **more), self.host.time, self.answers.append
+            ShareHeartbeat("m", 0, topics=frozenset(topics), **options), self.host.time, self.answers.append
         )
 
     def store(self, *codes):
         """Complete the pending initialization with these error codes, and return its partitions and start offsets."""
-        rows, then = self.asked.pop()
-        then(codes)
-        return [(each.tp.partition, each.start) for each in rows]
+        rows, callback = self.asked.pop()
+        callback(codes)
+        return [(row.tp.partition, row.start) for row in rows]
 
     def test_only_stored_partitions_are_assigned(self):
         """If this failed, a member would get a partition without a state, or a new partition would skip records."""
         self.join()
         self.assertEqual((self.answers, self.group.is_inactive), ([], False))
         self.assertEqual(self.store(errors.NONE, errors.NOT_COORDINATOR), [(0, UNKNOWN), (1, UNKNOWN)])
-        self.assertEqual([each.partition for each in self.answers[0].assigned], [0])
+        self.assertEqual([tp.partition for tp in self.answers[0].assigned], [0])
         self.host.set_topic("t", 3)
         self.join()
         self.assertEqual(self.store(errors.NONE, errors.NONE), [(1, 0), (2, 0)])

@@ -1,4 +1,4 @@
-"""Share partitions: what members of a share group get, and what comes of it."""
+"""Share partitions: the records that members acquire, and the effects of acknowledgements."""
 
 from __future__ import annotations
 
@@ -36,14 +36,13 @@ class WorkerTests(SynchronousTestCase):
         return [offset for row in rows for offset in range(row.first, row.end)]
 
     def test_crashes(self) -> None:
-        """If this failed, a crash would count against the records beside the poison, or the poison would come for
-        ever.
-        """
-        given = []
+        """If this failed, a crash would count against the records beside the poison,
+        or the poison would come indefinitely."""
+        deliveries = []
         while not self.partition.pending_dead_letters():
-            given.append(self.take("a", 3))
+            deliveries.append(self.take("a", 3))
             self.partition.release("a", self.settings)
-        self.assertEqual(given, [[0, 1, 2]] * 3 + [[0]] * 2)
+        self.assertEqual(deliveries, [[0, 1, 2]] * 3 + [[0]] * 2)
         self.assertEqual([span[:2] + span[3:4] for span in self.partition.spans], [(0, 1, 5), (1, 3, 0)])
         self.assertEqual(self.take("b", 5, skips=True), [3, 4])
 
@@ -100,7 +99,7 @@ class TestSharePartition(SynchronousTestCase):
         self.assertEqual((partition.start, partition.delivery_complete_count), (3, 0))
 
     def test_lock_ends(self) -> None:
-        """What a dead member had would be held for ever, or a poisonous record would come for ever."""
+        """What a dead member had would be held indefinitely, or a poisonous record would come indefinitely."""
         partition = SharePartition(0)
         for count in (1, 2, 3):
             self.assertEqual(partition.acquire("a", 0, 2, 9, 0, SETTINGS), [(0, 2, count)])
@@ -126,10 +125,10 @@ class TestSharePartition(SynchronousTestCase):
         answer(partition, "a", AcknowledgeType.ACCEPT, 1, 19)
         self.assertIsNone(partition.next_offset(SETTINGS))
         answer(partition, "slow", AcknowledgeType.RENEW, 0, 0)
-        for at in range(20, 200):
-            self.assertEqual(partition.next_offset(SETTINGS), at)
-            partition.acquire("a", at, at + 1, 1, 0, SETTINGS)
-            answer(partition, "a", AcknowledgeType.ACCEPT, at, at)
+        for index in range(20, 200):
+            self.assertEqual(partition.next_offset(SETTINGS), index)
+            partition.acquire("a", index, index + 1, 1, 0, SETTINGS)
+            answer(partition, "a", AcknowledgeType.ACCEPT, index, index)
         self.assertEqual((partition.start, len(partition.spans), partition.in_flight_count), (0, 2, 1))
         successor = SharePartition(0, partition.stored_spans())
         self.assertEqual(successor.acquire("b", 0, 201, 9, 0, SETTINGS), [(0, 1, 1), (200, 201, 1)])
@@ -184,8 +183,8 @@ class TestSharePartition(SynchronousTestCase):
         answer(before, "a", AcknowledgeType.RELEASE, 5, 5)
         after = SharePartition(before.start, before.stored_spans())
         self.assertEqual(after.stored_spans(), [StoredSpan(2, 4, 2, 0 + 1), StoredSpan(5, 6, 0, 1)])
-        found = after.acquire("b", 0, 9, 99, 0, SETTINGS)
-        self.assertEqual(found, [(0, 2, 1), (4, 5, 1), (5, 6, 2), (6, 9, 1)])
+        acquired = after.acquire("b", 0, 9, 99, 0, SETTINGS)
+        self.assertEqual(acquired, [(0, 2, 1), (4, 5, 1), (5, 6, 2), (6, 9, 1)])
 
     def test_retention(self) -> None:
         """Members would wait for records that retention has deleted."""
@@ -241,10 +240,10 @@ class TestDelays(SynchronousTestCase):
         """If this failed, one delayed job would stop its partition,
         or the state would grow with each job that passes it."""
         partition = self.partition
-        for at in range(1, 10 * SETTINGS.max_record_locks):
-            self.assertEqual(partition.next_offset(SETTINGS), at)
-            partition.acquire("a", at, at + 1, 1, 20, SETTINGS)
-            answer(partition, "a", (AcknowledgeType.ACCEPT, AcknowledgeType.REJECT)[at % 2], at, at)
+        for index in range(1, 10 * SETTINGS.max_record_locks):
+            self.assertEqual(partition.next_offset(SETTINGS), index)
+            partition.acquire("a", index, index + 1, 1, 20, SETTINGS)
+            answer(partition, "a", (AcknowledgeType.ACCEPT, AcknowledgeType.REJECT)[index % 2], index, index)
         self.assertEqual((partition.start, len(partition.stored_spans()), partition.in_flight_count), (0, 2, 1))
 
     def test_next_leader(self) -> None:
@@ -265,21 +264,23 @@ class TestDelays(SynchronousTestCase):
                 portion = partition.next_delivery(SETTINGS)
                 end = min(100, portion.end, portion.first + 7) if portion else 0
                 for row in partition.acquire("a", portion.first, end, 7, now, SETTINGS) if portion else ():
-                    for at in range(row.first, row.end):
-                        self.assertLessEqual(due.pop(at), now)
-                        self.assertEqual(row.delivery_count, delays[at] + 1)
-                        wait = rng.choice((0, 0, 3, 20)) if delays[at] < 2 else 0
+                    for index in range(row.first, row.end):
+                        self.assertLessEqual(due.pop(index), now)
+                        self.assertEqual(row.delivery_count, delays[index] + 1)
+                        wait = rng.choice((0, 0, 3, 20)) if delays[index] < 2 else 0
                         kind = AcknowledgeType.RELEASE if wait else AcknowledgeType.ACCEPT
-                        partition.acknowledge("a", [AcknowledgementBatch(at, at, [kind], wait * 1000)], now, SETTINGS)
+                        partition.acknowledge(
+                            "a", [AcknowledgementBatch(index, index, [kind], wait * 1000)], now, SETTINGS
+                        )
                         if wait:
-                            due[at], delays[at] = now + wait, delays[at] + 1
+                            due[index], delays[index] = now + wait, delays[index] + 1
                 if not due:
                     break
                 now += 1
                 partition.expire(now, SETTINGS)
                 if rng.random() < 0.1:
-                    moment = now, int(now * 1000)
-                    partition = SharePartition(partition.start, partition.stored_spans(*moment), None, *moment)
+                    now_pair = now, int(now * 1000)
+                    partition = SharePartition(partition.start, partition.stored_spans(*now_pair), None, *now_pair)
             self.assertEqual((due, partition.start), ({}, 100), seed)
 
     def test_bounds(self) -> None:
@@ -319,15 +320,15 @@ class TestAtRandom(SynchronousTestCase):
             rng, partition, unfinished = random.Random(seed), SharePartition(0), 0
             settings = rng.choice((SETTINGS, LETTERS))
             for _ in range(200):
-                partition.skip(partition.end, at := partition.end + rng.randrange(2))
-                self.assertEqual(partition.next_offset(settings), at, seed)
-                partition.acquire("a", at, at + 1, 1, 0, settings)
+                partition.skip(partition.end, offset := partition.end + rng.randrange(2))
+                self.assertEqual(partition.next_offset(settings), offset, seed)
+                partition.acquire("a", offset, offset + 1, 1, 0, settings)
                 partition.note_worker("a", False)
-                row = AcknowledgementBatch(at, at, [rng.choice(settling)])
+                row = AcknowledgementBatch(offset, offset, [rng.choice(settling)])
                 if unfinished < 5 and rng.random() < 0.05:
                     unfinished += 1
                     kind = rng.choice((AcknowledgeType.RENEW, AcknowledgeType.RELEASE))
-                    row = AcknowledgementBatch(at, at, [kind], delay_ms=60_000)
+                    row = AcknowledgementBatch(offset, offset, [kind], delay_ms=60_000)
                 partition.acknowledge("a", [row], 0, settings)
                 for letter in partition.pending_dead_letters():
                     partition.mark_dead_lettered(letter)
@@ -356,31 +357,35 @@ class _RandomRun:
             self.check()
 
     def take(self, first: int, end: int) -> None:
-        member, most = self.rng.choice("abc"), self.rng.randrange(1, 9)
-        got = self.partition.acquire(member, first, end, most, self.now, SETTINGS)
+        member, max_records = self.rng.choice("abc"), self.rng.randrange(1, 9)
+        acquired = self.partition.acquire(member, first, end, max_records, self.now, SETTINGS)
         wanted = []
-        for at in range(max(first, self.gone), end):
-            state, count = self.rows[at][:2]
-            if state == 0 and len(wanted) < most:
-                wanted.append((at, count + 1))
-                self.rows[at] = (1, count + 1, member, self.now + 30)
-        assert [(at, row.delivery_count) for row in got for at in range(row.first, row.end)] == wanted
+        for index in range(max(first, self.gone), end):
+            state, count = self.rows[index][:2]
+            if state == 0 and len(wanted) < max_records:
+                wanted.append((index, count + 1))
+                self.rows[index] = (1, count + 1, member, self.now + 30)
+        assert [(position, row.delivery_count) for row in acquired for position in range(row.first, row.end)] == wanted
 
     def answer(self, first: int, end: int) -> None:
         member, kind = self.rng.choice("abc"), self.rng.choice((1, 1, 2, 3, 4))
-        mine = all(self.rows[at][0] == 1 and self.rows[at][2] == member for at in range(max(first, self.gone), end))
+        is_held = all(
+            self.rows[index][0] == 1 and self.rows[index][2] == member for index in range(max(first, self.gone), end)
+        )
         try:
             self.partition.acknowledge(
                 member, [AcknowledgementBatch(first, end - 1, [kind] * (end - first))], self.now, SETTINGS
             )
         except ShareRefused:
-            assert not mine or end > self.partition.end
+            assert not is_held or end > self.partition.end
             return
-        assert mine
-        for at in range(max(first, self.gone), end):
-            count = self.rows[at][1]
+        assert is_held
+        for position in range(max(first, self.gone), end):
+            count = self.rows[position][1]
             renewed = (1, count, member, self.now + 30)
-            self.rows[at] = {1: (2, count, "", 0.0), 2: self.released(count), 3: (4, count, "", 0.0), 4: renewed}[kind]
+            self.rows[position] = {1: (2, count, "", 0.0), 2: self.released(count), 3: (4, count, "", 0.0), 4: renewed}[
+                kind
+            ]
 
     def released(self, count: int) -> tuple[int, int, str, float]:
         return (4 if count >= SETTINGS.delivery_count_limit else 0, count, "", 0.0)
@@ -402,13 +407,13 @@ class _RandomRun:
     def check(self) -> None:
         while self.gone < 200 and self.rows[self.gone][0] in (2, 4):
             self.gone += 1
-        partition, at = self.partition, self.partition.start
+        partition, offset = self.partition, self.partition.start
         assert partition.start == self.gone
         for span in partition.spans:
-            assert span.first == at < span.end
+            assert span.first == offset < span.end
             is_passed = span[2:4] == (RecordState.ACKNOWLEDGED, 0)  # behind a long job, all settled records are alike
             rows = self.rows[span.first : span.end]
             assert all(row[0] in (2, 4) if is_passed else row == span[2:] for row in rows), (span, self.rows)
-            at = span.end
-        assert at == partition.end
-        assert all(row[0] == row[1] == 0 for row in self.rows[at:])
+            offset = span.end
+        assert offset == partition.end
+        assert all(row[0] == row[1] == 0 for row in self.rows[offset:])

@@ -1,4 +1,4 @@
-"""When a share group's records are settled or given up, and that each such change is marked for storing."""
+"""Settling and archiving a share group's records. Each such change is marked for storing."""
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -23,11 +23,13 @@ class SettlementTests(SynchronousTestCase):
         for member in "ab":
             self.jobs.acquire(member, 0, 5, 2, 0, SETTINGS)
 
-    def answer(self, member, first, last, kind=ACCEPT, **more):
-        self.jobs.acknowledge(member, [AcknowledgementBatch(first, last, [kind], **more)], 0, SETTINGS)
+    def answer(self, member, first, last, kind=ACCEPT, **options):
+        self.jobs.acknowledge(member, [AcknowledgementBatch(first, last, [kind], **options)], 0, SETTINGS)
 
     def unsettled(self):
-        return [at for span in self.jobs.spans if not span.state.is_terminal for at in range(span.first, span.end)]
+        return [
+            index for span in self.jobs.spans if not span.state.is_terminal for index in range(span.first, span.end)
+        ]
 
     def test_each_change_settles_only_its_records_and_is_stored(self):
         """If this failed, a job would be lost, or an acknowledgement confirmed without a write."""
@@ -73,11 +75,13 @@ class SettlementTests(SynchronousTestCase):
     def test_all_rows_of_a_request_are_applied(self):
         """If this failed, only a request's first acknowledgement would count, although all are confirmed."""
         self.jobs.acquire("a", 4, 5, 1, 0, SETTINGS)
-        self.jobs.acknowledge("a", [AcknowledgementBatch(*each, [ACCEPT]) for each in ((0, 1), (4, 4))], 0, SETTINGS)
+        self.jobs.acknowledge(
+            "a", [AcknowledgementBatch(*bounds, [ACCEPT]) for bounds in ((0, 1), (4, 4))], 0, SETTINGS
+        )
         self.assertEqual(self.unsettled(), [2, 3])
 
     def test_a_job_is_given_up_only_after_two_crashes_of_its_own(self):
-        """If this failed, a job would be given up for the crashes of others, or crash workers for ever."""
+        """If this failed, a job would be given up for the crashes of others, or crash workers indefinitely."""
         settings, self.jobs = SETTINGS._replace(delivery_count_limit=3), SharePartition(0)
         for alone in (False, False, True, True):
             reloaded = SharePartition(0, self.jobs.stored_spans())
@@ -92,7 +96,7 @@ class SettlementTests(SynchronousTestCase):
         self.assertEqual(len(self.jobs.pending_dead_letters()), 1)
 
     def test_renewals_can_be_disabled(self):
-        """If this failed, a member could hold a job for ever against the group's config, or accept none."""
+        """If this failed, a member could hold a job indefinitely against the group's config, or accept none."""
         settings = SETTINGS._replace(renew_enabled=False)
         self.assertRaises(
             ShareRefused, self.jobs.acknowledge, "a", [AcknowledgementBatch(0, 0, [AcknowledgeType.RENEW])], 0, settings

@@ -37,8 +37,8 @@ class LocatorTests(SynchronousTestCase):
         self.assertEqual((self.locator("old"), self.locator("new")), ("g:id-old:3", "g"))
 
     def test_a_cluster_without_queues_keeps_no_list(self):
-        """If this failed, the topics of a cluster that begins to use queues after its upgrade would need more
-        writes for good."""
+        """If this failed, the topics of a cluster that begins to use queues after its upgrade would need more writes
+        permanently."""
         self.create("old")
         self.state.carry_out(FinalizeLevel(SHARE_STATES_BY_GROUP))
         self.assertEqual(self.locator("old"), "g")

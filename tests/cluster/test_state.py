@@ -80,12 +80,12 @@ class StateTests(SynchronousTestCase):
     @given(st.lists(commands, max_size=20), st.integers(0, 20))
     def test_same_log_same_state(self, log: list[Command], cut: int) -> None:
         """If this failed, two nodes (one from a snapshot) would disagree about topics after the same log."""
-        whole, restored = ClusterState("c"), ClusterState("c")
-        for at, command in enumerate(log):
-            if at == cut:
+        uninterrupted, restored = ClusterState("c"), ClusterState("c")
+        for index, command in enumerate(log):
+            if index == cut:
                 restored = ClusterState.decode(restored.encode())
-            self.assertEqual(whole.apply(encode(command)), restored.apply(encode(command)))
-        self.assertEqual(whole.encode(), restored.encode())
+            self.assertEqual(uninterrupted.apply(encode(command)), restored.apply(encode(command)))
+        self.assertEqual(uninterrupted.encode(), restored.encode())
 
     def test_node_ids_are_permanent(self) -> None:
         """If this failed, a node with a new disk would change its broker id under the clients' feet."""
@@ -96,15 +96,15 @@ class StateTests(SynchronousTestCase):
 
     def test_a_node_gets_the_id_it_wishes_for(self) -> None:
         """If this failed, two nodes would have one id; or n3 might be node 1,
-        and somebody who reads "node 1 is dead" stops n1."""
+        and a user who reads "node 1 is dead" stops n1."""
         state = ClusterState()
         wishes = [("n3", 3), ("n1", 1), ("x", 0), ("m3", 3), ("n2", 2), ("n3", 7)]
-        given = [state.apply(encode(RegisterNode(name, "i", "h", 1, wish=wish)))["node_id"] for name, wish in wishes]
-        self.assertEqual(given, [3, 1, 4, 5, 2, 3])
+        node_ids = [state.apply(encode(RegisterNode(name, "i", "h", 1, wish=wish)))["node_id"] for name, wish in wishes]
+        self.assertEqual(node_ids, [3, 1, 4, 5, 2, 3])
 
     def test_a_node_that_was_unregistered(self) -> None:
-        """Broken: a node with replicas is forgotten, or an id is given to two nodes and clients take
-        one for the other."""
+        """If this fails, a node with replicas is forgotten,
+        or an id is given to two nodes and clients take one for the other."""
         state = ClusterState()
         for name in ("n1", "n2", "n3"):
             state.apply(encode(register(name)))
@@ -161,7 +161,7 @@ class StateTests(SynchronousTestCase):
         self.assertEqual(self.state.encode(), before)
 
     def test_delete_frees_the_name_for_its_twin(self) -> None:
-        """If this failed, a deleted a.b would forbid a_b for ever."""
+        """If this failed, a deleted a.b would forbid a_b indefinitely."""
         self.apply(create("a.b"))
         self.apply(DeleteTopic("a.b"))
         self.assertNotIn("error", self.apply(create("a_b")))

@@ -1,4 +1,4 @@
-"""The state machine of groups of Kafka Streams (KIP-1071): topologies, tasks, and what its log holds."""
+"""The state machine of Kafka Streams groups (KIP-1071): topologies, tasks, and log records."""
 
 from __future__ import annotations
 
@@ -30,9 +30,9 @@ LOG = InternalTopic("log", 0, 0, (("cleanup.policy", "compact"),))
 BETWEEN = InternalTopic("between", 0, 0, ())
 
 
-def part(number: str, *sources: str, **more: Any) -> Subtopology:
-    whole = {"changelogs": (), "sinks": (), "repartitions": (), "copartitioned": (), **more}
-    return Subtopology(number, sources, **whole)
+def part(number: str, *sources: str, **overrides: Any) -> Subtopology:
+    complete = {"changelogs": (), "sinks": (), "repartitions": (), "copartitioned": (), **overrides}
+    return Subtopology(number, sources, **complete)
 
 
 COUNTS = StreamsTopology(0, (part("0", "t", changelogs=(LOG,)),))
@@ -48,7 +48,7 @@ def active(*numbers: int) -> tuple[StreamsTask, ...]:
 
 
 class StreamsStory(SynchronousTestCase):
-    """A group, and what its members were answered. Its source has four partitions."""
+    """A streams group, and the responses to its members. Its source topic has four partitions."""
 
     settings = StreamsGroupSettings(initial_delay_s=0.0, interval_s=0.0)
 
@@ -57,21 +57,23 @@ class StreamsStory(SynchronousTestCase):
         self.host.set_topic("log", 4)
         self.group = StreamsGroup("g", self.settings, self.host)
 
-    def beat(self, member_id: str, epoch: int, **more: Any) -> MembershipResult[StreamsTask]:
+    def beat(self, member_id: str, epoch: int, **options: Any) -> MembershipResult[StreamsTask]:
         answers: list[MembershipResult[StreamsTask]] = []
-        asked(self.group.heartbeat, StreamsHeartbeat(member_id, epoch, **more), self.host.time, answers.append)
+        asked(self.group.heartbeat, StreamsHeartbeat(member_id, epoch, **options), self.host.time, answers.append)
         (answer,) = answers
         return answer
 
-    def join(self, member_id: str, topology: StreamsTopology = COUNTS, **more: Any) -> MembershipResult[StreamsTask]:
-        whole = {
+    def join(
+        self, member_id: str, topology: StreamsTopology = COUNTS, **overrides: Any
+    ) -> MembershipResult[StreamsTask]:
+        complete = {
             "topology": topology,
             "owned": frozenset(),
             "rebalance_ms": 60_000,
             "process_id": member_id,
             "tags": (),
         }
-        return self.beat(member_id, 0, **{**whole, **more})
+        return self.beat(member_id, 0, **{**complete, **overrides})
 
     def statuses(self, member_id: str) -> list[StreamsStatus]:
         return [row.status for row in self.group.statuses(self.group.members[member_id])]
@@ -80,13 +82,13 @@ class StreamsStory(SynchronousTestCase):
         """The coordinator dies, and the next one takes over what is committed."""
         self.group = StreamsGroup("g", self.settings, self.host)
         for key, value in self.host.records().items():
-            found = STREAMS_RECORDS.decode_key(key)
-            assert found is not None
-            self.group.take_record(found[1], STREAMS_RECORDS.decode_value(found[1].kind, value), self.host.time)
+            decoded = STREAMS_RECORDS.decode_key(key)
+            assert decoded is not None
+            self.group.take_record(decoded[1], STREAMS_RECORDS.decode_value(decoded[1].kind, value), self.host.time)
 
 
 class TaskTests(StreamsStory):
-    """Who runs what."""
+    """The assignment of tasks."""
 
     def test_the_endpoint_epoch_wraps_to_1(self):
         """If this failed, no heartbeat could be answered after the 2^31st change of a group's endpoints."""
@@ -96,7 +98,7 @@ class TaskTests(StreamsStory):
             self.assertEqual(self.group.endpoint_epoch, 1)
 
     def test_tasks_move_one_by_one(self) -> None:
-        """Broken: two instances run one task, or one stops all its tasks when another joins."""
+        """If this fails, two instances run one task, or one stops all its tasks when another joins."""
         self.assertEqual(self.join("a"), MembershipResult("a", 2, active(0, 1, 2, 3)))
         self.assertEqual(self.join("b"), MembershipResult("b", 3, ()))
         self.assertEqual(self.beat("a", 2), MembershipResult("a", 2, active(0, 1)))
@@ -108,7 +110,7 @@ class TaskTests(StreamsStory):
         self.assertEqual(self.beat("a", 3), MembershipResult("a", 4, active(0, 1, 2, 3)))
 
     def test_the_next_coordinator_goes_on(self) -> None:
-        """Broken: the death of a node costs all instances their tasks, or tasks are given out twice."""
+        """If this fails, the death of a node costs all instances their tasks, or tasks are given out twice."""
         self.join("a", endpoint=StreamsEndpoint("host", 1234), tags=(("zone", "x"),))
         self.join("b")
         self.beat("a", 2)
@@ -125,9 +127,10 @@ class TaskTests(StreamsStory):
         ):
             self.assertEqual(getattr(self.group, name), getattr(before, name), name)
         for member in before.roster:
-            found = self.group.members[member.member_id]
+            restored = self.group.members[member.member_id]
             self.assertEqual(
-                (found.metadata, found.assigned, found.revoking), (member.metadata, member.assigned, member.revoking)
+                (restored.metadata, restored.assigned, restored.revoking),
+                (member.metadata, member.assigned, member.revoking),
             )
         self.assertEqual(self.beat("b", 3).assigned, (), "a has not given anything up yet")
         self.assertEqual(self.beat("a", 2, owned=frozenset(active(0, 1))).epoch, 3)
@@ -135,23 +138,23 @@ class TaskTests(StreamsStory):
         self.assertEqual(self.group.epoch, 3, "nothing has changed for the group")
 
     def test_deletion_leaves_nothing(self) -> None:
-        """Broken: a deleted group comes back with its old topology."""
+        """If this fails, a deleted group comes back with its old topology."""
         self.join("a")
         self.beat("a", -1)
         self.assertEqual((self.group.state, self.group.is_deletable), ("Empty", True))
         self.assertLessEqual(set(self.host.records()), set(self.group.keys))
-        kinds = {found[1].kind for key in self.group.keys if (found := STREAMS_RECORDS.decode_key(key)) is not None}
+        kinds = {decoded[1].kind for key in self.group.keys if (decoded := STREAMS_RECORDS.decode_key(key)) is not None}
         self.assertEqual(kinds, {StreamsRecordKind.GROUP, StreamsRecordKind.TARGET, StreamsRecordKind.TOPOLOGY})
 
     def test_commits(self) -> None:
-        """Broken: an instance that lost a task overwrites the offsets of its successor."""
+        """If this fails, an instance that lost a task overwrites the offsets of its successor."""
         self.join("a")
         self.assertEqual(self.group.partition_of("t", 2), active(2)[0])
         self.assertEqual(self.group.partition_of("other", 2), None)
         self.assertEqual(self.group.reads(self.group.members["a"]), {"t": [0, 1, 2, 3]})
 
     def test_the_first_waits_for_others(self) -> None:
-        """Broken: instances that start together move each other's tasks, and restore their state twice."""
+        """If this fails, instances that start together move each other's tasks, and restore their state twice."""
         self.group = StreamsGroup("g", StreamsGroupSettings(initial_delay_s=3.0), self.host)
         self.assertEqual(self.join("a"), MembershipResult("a", 1, ()))
         self.assertEqual(self.statuses("a"), [StreamsStatus.ASSIGNMENT_DELAYED])
@@ -161,7 +164,7 @@ class TaskTests(StreamsStory):
         self.assertEqual([self.beat(name, 1).assigned for name in "ab"], [active(0, 2), active(1, 3)])
 
     def test_lost_tasks(self) -> None:
-        """Broken: an answer that did not arrive leaves tasks that nobody runs."""
+        """If this fails, an answer that did not arrive leaves tasks that nobody runs."""
         self.join("a")
         self.assertEqual(str(self.beat("x", 2)), "Member x is not a member of group g.")
         self.assertEqual(self.beat("a", 2).assigned, None)
@@ -172,7 +175,7 @@ class TaskTests(StreamsStory):
         )
 
     def test_shutdown(self) -> None:
-        """Broken: an application that asks all instances to end goes on with the others."""
+        """If this fails, an application that asks all instances to end continues with the others."""
         self.join("a")
         self.join("b")
         self.beat("a", -1, shutdown=True)
@@ -182,7 +185,7 @@ class TaskTests(StreamsStory):
         self.assertEqual(self.statuses("b"), [])
 
     def test_endpoints(self) -> None:
-        """Broken: queries about the state go to an instance that does not have it any more."""
+        """If this fails, queries about the state go to an instance that does not have it any more."""
         self.join("a", endpoint=StreamsEndpoint("host", 1))
         before = self.group.endpoint_epoch
         self.join("b", endpoint=StreamsEndpoint("host", 2))
@@ -203,7 +206,8 @@ class StandbyTests(StreamsStory):
                 self.beat(member.member_id, member.epoch, owned=frozenset(member.assigned))
 
     def test_copies_are_elsewhere(self) -> None:
-        """Broken: a process that dies takes the copy of its state along, or two of its threads open one folder."""
+        """If this fails, a process that dies takes the copy of its state along,
+        or two of its threads open one folder."""
         self.join("a", process_id="p")
         self.join("b", process_id="p")
         self.join("c", process_id="q")
@@ -215,7 +219,7 @@ class StandbyTests(StreamsStory):
         self.assertEqual([sorted(rows) for rows in held.values()], [[("0", number) for number in range(4)]] * 2)
 
     def test_the_copy_takes_over(self) -> None:
-        """Broken: a task restores its whole state where it never ran, though another instance has a copy."""
+        """If this fails, a task restores its whole state where it never ran, though another instance has a copy."""
         for name in "abc":
             self.join(name)
         self.settle()
@@ -228,13 +232,13 @@ class StandbyTests(StreamsStory):
 
 
 class TopologyTests(StreamsStory):
-    """What an application is made of, and the topics that it needs."""
+    """An application's topology, and the topics that it needs."""
 
     def check(self, *parts: Subtopology, **topics: int) -> Any:
         return check_topics(StreamsTopology(0, parts), topics.get)
 
     def test_missing_topics(self) -> None:
-        """Broken: tasks run before their topics are there, or never, because nobody creates them."""
+        """If this fails, tasks run before their topics are there, or never, because nobody creates them."""
         del self.host.topics["log"]
         self.assertEqual(self.join("a").assigned, ())
         self.assertEqual((self.group.state, self.statuses("a")), ("NotReady", [StreamsStatus.MISSING_INTERNAL_TOPICS]))
@@ -245,11 +249,11 @@ class TopologyTests(StreamsStory):
         self.assertEqual(self.beat("a", 2).assigned, active(0, 1, 2, 3))
 
     def test_numbers_of_partitions(self) -> None:
-        """Broken: a table is written with other partitions than it is read with, so joins find nothing."""
+        """If this fails, a table is written with other partitions than it is read with, so joins find nothing."""
         writer = part("0", "t", "u", sinks=("between",))
         reader = part("1", repartitions=(BETWEEN,), changelogs=(LOG,))
-        found = self.check(writer, reader, t=3, u=5)
-        self.assertEqual((found.partitions, found.tasks), ({"between": 5, "log": 5}, {"0": 5, "1": 5}))
+        result = self.check(writer, reader, t=3, u=5)
+        self.assertEqual((result.partitions, result.tasks), ({"between": 5, "log": 5}, {"0": 5, "1": 5}))
         joined = part("1", "v", repartitions=(BETWEEN,), copartitioned=(Copartitioned((0,), (0,)),))
         self.assertEqual(self.check(writer, joined, t=3, u=5, v=7).partitions, {"between": 7})
         fixed = part(
@@ -267,7 +271,7 @@ class TopologyTests(StreamsStory):
         self.assertEqual(nowhere.problem.detail, "Source topics a, b, c and 1 additional topics are missing.")
 
     def test_refused(self) -> None:
-        """Broken: a topology that cannot run makes a group that nobody can use, or stops its coordinator."""
+        """If this fails, a topology that cannot run makes a group that nobody can use, or stops its coordinator."""
         loop = part("0", repartitions=(BETWEEN,), sinks=("between",))
         outside = part("0", "t", copartitioned=(Copartitioned((1,), ()),))
         fixed = part("0", "t", changelogs=(LOG._replace(partitions=3),))
@@ -280,7 +284,7 @@ class TopologyTests(StreamsStory):
         self.assertTrue(self.group.is_unsaved)
 
     def test_another_topology(self) -> None:
-        """Broken: instances with different code share a group, and read each other's state."""
+        """If this fails, instances with different code share a group, and read each other's state."""
         self.join("a", COUNTS._replace(epoch=1))
         self.assertEqual(code(self.join("b", StreamsTopology(1, (part("0", "t"),)))), errors.INVALID_REQUEST)
         self.assertEqual(code(self.join("b")), 0)
@@ -311,15 +315,15 @@ class RandomStreamsTests(StreamsStory):
             self.beat(name, -1)
         else:
             owned = self.owned[name] if rng.random() < 0.7 else None
-            answer = self.beat(name, member.epoch, owned=owned)
-            if answer.assigned is not None:
-                self.owned[name] = frozenset(answer.assigned)
+            response = self.beat(name, member.epoch, owned=owned)
+            if response.assigned is not None:
+                self.owned[name] = frozenset(response.assigned)
         self.host.time += rng.random()
         self.group.tick(self.host.time)
 
     @in_tier("gate")
     def test_each_task_runs_once(self) -> None:
-        """Broken: after some order of events two threads run one task, two of a process open one folder,
+        """If this fails, after some order of events two threads run one task, two of a process open one folder,
         or a task runs nowhere."""
         for seed in range(20):
             self.setUp()
@@ -333,8 +337,10 @@ class RandomStreamsTests(StreamsStory):
                 self.assertEqual(len(running), len(set(running)), f"seed {seed}")
             for _round in range(12):
                 for name in list(self.group.members):
-                    answer = self.beat(name, self.group.members[name].epoch, owned=self.owned[name])
-                    self.owned[name] = frozenset(answer.assigned) if answer.assigned is not None else self.owned[name]
+                    response = self.beat(name, self.group.members[name].epoch, owned=self.owned[name])
+                    self.owned[name] = (
+                        frozenset(response.assigned) if response.assigned is not None else self.owned[name]
+                    )
                 self.host.time += 1
                 self.group.tick(self.host.time)
             held = [(member.process_id, task[1:]) for member in self.group.roster for task in member.assigned]

@@ -32,8 +32,8 @@ FIRST, INNER, OVERLAPPING, AFTER_GAP = listed(0, 10, 300), listed(2, 5, 1), list
 class ObjectListTests(SynchronousTestCase):
     def setUp(self):
         self.objects = ObjectList()
-        for each in (OVERLAPPING, FIRST, INNER, AFTER_GAP):
-            self.objects.add(each)
+        for tier_object in (OVERLAPPING, FIRST, INNER, AFTER_GAP):
+            self.objects.add(tier_object)
 
     def test_coverage_ends_at_a_gap(self):
         """If this failed, local files would be deleted although the bucket lacks their records."""
@@ -58,7 +58,7 @@ class ObjectListTests(SynchronousTestCase):
         """If this failed, a search by time or by offset would skip an object."""
         objects = self.objects
         self.assertEqual(
-            [objects.first_at_time(*each) for each in ((300, 9), (301, 0), (200, 10), (-1, 20))],
+            [objects.first_at_time(*arguments) for arguments in ((300, 9), (301, 0), (200, 10), (-1, 20))],
             [FIRST, None, OVERLAPPING, None],
         )
         self.assertEqual([*map(objects.newest_ms, (0, 1, 31))], [300, 200, -1])

@@ -24,7 +24,7 @@ ON = {"remote.storage.enable": "true"}
 class Configs(SynchronousTestCase):
     def test_refusals(self):
         """A topic could be tiered in a way that loses or revives records, or that older nodes cannot follow."""
-        for said, changes in (
+        for message, changes in (
             ("--tier", {"has_tier": False}),
             ("NEB-1111", {"level": 4}),
             ("internal", {"topic": "__consumer_offsets"}),
@@ -37,7 +37,7 @@ class Configs(SynchronousTestCase):
         ):
             valid = {"topic": "t", "before": {}, "after": ON, "level": 5, "has_tier": True}
             validate_tiering(**valid)
-            self.assertIn(said, str(self.assertRaises(BadConfig, validate_tiering, **(valid | changes))))
+            self.assertIn(message, str(self.assertRaises(BadConfig, validate_tiering, **(valid | changes))))
 
     def test_local_retention(self):
         """Local limits would apply to topics that upload nothing, or lagging groups would fill the disks."""
@@ -57,7 +57,8 @@ class Configs(SynchronousTestCase):
             self.assertEqual(needed_level(EditConfigs("topic", "t", (("remote.storage.enable", "set", value),))), level)
 
     def test_a_deleted_topic_is_remembered(self):
-        """The objects of a deleted topic would stay for ever after a snapshot, or a live topic would be forgotten."""
+        """The objects of a deleted topic would stay indefinitely after a snapshot,
+        or a live topic would be forgotten."""
         state = ClusterState()
         for command in (
             RegisterNode("n1", "disk", "127.0.0.1", 5001, founded=5),
@@ -85,17 +86,19 @@ class Lists(SynchronousTestCase):
             names = list({ObjectName(first + rng.randint(1, 15), first, rng.randrange(50), 1) for first in firsts})
             listed = [ListedObject(name, 10 * (name.end - name.first), 0) for name in names]
             objects = ObjectList(listed[::2])
-            for each in listed[1::2]:
-                objects.add(each)
+            for tier_object in listed[1::2]:
+                objects.add(tier_object)
             covered = {offset for name in names for offset in range(name.first, name.end)}
             for start in range(0, 120, 7):
                 self.assertEqual(objects.covered_until(start), min(set(range(start, 200)) - covered))
                 self.assertEqual(objects.find(start) is not None, start in covered)
                 end = start + rng.randrange(1, 80)
                 summaries = list(objects.summaries(start, end))
-                self.assertEqual([each.base for each in summaries] + [end], [start] + [each.end for each in summaries])
+                self.assertEqual(
+                    [summary.base for summary in summaries] + [end], [start] + [summary.end for summary in summaries]
+                )
                 self.assertApproximates(
-                    sum(each.size for each in summaries), 10 * len(covered & set(range(start, end))) - 75, 75
+                    sum(summary.size for summary in summaries), 10 * len(covered & set(range(start, end))) - 75, 75
                 )
             start, deleted = rng.randrange(120), set()
             while expired := objects.expired(start, 3):

@@ -58,7 +58,7 @@ class ConfigTests(SynchronousTestCase):
             self.assertIn(name, str(caught.exception))
 
     def test_refused_with_the_reason(self) -> None:
-        """If this failed, somebody who asks for unclean elections would not learn why there are none."""
+        """If this failed, a user who asks for unclean elections would not learn why there are none."""
         validate_configs({"unclean.leader.election.enable": "false"})
         with self.assertRaises(BadConfig) as caught:
             validate_configs({"unclean.leader.election.enable": "true"})
@@ -76,7 +76,7 @@ class ConfigTests(SynchronousTestCase):
             validate_configs({"retention.ms": None})
 
     def test_plain_form(self) -> None:
-        """If this failed, a value that was typed as people or programs do would be accepted,
+        """If this failed, a value that was typed as users or programs do would be accepted,
         and then mean something else."""
         typed = {
             "nebula.retention.groups": "True", "write.caching": " TRUE", "cleanup.policy": "compact, delete",

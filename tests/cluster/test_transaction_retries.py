@@ -1,4 +1,4 @@
-"""Which requests count as a producer's own retry after its ID or epoch has changed."""
+"""The requests that count as a producer's own retry after its ID or epoch has changed."""
 
 from dataclasses import replace
 
@@ -27,13 +27,13 @@ class RetryTests(SynchronousTestCase):
         """If this failed, a fenced producer could take a transactional ID back, or be told another's outcome."""
         self.assertEqual(begin(ROW, FORMER, 1, 0).producer, ROW.producer)
         self.assertIs(end(ROW, FORMER, False, 0, next_epoch=True), ROW)
-        for row, asker in (
+        for row, producer in (
             (ROW, ProducerEpoch(3, LAST_EPOCH)),
             (ROW, ProducerEpoch(1, 5)),
             (replace(ROW, epoch=1), FORMER),
         ):
-            self.assertRaises(TransactionRefused, begin, row, asker, 1, 0)
-            self.assertRaises(TransactionRefused, end, row, asker, False, 0, next_epoch=True)
+            self.assertRaises(TransactionRefused, begin, row, producer, 1, 0)
+            self.assertRaises(TransactionRefused, end, row, producer, False, 0, next_epoch=True)
 
     def test_only_an_ended_transaction_confirms_a_retry(self):
         """If this failed, an abort would be confirmed although its transaction is open, or never was."""

@@ -1,5 +1,4 @@
-"""The states of one transactional id: what a Kafka 4.3 answered to the same requests,
-and what no sequence of requests may lead to."""
+"""The states of one transactional ID: responses that match Kafka 4.3's, and invariants for any sequence of requests."""
 
 from __future__ import annotations
 
@@ -40,27 +39,27 @@ class OneId(SynchronousTestCase):
 
     @property
     def producer(self) -> ProducerEpoch:
-        """Who may write."""
+        """Return the producer that may write."""
         return self.known.producer
 
-    def _change(self, transition, *args, **more) -> int:
+    def _change(self, transition, *args, **options) -> int:
         try:
             try:
-                self.row = transition(self.row, *args, **more)
+                self.row = transition(self.row, *args, **options)
             except ProducerIdNeeded:
                 self.next_id += 1
-                self.row = transition(self.row, *args, fresh_id=self.next_id - 1, **more)
+                self.row = transition(self.row, *args, fresh_id=self.next_id - 1, **options)
         except TransactionRefused as refused:
             return refused.kafka_code
         return 0
 
     def begin(self, asker: ProducerEpoch | None = None) -> int:
-        """As the coordinator answers it: a transaction that had to be aborted makes the client ask again."""
+        """Begin as the coordinator does: the client must retry if a transaction had to be aborted."""
         code = self._change(to.begin, asker, TIMEOUT_MS, now_ms=self.now_ms)
         return code or (errors.CONCURRENT_TRANSACTIONS if self.known.status.ending else 0)
 
-    def add(self, asker: ProducerEpoch | None = None, *places: tuple[str, int]) -> int:
-        return self._change(to.add, asker or self.producer, places or (PLACE,), self.now_ms)
+    def add(self, asker: ProducerEpoch | None = None, *partitions: tuple[str, int]) -> int:
+        return self._change(to.add, asker or self.producer, partitions or (PLACE,), self.now_ms)
 
     def end(self, commit: bool, asker: ProducerEpoch | None = None, *, next_epoch: bool = True) -> int:
         return self._change(to.end, asker or self.producer, commit, now_ms=self.now_ms, next_epoch=next_epoch)
@@ -100,7 +99,8 @@ class NewerDialectTests(OneId):
         self.assertEqual(self.end(False, self.first), errors.PRODUCER_FENCED)
 
     def test_nothing_in_it(self) -> None:
-        """If this failed, a client that aborts an empty transaction would go on with an epoch that nobody gave it."""
+        """If this failed, a client that aborts an empty transaction would continue with an epoch that nobody gave
+        it."""
         self.end(True)
         self.marked()
         before = self.producer
@@ -119,7 +119,7 @@ class NewerDialectTests(OneId):
             self.assertEqual(self.end(False), 0)
 
     def test_too_late_in_the_last_epoch(self) -> None:
-        """If this failed, a producer whose 32,767th transaction took too long would be fenced for good."""
+        """If this failed, a producer whose 32,767th transaction took too long would be fenced permanently."""
         self.row = Transaction(producer_id=3, epoch=LAST_EPOCH, timeout_ms=1)
         self.add()
         last = self.producer
@@ -135,7 +135,7 @@ class NewerDialectTests(OneId):
         self.assertEqual((self.begin(), self.known.started_ms), (0, -1))
 
     def test_the_last_epoch(self) -> None:
-        """If this failed, a producer would end for good after 32,767 transactions."""
+        """If this failed, a producer would end permanently after 32,767 transactions."""
         self.row = Transaction(producer_id=3, epoch=LAST_EPOCH, timeout_ms=1)
         self.add()
         last = self.producer
@@ -170,7 +170,7 @@ class OlderDialectTests(OneId):
 
 
 class TakeoverTests(OneId):
-    """InitProducerId, timeouts, and who is fenced."""
+    """InitProducerId, timeouts, and fencing."""
 
     def setUp(self) -> None:
         super().setUp()
@@ -205,7 +205,7 @@ class TakeoverTests(OneId):
         self.row = read_value(transaction_value(self.known))  # its coordinator moved
         self.assertEqual((self.begin(self.old), self.producer.epoch), (0, self.old.epoch + 1))
 
-    def test_it_goes_on_after_an_error(self) -> None:
+    def test_a_producer_continues_after_an_error(self) -> None:
         """If this failed, a producer would be fenced by its own lost answers (KIP-360)."""
         self.assertEqual((self.begin(self.old), self.producer.epoch), (0, self.old.epoch + 1))
         self.assertEqual((self.begin(self.old), self.producer.epoch), (0, self.old.epoch + 1))
@@ -221,15 +221,17 @@ class TakeoverTests(OneId):
         self.row = to.complete(to.fence(self.known, 0), 0)
         self.assertEqual((self.begin(old), self.producer), (0, (9, 0)))
 
-    def test_who_is_unknown(self) -> None:
-        """If this failed, a program with a wrong id would be told to try again for ever."""
+    def test_unknown_producers(self) -> None:
+        """If this failed, a program with a wrong id would be told to try again indefinitely."""
         self.row = None
-        stranger = ProducerEpoch(99, 0)
-        self.assertEqual((self.add(stranger), self.end(True, stranger)), (errors.INVALID_PRODUCER_ID_MAPPING,) * 2)
-        self.assertEqual(self.begin(stranger), 0)
+        unknown_producer = ProducerEpoch(99, 0)
+        self.assertEqual(
+            (self.add(unknown_producer), self.end(True, unknown_producer)), (errors.INVALID_PRODUCER_ID_MAPPING,) * 2
+        )
+        self.assertEqual(self.begin(unknown_producer), 0)
 
     def test_expiry(self) -> None:
-        """If this failed, an open transaction would be forgotten with its id, or ids would stay for ever."""
+        """If this failed, an open transaction would be forgotten with its id, or ids would stay indefinitely."""
         self.assertTrue(self.known.expired(self.now_ms))
         self.assertFalse(self.known.expired(self.now_ms - 1))
         self.add()
@@ -241,9 +243,9 @@ class TakeoverTests(OneId):
 class VerifyTests(OneId):
     """A partition's leader asks before it takes the first batch of a transaction."""
 
-    def verify(self, asker: ProducerEpoch, *places: tuple[str, int]) -> int:
+    def verify(self, asker: ProducerEpoch, *partitions: tuple[str, int]) -> int:
         try:
-            to.verify(self.row, asker, places)
+            to.verify(self.row, asker, partitions)
         except TransactionRefused as refused:
             return refused.kafka_code
         return 0
@@ -347,32 +349,32 @@ class AnyOrderTests(SynchronousTestCase):
     @given(st.lists(st.tuples(STEPS, st.integers(0, 2)), max_size=40), st.sampled_from((0, LAST_EPOCH - 2, LAST_EPOCH)))
     def test_no_zombie(self, steps, epoch) -> None:
         """If this failed, a fenced producer could end a transaction, or a decision could change."""
-        one = OneId()
-        one.setUp()
-        one.row = Transaction(producer_id=1, epoch=epoch, timeout_ms=1)
-        known = [one.producer] * 3
+        fixture = OneId()
+        fixture.setUp()
+        fixture.row = Transaction(producer_id=1, epoch=epoch, timeout_ms=1)
+        known = [fixture.producer] * 3
         for step, who in steps:
-            before, asker = one.known, known[who]
+            before, producer = fixture.known, known[who]
             if step == "marked":
                 if before.status.ending:
-                    one.marked()
+                    fixture.marked()
                 continue
             if step == "overdue":
                 if before.status is TransactionStatus.ONGOING:
-                    one.row = to.fence(before, 0)
+                    fixture.row = to.fence(before, 0)
                 continue
-            code = one.begin() if step == "begin" else REQUESTS[step](one, asker)
-            after = one.known
+            code = fixture.begin() if step == "begin" else REQUESTS[step](fixture, producer)
+            after = fixture.known
             if before.status.ending:
                 self.assertEqual(after, before, "decided")
             if step not in ("begin", "go on") and after != before:
                 spent = before.producer.epoch > LAST_EPOCH and step == "abort"  # it only gets the id to go on with
                 owner = (before.producer_id, LAST_EPOCH) if spent else before.producer
-                self.assertEqual(asker, owner, "a zombie changed something")
+                self.assertEqual(producer, owner, "a zombie changed something")
             if not code and not step.endswith("1") and step != "add":
-                known[who] = one.producer
-                self.assertLessEqual(one.producer.epoch, LAST_EPOCH, "an epoch that it cannot use")
-            self.assertLessEqual(one.producer.epoch, LAST_EPOCH + 1)
+                known[who] = fixture.producer
+                self.assertLessEqual(fixture.producer.epoch, LAST_EPOCH, "an epoch that it cannot use")
+            self.assertLessEqual(fixture.producer.epoch, LAST_EPOCH + 1)
             self.assertEqual(read_value(transaction_value(after)), after)
 
     @in_tier("gate")
@@ -386,26 +388,26 @@ class AnyOrderTests(SynchronousTestCase):
 
         After each step, every epoch that was ever given to a producer that is now fenced is tried in every request.
         """
-        one = OneId()
-        one.setUp()
-        one.row = Transaction(producer_id=1, epoch=epoch, timeout_ms=1)
-        owned, fenced = [one.producer], set()
+        fixture = OneId()
+        fixture.setUp()
+        fixture.row = Transaction(producer_id=1, epoch=epoch, timeout_ms=1)
+        owned, fenced = [fixture.producer], set()
         for step, is_retry in steps:
-            before = one.known
+            before = fixture.known
             if step == "marked" and before.status.ending:
-                one.marked()
+                fixture.marked()
             elif step == "overdue" and before.status is TransactionStatus.ONGOING:
-                one.row = to.fence(before, 0)
+                fixture.row = to.fence(before, 0)
             elif step == "begin":
-                code = one.begin()
-                if one.known != before:
+                code = fixture.begin()
+                if fixture.known != before:
                     fenced.update(owned)
-                    owned = [] if code else [one.producer]
+                    owned = [] if code else [fixture.producer]
             elif step in REQUESTS and owned:
-                asker = owned[-1 - is_retry] if len(owned) > 1 else owned[0]
-                if not REQUESTS[step](one, asker) and one.producer not in owned:
-                    owned.append(one.producer)
-            row = one.row = read_value(transaction_value(one.known))
+                producer = owned[-1 - is_retry] if len(owned) > 1 else owned[0]
+                if not REQUESTS[step](fixture, producer) and fixture.producer not in owned:
+                    owned.append(fixture.producer)
+            row = fixture.row = read_value(transaction_value(fixture.known))
             for zombie, (name, request) in product(sorted(fenced), REQUESTS.items()):
-                self.assertIn(request(one, zombie), FENCED, f"{name} of {zombie}, in {row}")
-                self.assertEqual(one.row, row)
+                self.assertIn(request(fixture, zombie), FENCED, f"{name} of {zombie}, in {row}")
+                self.assertEqual(fixture.row, row)

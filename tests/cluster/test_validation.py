@@ -22,9 +22,9 @@ NOW = 1_800_000_000_000
 HOUR = 3_600_000
 
 
-def batch(*rows: tuple[bytes | None, int], **more: int) -> bytearray:
+def batch(*rows: tuple[bytes | None, int], **options: int) -> bytearray:
     """Records of (key, time after NOW)."""
-    return build_batch([(key, b"v", (), NOW + time) for key, time in rows], **more)
+    return build_batch([(key, b"v", (), NOW + time) for key, time in rows], **options)
 
 
 def check(data: bytearray, **configs: str) -> Header:
@@ -95,11 +95,11 @@ class RefusalTests(SynchronousTestCase):
     def test_the_time_is_readable(self) -> None:
         """If this failed, a producer would have to convert milliseconds to see that its clock is wrong,
         or that it gave nanoseconds."""
-        for ahead, said in (
+        for ahead, message in (
             (2 * HOUR, rf"timestamp {NOW + 2 * HOUR} \(\d+-\d+-\d+ \d+:\d+:\d+ UTC\) is after \d+-\d+-\d+ "),
             (NOW * 1_000_000, "must be in milliseconds"),
         ):
-            with self.assertRaisesRegex(TimestampRefused, said):
+            with self.assertRaisesRegex(TimestampRefused, message):
                 check(batch((b"k", ahead)))
 
     def test_not_more_than_an_answer_holds(self) -> None:

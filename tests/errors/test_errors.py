@@ -38,7 +38,7 @@ def subclasses(root: type[ClientError]) -> list[type[ClientError]]:
 
 
 class RegistryTests(SynchronousTestCase):
-    """What every entry has, and that nothing is left out."""
+    """The error registry is complete, and each entry has all its fields."""
 
     def test_cause_and_remedy(self) -> None:
         """If this failed, a person would meet a code that says neither what happened nor what to do."""
@@ -77,22 +77,27 @@ class RegistryTests(SynchronousTestCase):
         self.assertEqual(sorted(titles), sorted(REGISTRY))
 
     def test_broken_tables(self) -> None:
-        """If this failed, a slip in the table would drop an entry silently."""
-        whole = "NEB-1111 A\n  what: x\n  do: y\n"
-        self.assertEqual(list(parse(whole)), ["NEB-1111"])
-        for text in (whole * 2, "NEB-1111 A\n  do: y\n  what: x\n", "NEB-1111 A\n", "NEB-11 A\n  what: x\n  do: y\n"):
+        """If this failed, a mistake in the table would drop an entry silently."""
+        complete = "NEB-1111 A\n  what: x\n  do: y\n"
+        self.assertEqual(list(parse(complete)), ["NEB-1111"])
+        for text in (
+            complete * 2,
+            "NEB-1111 A\n  do: y\n  what: x\n",
+            "NEB-1111 A\n",
+            "NEB-11 A\n  what: x\n  do: y\n",
+        ):
             with self.assertRaises(ValueError):
                 parse(text)
 
 
 class ExceptionTests(SynchronousTestCase):
-    """From a number in an answer to a sentence."""
+    """The conversion of a response's error code to a message."""
 
     def test_text(self) -> None:
         """If this failed, a message would lack the code, the circumstances or the way out."""
-        said = str(from_kafka(numbers.NOT_LEADER_OR_FOLLOWER, "stars-3 is led by n3"))
-        self.assertTrue(said.startswith("NEB-2107 NotLeader: stars-3 is led by n3. "), said)
-        self.assertIn("nebula explain", said)
+        message = str(from_kafka(numbers.NOT_LEADER_OR_FOLLOWER, "stars-3 is led by n3"))
+        self.assertTrue(message.startswith("NEB-2107 NotLeader: stars-3 is led by n3. "), message)
+        self.assertIn("nebula explain", message)
 
     def test_unknown_number(self) -> None:
         """If this failed, an error code of a newer broker would be lost."""
@@ -108,9 +113,9 @@ class ExceptionTests(SynchronousTestCase):
     def test_retriable_as_in_kafka(self) -> None:
         """If this failed, a client would give up on an answer after which Kafka's own clients try again,
         or the other way round."""
-        ours = {each.value for each in ErrorCode if from_kafka(each.value).retriable}
-        theirs = {each.value for each in ErrorCode if each.retriable}
-        self.assertEqual(ours ^ theirs, set(JOINS_AGAIN))
+        ours = {code.value for code in ErrorCode if from_kafka(code.value).retriable}
+        reference = {code.value for code in ErrorCode if code.retriable}
+        self.assertEqual(ours ^ reference, set(JOINS_AGAIN))
 
     def test_find(self) -> None:
         """If this failed, `nebula errors 2107` and `nebula errors notleader` would find nothing."""
@@ -141,15 +146,15 @@ class AdviceTests(SynchronousTestCase):
     """The remedies of errors and the texts of alerts."""
 
     def test_advice_that_deletes_data_says_so_and_comes_last(self):
-        """Broken: an operator follows the first suggestion, and loses records without having been told."""
+        """If this fails, an operator follows the first suggestion, and loses records without having been told."""
         destructive = re.compile(
             r"topic (delete|trim|recreate)|group delete|txn abort|shorte\w+ retention|empty (--)?data", re.I
         )
-        found = 0
+        count = 0
         for advice in (*(entry.remedy for entry in REGISTRY.values()), *(alert[-1] for alert in ALERTS)):
             *earlier, last = re.split(r"(?<=\.) ", advice)
             self.assertIsNone(destructive.search(" ".join(earlier)), advice)
             if destructive.search(last):
-                found += 1
+                count += 1
                 self.assertTrue(earlier and re.search("deletes|discards", last), advice)
-        self.assertGreater(found, 2)
+        self.assertGreater(count, 2)

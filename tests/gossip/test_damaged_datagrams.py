@@ -25,8 +25,8 @@ class DamageTests(SynchronousTestCase):
 
     def test_changed_bytes_are_refused_or_valid(self):
         """If this failed, a damaged datagram would raise another error, or add a member that cannot be passed on."""
-        for at, byte in product(range(len(DATAGRAM)), (b"\0", b"\n", b"[", b"\xff")):
+        for position, byte in product(range(len(DATAGRAM)), (b"\0", b"\n", b"[", b"\xff")):
             with contextlib.suppress(DecodeError):
-                for claim in decode(DATAGRAM[:at] + byte + DATAGRAM[at + 1 :]).claims:
+                for claim in decode(DATAGRAM[:position] + byte + DATAGRAM[position + 1 :]).claims:
                     check_member(claim.member)
                     self.assertIsInstance(claim.status, Status)

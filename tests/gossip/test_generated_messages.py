@@ -1,4 +1,4 @@
-"""Generated gossip messages from strangers and from members that have proved their addresses."""
+"""Generated gossip messages from unknown senders and from members that have proved their addresses."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class Strangers(SynchronousTestCase):
     @settings(max_examples=300, deadline=None)
     @given(st.lists(st.one_of(messages.map(encode), st.binary(max_size=200)), max_size=12))
     def test_nothing_is_believed_or_amplified(self, datagrams: list[bytes]) -> None:
-        """Broken: spoofed datagrams change the table, or turn this node into an amplifier."""
+        """If this fails, spoofed datagrams change the table, or turn this node into an amplifier."""
         node = make_node()
         node.tick(0.1)
         node.outgoing()
@@ -40,7 +40,7 @@ class Proved(SynchronousTestCase):
     @settings(max_examples=200, deadline=None)
     @given(st.lists(messages, max_size=12))
     def test_bounded_and_silent(self, hostile: list[Datagram]) -> None:
-        """Broken: a member's datagrams raise, or make this node believe itself dead or send without end."""
+        """If this fails, a member's datagrams raise, or make this node believe itself dead or send without end."""
         node = make_node()
         cookie = acquaint(node, PEER, "n2").cookie
         for i, message in enumerate(hostile):

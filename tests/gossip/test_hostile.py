@@ -66,13 +66,13 @@ class Codec(SynchronousTestCase):
     @in_tier("gate")
     @given(messages)
     def test_round_trip(self, message: Datagram) -> None:
-        """Broken: a message is not what it was after the wire."""
+        """If this fails, a message is not what it was after the wire."""
         self.assertEqual(decode(encode(message)), message)
 
     @in_tier("gate")
     @given(st.binary(max_size=MAX_DATAGRAM + 9), messages, st.integers(0, 400), st.integers(1, 255))
     def test_decode_raises_one_thing(self, junk: bytes, message: Datagram, at: int, change: int) -> None:
-        """Broken: bytes from outside raise something that nobody catches."""
+        """If this fails, bytes from outside raise something that nobody catches."""
         data = bytearray(encode(message))
         data[at % len(data)] ^= change
         for hostile in (junk, b"NBG\x01" + junk, bytes(data), bytes(data[:at])):
@@ -82,7 +82,7 @@ class Codec(SynchronousTestCase):
                 pass
 
     def test_largest_fit(self) -> None:
-        """Broken: a ping with the longest claims about both sides does not fit a datagram and is never sent."""
+        """If this fails, a ping with the longest claims about both sides does not fit a datagram and is never sent."""
         big = Member("n" * 64, "i" * 64, "h" * 128, 65535, "v" * 32, {"m": "x" * 192})
         check_member(big)
         self.assertEqual(len(encode_meta(big.meta)), 200)
@@ -93,12 +93,12 @@ class Codec(SynchronousTestCase):
         self.assertLessEqual(len(encode(message)), MAX_DATAGRAM)
 
     def test_longest_answer_without_claims(self) -> None:
-        """Broken: a stranger's padded ping is shorter than the shortest answer to it: it can never join."""
+        """If this fails, a stranger's padded ping is shorter than the shortest answer to it: it can never join."""
         answer = Datagram(kind=DatagramKind.ACK, cluster="c" * 64, sender="s" * 64)
         self.assertLessEqual(len(encode(answer)), QUESTION_SIZE)
 
     def test_refused_members(self) -> None:
-        """Broken: names that break logs, or ports that break sockets, get into the table."""
+        """If this fails, names that break logs, or ports that break sockets, get into the table."""
         good = Member("n", "i", "h", 1)
         bad = [replace(good, name=name) for name in ("", "a\nb", "x" * 65)]
         bad += [replace(good, port=port) for port in (0, 65536)]
@@ -110,7 +110,7 @@ class Strangers(SynchronousTestCase):
     """Senders that have not proved their address."""
 
     def test_short_question_no_answer(self) -> None:
-        """Broken: a question shorter than its answer is answered."""
+        """If this fails, a question shorter than its answer is answered."""
         node = make_node()
         question = encode(Datagram(kind=DatagramKind.PING, cluster="", sender="x"))
         node.receive(question, STRANGER, 0.0)
@@ -118,7 +118,7 @@ class Strangers(SynchronousTestCase):
         node.receive(question.ljust(QUESTION_SIZE, b"\0"), STRANGER, 0.0)
         self.assertEqual(len(node.outgoing()), 1)
 
-    def test_a_stranger_is_not_told_the_cluster(self) -> None:
+    def test_an_unknown_sender_does_not_learn_the_cluster(self) -> None:
         """If this failed, one datagram would get the name that all others must carry,
         also from behind a false address."""
         node = make_node()
@@ -130,7 +130,7 @@ class Strangers(SynchronousTestCase):
         self.assertEqual(decode(node.outgoing()[0][0]).cluster, "c")
 
     def test_cookie_is_of_one_address(self) -> None:
-        """Broken: a cookie got at one address proves another: a spoofed source is believed after all."""
+        """If this fails, a cookie got at one address proves another: a spoofed source is believed after all."""
         node = make_node()
         answer = acquaint(node, PEER, "n2")
         claim = Claim(Member("n2", "i2", *PEER), Status.ALIVE, 1)
@@ -141,7 +141,7 @@ class Strangers(SynchronousTestCase):
         self.assertEqual(set(node.members()), {"n1", "n2"})
 
     def test_answer_nobody_asked_for(self) -> None:
-        """Broken: an answer to no question counts, if its nonce is guessed."""
+        """If this fails, an answer to no question counts, if its nonce is guessed."""
         node = make_node()
         node.tick(0.1)
         claim = Claim(Member("n2", "i2", *PEER), Status.ALIVE, 1)
@@ -155,20 +155,20 @@ class Proved(SynchronousTestCase):
     """Members that misbehave: they may change hints, and nothing else."""
 
     def test_false_death_is_refuted(self) -> None:
-        """Broken: a claim that this node is dead stands."""
+        """If this fails, a claim that this node is dead stands."""
         for status in (Status.SUSPECT, Status.DEAD, Status.LEFT):
             node = make_node()
             cookie = acquaint(node, PEER, "n2").cookie
-            me = node.members()["n1"]
-            claim = Claim(me.member, status, me.number + 3)
+            own_member = node.members()["n1"]
+            claim = Claim(own_member.member, status, own_member.number + 3)
             ping = Datagram(kind=DatagramKind.PING, cluster="c", sender="n2", echo=cookie, cookie=7, claims=(claim,))
             node.receive(encode(ping), PEER, 0.0)
             (answer, _), *_ = node.outgoing()
             said = next(c for c in decode(answer).claims if c.member.name == "n1")
-            self.assertEqual((said.status, said.number), (Status.ALIVE, me.number + 4))
+            self.assertEqual((said.status, said.number), (Status.ALIVE, own_member.number + 4))
 
     def test_replay_changes_nothing(self) -> None:
-        """Broken: an old claim, sent again, overrides the newer one."""
+        """If this fails, an old claim, sent again, overrides the newer one."""
         node = make_node()
         cookie = acquaint(node, PEER, "n2").cookie
         history = [(Status.ALIVE, 5), (Status.LEFT, 5), (Status.ALIVE, 6), (Status.LEFT, 5), (Status.DEAD, 5)]
@@ -180,7 +180,7 @@ class Proved(SynchronousTestCase):
         self.assertEqual(node.events(), [("n2", "alive"), ("n2", "left"), ("n2", "alive")])
 
     def test_pulls_are_rationed(self) -> None:
-        """Broken: a member that asks for the full state in a loop gets it as often."""
+        """If this fails, a member that asks for the full state in a loop gets it as often."""
         node = make_node()
         cookie = acquaint(node, PEER, "n2").cookie
         pull = encode(Datagram(kind=DatagramKind.PULL, cluster="c", sender="n2", echo=cookie, cookie=7))
@@ -189,7 +189,7 @@ class Proved(SynchronousTestCase):
         self.assertEqual(len(node.outgoing()), node.settings.pulls_per_second)
 
     def test_undrained_is_bounded(self) -> None:
-        """Broken: a caller that does not fetch lets the queue grow with every datagram."""
+        """If this fails, a caller that does not fetch lets the queue grow with every datagram."""
         node = make_node()
         ping = encode(Datagram(kind=DatagramKind.PING, cluster="c", sender="n2")).ljust(QUESTION_SIZE, b"\0")
         self.patch(cluster, "MAX_OUTGOING", 40)
@@ -201,7 +201,7 @@ class Proved(SynchronousTestCase):
         """Deliver a datagram of n2, which has proved its address, and return the members' statuses."""
         message = Datagram(kind=kind, cluster="c", sender="n2", echo=acquaint(node, PEER, "n2").cookie, claims=claims)
         node.receive(encode(replace(message, **changes)), PEER, 0.0)
-        return {name: each.status for name, each in node.members().items()}
+        return {name: member.status for name, member in node.members().items()}
 
     def test_whose_claims_are_believed(self):
         """If this failed, a node outside the cluster could change the list of members."""
@@ -234,7 +234,7 @@ class Proved(SynchronousTestCase):
             self.assertEqual(self.tell(make_node(), kind, alive, dead)["n3"], expected)
 
     def test_which_claims_are_refuted(self):
-        """If this failed, a wrong claim about this node would stand, or a correct one would be refuted for ever."""
+        """If this failed, a wrong claim about this node would stand, or a correct one would be refuted indefinitely."""
         for status, number, port, expected in (
             (Status.ALIVE, 10, 1, 10),
             (Status.ALIVE, 10, 2, 11),
@@ -252,7 +252,9 @@ class Proved(SynchronousTestCase):
             node, member = make_node(), Member("n2", "i", *PEER)
             self.tell(node, DatagramKind.GOSSIP, Claim(member, Status.ALIVE, 1))
             node.tick(0.0)
-            (ping,) = [each for data, _to in node.outgoing() if (each := decode(data)).kind is DatagramKind.PING]
+            (ping,) = [
+                datagram for data, _to in node.outgoing() if (datagram := decode(data)).kind is DatagramKind.PING
+            ]
             self.tell(node, DatagramKind.ACK, nonce=ping.nonce, sender=sender, proved=True)
             if moves:
                 self.tell(node, DatagramKind.GOSSIP, Claim(replace(member, port=3), Status.ALIVE, 2))

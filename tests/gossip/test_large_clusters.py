@@ -13,7 +13,7 @@ class Meeting(SynchronousTestCase):
     """Joining."""
 
     def test_newcomer_learns_of_all(self) -> None:
-        """Broken: the full state of a large cluster does not get into bounded datagrams, or is cut short."""
+        """If this fails, the full state of a large cluster does not get into bounded datagrams, or is cut short."""
         world = World()
         nodes = [world.start(f"n{i}", i, [1]) for i in range(1, 61)]
         world.run_until(all_alive(nodes, 60), 20.0)
@@ -22,10 +22,10 @@ class Meeting(SynchronousTestCase):
 
 
 class Death(SynchronousTestCase):
-    """Noticing that somebody is gone."""
+    """Failure detection."""
 
     def test_loss_kills_nobody(self) -> None:
-        """Broken: if a tenth of all datagrams is lost, healthy members are declared dead."""
+        """If this fails, if a tenth of all datagrams is lost, healthy members are declared dead."""
         for seed in range(4):
             world = World(seed, loss=0.1)
             world.cluster(5)

@@ -15,14 +15,15 @@ class Meeting(SynchronousTestCase):
     """Joining."""
 
     def test_three_meet(self) -> None:
-        """Broken: nodes that know one seed never learn of each other, or so slowly that the cluster is founded late."""
+        """If this fails, nodes that know one seed never learn of each other,
+        or so slowly that the cluster is founded late."""
         world = World()
         nodes = [world.start(f"n{i}", i, [1]) for i in (1, 2, 3)]
         self.assertLess(world.run_until(all_alive(nodes, 3), 2.0), 1.5)
         self.assertEqual(sorted(world.events["n1"]), [("n2", "alive"), ("n3", "alive")])
 
     def test_any_seed_will_do(self) -> None:
-        """Broken: a newcomer whose first seeds are down cannot join."""
+        """If this fails, a newcomer whose first seeds are down cannot join."""
         world = World()
         nodes = world.cluster(3)
         nodes.append(world.start("n9", 9, [77, 78, 3]))
@@ -30,7 +31,7 @@ class Meeting(SynchronousTestCase):
 
     @in_tier("quick")
     def test_unspecified_host(self) -> None:
-        """Broken: a node that listens on all interfaces is announced to others as 0.0.0.0,
+        """If this fails, a node that listens on all interfaces is announced to others as 0.0.0.0,
         where they find themselves."""
         world = World()
         nodes = world.cluster(2)
@@ -42,14 +43,14 @@ class Meeting(SynchronousTestCase):
         self.assertLess(nodes[2].members()["n3"].number, world.now * 1000 + 10, "refutes its own address for ever")
 
     def test_joins_through_loss(self) -> None:
-        """Broken: one lost datagram of the handshake, or of the news, is never made good."""
+        """If this failed, one lost datagram of the handshake or of an update would never be repeated."""
         for seed in range(5):
             world = World(seed, loss=0.3)
             nodes = [world.start(f"n{i}", i, [1]) for i in range(1, 6)]
             world.run_until(lambda nodes=nodes: all(len(n.members()) == 5 for n in nodes), 20.0)  # type: ignore[misc]
 
     def test_table_is_bounded(self) -> None:
-        """Broken: a storm of new names grows the table without end."""
+        """If this fails, a storm of new names grows the table without end."""
         world = World()
         first = world.start("n1", 1, settings=GossipSettings(max_members=10))
         for i in range(2, 30):
@@ -59,10 +60,10 @@ class Meeting(SynchronousTestCase):
 
 
 class Death(SynchronousTestCase):
-    """Noticing that somebody is gone."""
+    """Failure detection."""
 
     def test_death_is_noticed(self) -> None:
-        """Broken: a crashed member counts as alive for ever, or for too long."""
+        """If this fails, a crashed member counts as alive indefinitely, or for too long."""
         for size in (2, 3, 5, 12):
             world = World(size)
             nodes = world.cluster(size)
@@ -73,7 +74,7 @@ class Death(SynchronousTestCase):
             self.assertEqual(len(alive(nodes[0])), size - 1, "somebody else was taken for dead, too")
 
     def test_quiet_cluster_stays_quiet(self) -> None:
-        """Broken: members are suspected although nothing is wrong."""
+        """If this fails, members are suspected although nothing is wrong."""
         world = World()
         world.cluster(7)
         before = {name: list(events) for name, events in world.events.items()}
@@ -82,7 +83,7 @@ class Death(SynchronousTestCase):
 
     @in_tier("quick")
     def test_broken_path_is_probed_around(self) -> None:
-        """Broken: two members suspect each other because only the path between them is broken."""
+        """If this fails, two members suspect each other because only the path between them is broken."""
         world = World()
         world.cluster(4)
         world.cut = lambda source, target: {source[1], target[1]} == {3, 4}
@@ -92,7 +93,7 @@ class Death(SynchronousTestCase):
 
     @in_tier("quick")
     def test_paused_process_blames_nobody(self) -> None:
-        """Broken: after SIGSTOP or a long stall a node believes that everybody is dead,
+        """If this fails, after SIGSTOP or a long stall a node believes that everybody is dead,
         and says so to all (scenario 53)."""
         world = World()
         nodes = world.cluster(4)
@@ -105,7 +106,7 @@ class Death(SynchronousTestCase):
         self.assertEqual([event for event in world.events["n4"][seen:] if event[1] != "updated"], [])
 
     def test_short_pause_is_refuted(self) -> None:
-        """Broken: a member suspected for a pause shorter than the suspicion is dead nevertheless."""
+        """If this fails, a member suspected for a pause shorter than the suspicion is dead nevertheless."""
         world = World()
         nodes = world.cluster(5)
         world.frozen.add(("10.0.0.1", 5))
@@ -116,7 +117,7 @@ class Death(SynchronousTestCase):
         self.assertTrue(all_alive(nodes, 5)())
 
     def test_partition_heals(self) -> None:
-        """Broken: two halves of a cluster that believe each other dead never meet again."""
+        """If this fails, two halves of a cluster that believe each other dead never meet again."""
         world = World()
         nodes = world.cluster(6)
         world.cut = lambda source, target: (source[1] <= 3) != (target[1] <= 3)
@@ -127,7 +128,7 @@ class Death(SynchronousTestCase):
         world.run_until(all_alive(nodes, 6), 8.0)
 
     def test_the_dead_are_forgotten(self) -> None:
-        """Broken: dead members are never forgotten, because nodes remind each other of them."""
+        """If this fails, dead members are never forgotten, because nodes remind each other of them."""
         world = World()
         nodes = world.cluster(4)
         world.kill(4)
@@ -136,7 +137,7 @@ class Death(SynchronousTestCase):
 
     @in_tier("quick")
     def test_clock_set_back(self) -> None:
-        """Broken: a clock that jumps stops all probing until it has caught up, or expires everything at once."""
+        """If this fails, a clock that jumps stops all probing until it has caught up, or expires everything at once."""
         world = World()
         nodes = world.cluster(3)
         for jump in (-500.0, 500.0):
@@ -148,11 +149,11 @@ class Death(SynchronousTestCase):
 
 
 class Return(SynchronousTestCase):
-    """The same name again, leaving, and what members say of themselves."""
+    """Rejoining under the same name, leaving, and members' claims about themselves."""
 
     @in_tier("quick")
     def test_restart_at_a_new_address(self) -> None:
-        """Broken: a node restarted elsewhere is looked for at its old address."""
+        """If this fails, a node restarted elsewhere is looked for at its old address."""
         world = World()
         nodes = world.cluster(3)
         world.kill(3)
@@ -165,7 +166,7 @@ class Return(SynchronousTestCase):
         self.assertIn(("n3", "updated"), world.events["n1"])
 
     def test_restart_at_the_old_address(self) -> None:
-        """Broken: a quick restart makes the node dead for those who hold the old process's cookie."""
+        """If this fails, a quick restart makes the node dead for those who hold the old process's cookie."""
         world = World()
         nodes = world.cluster(3)
         world.kill(3)
@@ -176,7 +177,7 @@ class Return(SynchronousTestCase):
         self.assertTrue(all_alive(nodes[:2], 3)())
 
     def test_return_from_the_dead(self) -> None:
-        """Broken: a member that was believed dead cannot come back."""
+        """If this fails, a member that was believed dead cannot come back."""
         world = World()
         nodes = world.cluster(3)
         world.kill(3)
@@ -186,7 +187,7 @@ class Return(SynchronousTestCase):
 
     @in_tier("quick")
     def test_restart_with_a_clock_gone_back(self) -> None:
-        """Broken: a node whose wall clock went back cannot return: its number is below what is believed."""
+        """If this fails, a node whose wall clock went back cannot return: its number is below what is believed."""
         world = World()
         nodes = world.cluster(3)
         world.kill(3)
@@ -195,7 +196,8 @@ class Return(SynchronousTestCase):
         self.assertEqual(alive(nodes[1]), {"n1", "n2", "n3"})
 
     def test_leave(self) -> None:
-        """Broken: an orderly stop is reported as a crash, or late; or old news bring the node back."""
+        """If this failed, an orderly stop would be reported late or as a crash,
+        or a stale message would revive the node."""
         world = World()
         nodes = world.cluster(5)
         world.leave(nodes[4])
@@ -207,7 +209,7 @@ class Return(SynchronousTestCase):
 
     @in_tier("quick")
     def test_return_after_leave(self) -> None:
-        """Broken: a node that said good-bye cannot come back."""
+        """If this fails, a node that said good-bye cannot come back."""
         world = World()
         nodes = world.cluster(3)
         world.leave(nodes[2])
@@ -218,7 +220,7 @@ class Return(SynchronousTestCase):
 
     @in_tier("quick")
     def test_meta(self) -> None:
-        """Broken: hints about the controller do not arrive, or stay old."""
+        """If this fails, hints about the controller do not arrive, or stay old."""
         world = World()
         nodes = world.cluster(5)
         nodes[1].update_meta({"controller": "n2", "term": 7})
@@ -233,32 +235,32 @@ class Clusters(SynchronousTestCase):
 
     @in_tier("quick")
     def test_two_clusters_do_not_merge(self) -> None:
-        """Broken: a seed of another cluster merges the two (scenario 55)."""
+        """If this fails, a seed of another cluster merges the two (scenario 55)."""
         world = World()
         ours = [world.start(f"a{i}", i, [1, 11], cluster="A") for i in (1, 2)]
-        theirs = [world.start(f"b{i}", 10 + i, [1, 11], cluster="B") for i in (1, 2)]
+        other_cluster = [world.start(f"b{i}", 10 + i, [1, 11], cluster="B") for i in (1, 2)]
         world.run(10.0)
         self.assertTrue(all(set(n.members()) == {"a1", "a2"} for n in ours))
-        self.assertTrue(all(set(n.members()) == {"b1", "b2"} for n in theirs))
+        self.assertTrue(all(set(n.members()) == {"b1", "b2"} for n in other_cluster))
 
     def test_unborn_node_joins_no_two(self) -> None:
-        """Broken: a node without a cluster, with seeds in two, carries the members of one into the other."""
+        """If this fails, a node without a cluster, with seeds in two, carries the members of one into the other."""
         world = World()
         ours = [world.start(f"a{i}", i, [1], cluster="A") for i in (1, 2)]
-        theirs = [world.start(f"b{i}", 10 + i, [11], cluster="B") for i in (1, 2)]
+        other_cluster = [world.start(f"b{i}", 10 + i, [11], cluster="B") for i in (1, 2)]
         empty = [world.start(f"e{i}", 20 + i, [1, 11, 21, 22], cluster="") for i in (1, 2)]
         world.run(10.0)
         for node in empty:
             node.set_cluster("A")
         world.run(20.0)
         self.assertTrue(all(not any(name.startswith("b") for name in n.members()) for n in ours))
-        self.assertTrue(all(not any(name.startswith("a") for name in n.members()) for n in theirs))
+        self.assertTrue(all(not any(name.startswith("a") for name in n.members()) for n in other_cluster))
         self.assertTrue(all(alive(n) == {"a1", "a2", "e1", "e2"} for n in (*ours, *empty)))
 
     @in_tier("quick")
     def test_birth(self) -> None:
-        """Broken: nodes without a cluster do not meet, or lose each other when they join the new cluster one
-        after the other."""
+        """If this fails, nodes without a cluster do not meet,
+        or lose each other when they join the new cluster one after the other."""
         world = World()
         nodes = [world.start(f"n{i}", i, [1, 2, 3], cluster="") for i in (1, 2, 3)]
         world.run_until(all_alive(nodes, 3), 2.0)
@@ -270,10 +272,10 @@ class Clusters(SynchronousTestCase):
 
 
 class Determinism(SynchronousTestCase):
-    """The same seed, the same history."""
+    """Equal seeds give equal histories."""
 
     def test_same_seed_same_history(self) -> None:
-        """Broken: gossip draws randomness or time from elsewhere: a failing simulation cannot be repeated."""
+        """If this fails, gossip draws randomness or time from elsewhere: a failing simulation cannot be repeated."""
         histories = []
         for _ in range(2):
             world = World(seed=5, loss=0.25)

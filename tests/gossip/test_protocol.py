@@ -37,8 +37,8 @@ class Reactor(Clock):
     def answer(self, *addresses: str) -> None:
         """End the latest lookup with these."""
         _name, receiver = self.lookups[-1]
-        for each in addresses:
-            receiver.addressResolved((IPv6Address if ":" in each else IPv4Address)("UDP", each, 0))
+        for address in addresses:
+            receiver.addressResolved((IPv6Address if ":" in address else IPv4Address)("UDP", address, 0))
         receiver.resolutionComplete()
 
 
@@ -70,8 +70,8 @@ class ProtocolTests(SynchronousTestCase):
     def make(
         self, name: str, port: int, seeds: list[tuple[str, int]], on_event: Any = None, seal: Seal | None = None
     ) -> GossipProtocol:
-        me = Member(name, name, "10.0.0.1", port, "1")
-        cluster = GossipCluster(me, "c", seeds, random.Random(port), self.reactor.seconds(), 1)
+        own_member = Member(name, name, "10.0.0.1", port, "1")
+        cluster = GossipCluster(own_member, "c", seeds, random.Random(port), self.reactor.seconds(), 1)
         events = self.events[name] = []
         protocol = GossipProtocol(
             cluster, self.reactor, on_event or (lambda *event: events.append(event)), self.reactor.seconds, seal
@@ -86,8 +86,8 @@ class ProtocolTests(SynchronousTestCase):
         self.reactor.pump([TICK] * int(seconds / TICK))
 
     def test_meet_and_leave(self) -> None:
-        """Broken: datagrams or events do not get through, or a stopped protocol still ticks and keeps
-        the reactor busy."""
+        """If this fails, datagrams or events do not get through,
+        or a stopped protocol still ticks and keeps the reactor busy."""
         protocols = [self.make("n1", 1, []), self.make("n2", 2, [("10.0.0.1", 1)])]
         self.run_for(2)
         self.assertEqual(self.events, {"n1": [("n2", "alive")], "n2": [("n1", "alive")]})
@@ -98,16 +98,16 @@ class ProtocolTests(SynchronousTestCase):
         self.assertEqual(self.reactor.getDelayedCalls(), [])
 
     def test_sealed(self) -> None:
-        """Broken: members of a secured cluster do not find each other, or whoever has no key is answered."""
+        """If this fails, members of a secured cluster do not find each other, or whoever has no key is answered."""
         for number, key in enumerate((b"k", b"k", b"x"), 1):
             self.make(f"n{number}", number, [("10.0.0.1", 1)], seal=Seal([32 * key], f"n{number}", 1, random.Random(1)))
-        stranger = self.make("n4", 4, [("10.0.0.1", 1)])
-        stranger.datagramReceived = lambda *_: self.fail("it was answered")  # type: ignore[method-assign]
+        outsider = self.make("n4", 4, [("10.0.0.1", 1)])
+        outsider.datagramReceived = lambda *_: self.fail("it was answered")  # type: ignore[method-assign]
         self.run_for(2)
         self.assertEqual(self.events, {"n1": [("n2", "alive")], "n2": [("n1", "alive")], "n3": [], "n4": []})
 
     def test_lost_port(self) -> None:
-        """Broken: a port closed without stop() leaves a timer behind that writes to no transport."""
+        """If this fails, a port closed without stop() leaves a timer behind that writes to no transport."""
         protocol = self.make("n1", 1, [("10.0.0.1", 2)])
         protocol.stopProtocol()
         protocol.transport = None
@@ -117,7 +117,7 @@ class ProtocolTests(SynchronousTestCase):
         self.assertEqual(self.reactor.getDelayedCalls(), [])
 
     def test_seed_by_name(self) -> None:
-        """Broken: names go to the transport, which takes addresses only; or every ping asks the resolver."""
+        """If this fails, names go to the transport, which takes addresses only; or every ping asks the resolver."""
         self.make("n1", 1, [])
         self.make("n2", 2, [("seed.example", 1)])
         self.run_for(1)
@@ -133,14 +133,14 @@ class ProtocolTests(SynchronousTestCase):
         protocol._host = "::"
         sent: list[str] = []
         protocol._write = lambda _data, address: sent.append(address[0])  # type: ignore[method-assign]
-        heard: list[str] = []
-        protocol.cluster.receive = lambda _data, address, _now: heard.append(address[0])  # type: ignore[method-assign]
+        calls: list[str] = []
+        protocol.cluster.receive = lambda _data, address, _now: calls.append(address[0])  # type: ignore[method-assign]
         self.run_for(1)
         self.reactor.answer("10.0.0.3")
         self.run_for(4)
         self.assertEqual(set(sent), {"::ffff:10.0.0.2", "::ffff:10.0.0.3"})
         protocol.datagramReceived(b"", ("::ffff:10.0.0.2", 2, 0, 0))
-        self.assertEqual(heard, ["10.0.0.2"])
+        self.assertEqual(calls, ["10.0.0.2"])
 
     def test_a_name_is_no_place_to_listen(self) -> None:
         """If this failed, `--host localhost` would end in a traceback."""
@@ -152,7 +152,7 @@ class ProtocolTests(SynchronousTestCase):
         )
 
     def test_resolver_down(self) -> None:
-        """Broken: a failed lookup is an unhandled error, or is never tried again."""
+        """If this fails, a failed lookup is an unhandled error, or is never tried again."""
         self.make("n2", 2, [("seed.example", 1)])
         self.run_for(1)
         self.reactor.answer()
@@ -160,7 +160,7 @@ class ProtocolTests(SynchronousTestCase):
         self.assertEqual(len(self.reactor.lookups), 2)
 
     def test_unreachable_network(self) -> None:
-        """Broken: a refused write ends the ticking, and gossip with it."""
+        """If this fails, a refused write ends the ticking, and gossip with it."""
         protocol = self.make("n1", 1, [("10.0.0.1", 2)])
         wire: Any = protocol.transport
         wire.broken = True
@@ -170,7 +170,7 @@ class ProtocolTests(SynchronousTestCase):
         self.assertGreater(wire.written, before)
 
     def test_failing_callback(self) -> None:
-        """Broken: a fault in what listens to events ends gossip."""
+        """If this fails, a fault in what listens to events ends gossip."""
 
         def fail(name: str, what: str) -> None:
             raise RuntimeError(what)
@@ -190,9 +190,9 @@ class Sevens(random.Random):
 
 
 class SecretTests(SynchronousTestCase):
-    """What a node draws that others must not guess."""
+    """The random values that others must not guess."""
 
-    def test_what_was_seen_does_not_tell_what_comes(self) -> None:
+    def test_nonces_are_unpredictable(self) -> None:
         """If this failed, a member could compute all cookies from some hundred nonces, and so speak for any address."""
         settings, reactor = NodeSettings(node="n1"), MemoryReactorClock()
         with self.assertRaises(NotImplementedError):  # there is no state that could be computed

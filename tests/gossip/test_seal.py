@@ -22,62 +22,62 @@ def seal(name: str, *keys: bytes, began: int = 100) -> Seal:
 
 
 class SealTests(SynchronousTestCase):
-    """What one node sends, and another takes."""
+    """Sealing and opening datagrams."""
 
-    def test_what_is_changed_does_not_open(self) -> None:
-        """Broken: whoever reaches the port of gossip can say that a node is dead, or lives elsewhere."""
-        mine, theirs = seal("n1"), seal("n2")
-        sealed = mine.close(b"n3 is dead")
+    def test_a_modified_datagram_does_not_open(self) -> None:
+        """If this fails, whoever reaches the port of gossip can say that a node is dead, or lives elsewhere."""
+        sender, receiver = seal("n1"), seal("n2")
+        sealed = sender.close(b"n3 is dead")
         self.assertNotIn(b"n3", sealed)
-        for at in range(len(sealed)):
-            forged = sealed[:at] + bytes((sealed[at] ^ 1,)) + sealed[at + 1 :]
-            self.assertIsNone(theirs.open(forged, 0.0), at)
-            self.assertIsNone(theirs.open(sealed[:at], 0.0), at)
+        for index in range(len(sealed)):
+            forged = sealed[:index] + bytes((sealed[index] ^ 1,)) + sealed[index + 1 :]
+            self.assertIsNone(receiver.open(forged, 0.0), index)
+            self.assertIsNone(receiver.open(sealed[:index], 0.0), index)
         self.assertIsNone(seal("n2", NEW).open(sealed, 0.0))
-        self.assertEqual(theirs.open(sealed, 0.0), b"n3 is dead")
+        self.assertEqual(receiver.open(sealed, 0.0), b"n3 is dead")
 
     @given(st.binary(max_size=200))
     @in_tier("gate")
     def test_anything(self, data: bytes) -> None:
-        """Broken: a datagram of a stranger ends the receiver with an exception."""
+        """If this fails, a datagram of a stranger ends the receiver with an exception."""
         for head in (b"", seal("n1").close(b"")[:8]):
             self.assertIsNone(seal("n2").open(head + data, 0.0))
 
     @given(st.lists(st.integers(0, 3 * WINDOW), max_size=200))
     @in_tier("gate")
     def test_each_opens_once(self, order: list[int]) -> None:
-        """Broken: a recorded datagram is believed again, or one that was overtaken by a few others is lost."""
-        mine, theirs = seal("n1"), seal("n2")
-        sealed = [mine.close(b"%d" % number) for number in range(3 * WINDOW + 1)]
-        came: set[int] = set()
+        """If this fails, a recorded datagram is believed again, or one that was overtaken by a few others is lost."""
+        sender, receiver = seal("n1"), seal("n2")
+        sealed = [sender.close(b"%d" % number) for number in range(3 * WINDOW + 1)]
+        received: set[int] = set()
         for number in order:
-            new = number not in came and number > max(came, default=0) - WINDOW
-            self.assertEqual(theirs.open(sealed[number], 0.0), b"%d" % number if new else None)
-            came |= {number} if new else set()
+            new = number not in received and number > max(received, default=0) - WINDOW
+            self.assertEqual(receiver.open(sealed[number], 0.0), b"%d" % number if new else None)
+            received |= {number} if new else set()
 
     def test_a_very_old_number_is_refused_in_constant_memory(self):
         """If this failed, a repeated datagram would allocate a bit for each one that its sender has sent since."""
         self.assertFalse(HeardSender(100, 2**64 - 1, 1, 0.0).take(1))
 
     def test_restarts(self) -> None:
-        """Broken: what a node said before its restart is believed again,
-        or a node whose clock was set back is ignored for ever."""
-        theirs = seal("n2")
+        """If this fails, what a node said before its restart is believed again,
+        or a node whose clock was set back is ignored indefinitely."""
+        receiver = seal("n2")
         before, after = seal("n1", began=100), seal("n1", began=200)
-        self.assertEqual(theirs.open(before.close(b"1"), 0.0), b"1")
+        self.assertEqual(receiver.open(before.close(b"1"), 0.0), b"1")
         late = before.close(b"2")
-        self.assertEqual(theirs.open(after.close(b"3"), 1.0), b"3")
-        self.assertIsNone(theirs.open(late, 2.0))
+        self.assertEqual(receiver.open(after.close(b"3"), 1.0), b"3")
+        self.assertIsNone(receiver.open(late, 2.0))
         set_back = seal("n1", began=50)
-        self.assertIsNone(theirs.open(set_back.close(b"4"), SILENCE))
-        self.assertEqual(theirs.open(set_back.close(b"5"), SILENCE + 1.1), b"5")
+        self.assertIsNone(receiver.open(set_back.close(b"4"), SILENCE))
+        self.assertEqual(receiver.open(set_back.close(b"5"), SILENCE + 1.1), b"5")
 
     def test_a_new_key(self) -> None:
-        """Broken: members lose each other while the key is replaced."""
+        """If this fails, members lose each other while the key is replaced."""
         first, second = seal("n1"), seal("n2")
-        for mine, theirs in (((OLD,), (OLD, NEW)), ((OLD, NEW), (NEW, OLD)), ((NEW, OLD), (NEW,))):
-            first.use(mine)
-            second.use(theirs)
+        for sender_secrets, receiver_secrets in (((OLD,), (OLD, NEW)), ((OLD, NEW), (NEW, OLD)), ((NEW, OLD), (NEW,))):
+            first.use(sender_secrets)
+            second.use(receiver_secrets)
             self.assertEqual(second.open(first.close(b"x"), 0.0), b"x")
             self.assertEqual(first.open(second.close(b"y"), 0.0), b"y")
 
@@ -95,7 +95,7 @@ class SealTests(SynchronousTestCase):
         sender, receiver = seal("n1"), seal("n2")
         sealed = [sender.close(b"x") for _ in range(WINDOW + 4)]
         order = [0, 0, 3, 0, 3, 1, 1, WINDOW + 2, 2, 3, WINDOW + 3, 4, 4]
-        opened = [number for at, number in enumerate(order) if receiver.open(sealed[number], 2 * SILENCE * at)]
+        opened = [number for index, number in enumerate(order) if receiver.open(sealed[number], 2 * SILENCE * index)]
         self.assertEqual(opened, [0, 3, 1, WINDOW + 2, WINDOW + 3, 4])
 
     def test_an_earlier_process_with_a_higher_count(self):

@@ -19,7 +19,7 @@ Address = tuple[str, int]
 
 
 class Net:
-    """Members, and what they send each other."""
+    """A simulated network of members."""
 
     def __init__(self, size: int, loss: float = 0.0) -> None:
         self.now, self.loss, self.rng = 0.0, loss, random.Random(1)
@@ -54,7 +54,7 @@ class Net:
 
 
 class SwimTests(SynchronousTestCase):
-    """Who is there."""
+    """Membership."""
 
     def test_everybody_is_known_and_stays_alive_under_loss(self) -> None:
         """If this failed, nodes that join through one seed would not find each other."""
@@ -110,15 +110,15 @@ class SwimTests(SynchronousTestCase):
 
 
 class TableTests(SynchronousTestCase):
-    """What one member believes of the others."""
+    """One member's table of the others."""
 
     def test_the_dead_of_others_are_not_learned(self) -> None:
-        """If this failed, members that are long gone would go round for ever (rule 2 of `gossip/cluster.py`)."""
-        news: list[Claim] = []
-        table = Table(10, 1.0, 2.0, news.append)
+        """If this failed, members that are long gone would go round indefinitely (rule 2 of `gossip/cluster.py`)."""
+        claims: list[Claim] = []
+        table = Table(10, 1.0, 2.0, claims.append)
         for status in (Status.DEAD, Status.LEFT):
             self.assertFalse(table.apply(Claim(Member("n9", "i", "h", 1), status, 3), 0.0))
-        self.assertEqual((len(table), news), (0, []))
+        self.assertEqual((len(table), claims), (0, []))
         self.assertTrue(table.apply(Claim(Member("n9", "i", "h", 1), Status.ALIVE, 4), 0.0))
 
     def table(self):
@@ -154,7 +154,7 @@ class TableTests(SynchronousTestCase):
             self.assertEqual([table.get(name).status for name in "ab"], expected)
 
     def test_how_long_former_members_are_kept(self):
-        """If this failed, old news could revive a member that was forgotten too early."""
+        """If this failed, a stale message could revive a member that was forgotten too early."""
         table = self.table()
         table.apply(self.claim("a", Status.DEAD), 90)
         table.apply(self.claim("b", Status.LEFT), 90)

@@ -42,9 +42,9 @@ class World:
         settings: GossipSettings | None = None,
     ) -> GossipCluster:
         """A node at 10.0.0.1:port that knows the seeds' ports."""
-        me = Member(name, incarnation or name * 2, host, port, "1", {})
+        own_member = Member(name, incarnation or name * 2, host, port, "1", {})
         node = GossipCluster(
-            me,
+            own_member,
             cluster,
             [("10.0.0.1", p) for p in (seeds or [])],
             random.Random(self.rng.random()),
@@ -79,12 +79,12 @@ class World:
 
     def run_until(self, condition: Callable[[], bool], at_most: float) -> float:
         """Let time pass until the condition holds; how long it took."""
-        begun = self.now
+        started_at = self.now
         while not condition():
-            if self.now - begun > at_most:
+            if self.now - started_at > at_most:
                 raise AssertionError(f"not within {at_most} s")
             self.run(TICK)
-        return self.now - begun
+        return self.now - started_at
 
     def leave(self, node: GossipCluster) -> None:
         node.leave(self.now)
@@ -104,7 +104,7 @@ class World:
                 heapq.heappush(self._flying, (arrives, self._sent, data, address, target))
 
     def _deliver(self) -> None:
-        """Everything that arrives before the next tick; what it causes may arrive before it, too."""
+        """Deliver all datagrams that arrive before the next tick, including those that they cause."""
         held = []
         while self._flying and self._flying[0][0] < self.now + TICK:
             item = heapq.heappop(self._flying)
@@ -121,7 +121,7 @@ class World:
 
 
 def statuses(node: GossipCluster) -> dict[str, str]:
-    """What a node believes, by name."""
+    """Return the statuses that a node has for the members, by name."""
     return {name: str(state.status) for name, state in node.members().items()}
 
 
@@ -130,7 +130,7 @@ def alive(node: GossipCluster) -> set[str]:
 
 
 def all_alive(nodes: list[GossipCluster], count: int) -> Callable[[], bool]:
-    """The condition that each of `nodes` takes `count` members for alive."""
+    """Return the condition that each of `nodes` considers `count` members alive."""
     return lambda: all(len(alive(node)) == count for node in nodes)
 
 

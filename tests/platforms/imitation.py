@@ -66,10 +66,10 @@ def macos() -> None:
             raise OSError(f"macOS cannot bind {address!r}")
         real_bind(self, address)
 
-    def setrlimit(which: int, limits: tuple[int, int]) -> None:
-        if which == resource.RLIMIT_DATA or (which == resource.RLIMIT_NOFILE and limits[0] > 10_240):
+    def setrlimit(limit_kind: int, limits: tuple[int, int]) -> None:
+        if limit_kind == resource.RLIMIT_DATA or (limit_kind == resource.RLIMIT_NOFILE and limits[0] > 10_240):
             raise ValueError("current limit exceeds maximum limit")
-        real_setrlimit(which, limits)
+        real_setrlimit(limit_kind, limits)
 
     def lockf(descriptor: int, command: int, length: int = 0, start: int = 0) -> None:
         """A locked byte reserves a port number. Tests that run at the same time reserve theirs as Linux does."""

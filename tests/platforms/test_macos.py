@@ -30,17 +30,17 @@ class MacosTests(ImitationTestCase):
     """The brokers for development."""
 
     def test_demo(self) -> None:
-        """Broken: the first command of the README fails on macOS, or shows no memory figures."""
+        """If this fails, the first command of the README fails on macOS, or shows no memory figures."""
         deep = self.directory / ("t" * 110)  # too long for the path of a Unix socket
         deep.mkdir()
         output = self.python("macos", *NEBULA, "demo", "--any-port", "--records", "500", TMPDIR=str(deep))
         self.assertRegex(output, r"n1 .* [1-9]\d+ MB")
 
     def test_dev(self) -> None:
-        """Broken: `nebula dev` or its schema registry fails on macOS, or runs out of file descriptors there."""
+        """If this fails, `nebula dev` or its schema registry fails on macOS, or runs out of file descriptors there."""
         self.assertIn("'id': 1", self.python("macos", "-c", DEV))
 
     def test_workers(self) -> None:
-        """Broken: `--workers` ends in a traceback on macOS."""
+        """If this fails, `--workers` ends in a traceback on macOS."""
         output = self.python("macos", *NEBULA, "node", "--id", "n1", "--workers", "2", status=1)
         self.assertIn("The setting workers is only available on Linux", output)

@@ -45,7 +45,7 @@ class ReplacementTests(SynchronousTestCase):
 
     @given(st.binary(max_size=40))
     def test_murmur2(self, key: bytes) -> None:
-        """Broken: a key goes to another partition when it is published from another platform."""
+        """If this fails, a key goes to another partition when it is published from another platform."""
         self.assertEqual(murmur2_in_python(key, SEED), murmurhash2(key, SEED))
         self.assertEqual(murmur2(key, SEED), murmurhash2(key, SEED))
 
@@ -53,7 +53,7 @@ class ReplacementTests(SynchronousTestCase):
     @settings(max_examples=150)
     @given(st.sampled_from(["", "(?i)"]), EXPRESSIONS)
     def test_patterns(self, flags: str, expression: str) -> None:
-        """Broken: a group reads other topics when its coordinator moves to a node without RE2."""
+        """If this fails, a group reads other topics when its coordinator moves to a node without RE2."""
         reference = re2.compile(flags + expression).fullmatch
         self.assertEqual(list(filter(full_matcher(flags + expression), NAMES)), list(filter(reference, NAMES)))
 
@@ -69,7 +69,7 @@ class ReplacementTests(SynchronousTestCase):
             )
 
     def test_hostile_patterns(self) -> None:
-        """Broken: an expression stalls a node without RE2, or is refused without a remedy."""
+        """If this fails, an expression stalls a node without RE2, or is refused without a remedy."""
         with mock.patch.dict(sys.modules, {"re2": None}):
             self.assertEqual(compile_pattern("(a*)*b")(["a" * 249, "aab"]), ["aab"])
             for pattern in ("(", "(?=a)a", r"(a)\1", "[[:none:]]", r"a\Z", ".*a.{20}", "((){999}){999}", "(" * 2000):
@@ -84,10 +84,11 @@ class ReplacementTests(SynchronousTestCase):
 
 
 class InstallHintTests(SynchronousTestCase):
-    """What Nebula tells people to install."""
+    """The installation hints."""
 
     def test_installers(self) -> None:
-        """Broken: the hint names an installer that does not manage this environment, or a package called nebula."""
+        """If this fails, the hint names an installer that does not manage this environment,
+        or a package called nebula."""
         declared = ["click>=8", 'pyarrow>=18; extra == "tables"', 'duckdb>=1; extra == "tables"', 'avro; extra == "x"']
         self.enterContext(mock.patch("importlib.metadata.requires", return_value=declared))
         self.patch(sys, "executable", "python")
@@ -102,7 +103,7 @@ class InstallHintTests(SynchronousTestCase):
 
     @in_tier("gate")
     def test_nothing_is_installed_by_name(self) -> None:
-        """Broken: a message or the manual tells people to install `nebula` from PyPI,
+        """If this failed, a message or the manual tells users to install `nebula` from PyPI,
         where it could be anybody's package."""
         by_name = re.compile(r"""(install|uvx|add) +['"]?nebula(\[[\w,{}]+\])?['"]?(?![\w\[/.-]| @)""")
         paths = [

@@ -34,11 +34,11 @@ class ImitationTestCase(SynchronousTestCase):
     def python(self, system: str, *arguments: str, status: int = 0, **variables: str) -> str:
         path = os.pathsep.join([str(self.directory), str(HERE.parents[1])])
         environ = {**os.environ, "PYTHONPATH": path, "IMITATED_SYSTEM": system, **variables}
-        done = subprocess.run(
+        result = subprocess.run(
             [sys.executable, *arguments], env=environ, cwd=self.directory, capture_output=True, text=True, timeout=300
         )
-        self.assertEqual(done.returncode, status, done.stdout + done.stderr)
-        return done.stdout + done.stderr
+        self.assertEqual(result.returncode, status, result.stdout + result.stderr)
+        return result.stdout + result.stderr
 
 
 @in_tier("gate")
@@ -46,12 +46,12 @@ class OtherSystemsTests(ImitationTestCase):
     """The first steps of a user without Linux."""
 
     def test_imitation_avoids_reserved_ports(self) -> None:
-        """Broken: a cluster that imitates macOS takes the ports of another test that runs at the same time."""
+        """If this fails, a cluster that imitates macOS takes the ports of another test that runs at the same time."""
         program = f"from nebula.platforms import reserve_port_number; print(reserve_port_number({free_base(1)}))"
         self.assertEqual(self.python("macos", "-c", program), "False\n")
 
     def test_fixture_on_windows(self) -> None:
-        """Broken: the pytest fixture fails without naming the alternative, or the alternative does not work."""
+        """If this fails, the pytest fixture fails without naming the alternative, or the alternative does not work."""
         (self.directory / "test_orders.py").write_text(SUITE)
         pytest = ["-m", "pytest", "-q", "-p", "no:cacheprovider", "-p", "nebula.testing.pytest_plugin"]
         output = self.python("windows", *pytest, status=1, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
@@ -65,7 +65,7 @@ class ExternalBrokerTests(SynchronousTestCase):
 
     @in_tier("gate")
     def test_clean_up(self) -> None:
-        """Broken: tests see each other's records, or a broker that holds somebody's data loses topics."""
+        """If this fails, tests see each other's records, or a broker that holds somebody's data loses topics."""
         with Broker() as broker:
             owner = broker.client()
             with ExternalBroker(broker.bootstrap) as external:

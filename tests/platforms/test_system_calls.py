@@ -78,7 +78,7 @@ class FileTests(SynchronousTestCase):
         self.path.write_bytes(b"x")
         os.truncate(self.path, 64 << 20)  # nothing has loaded the pages of the hole
         fd = self.open(self.path, os.O_RDWR)
-        self.assertEqual([platforms.is_cached(fd, at) for at in (0, 50 << 20, 1 << 30)], [True, False, True])
+        self.assertEqual([platforms.is_cached(fd, offset) for offset in (0, 50 << 20, 1 << 30)], [True, False, True])
 
     def test_a_long_socket_path_gets_an_alias(self):
         """If this failed, a node in a deep directory could not open its socket."""

@@ -12,11 +12,11 @@ class OtherSystemsTests(ImitationTestCase):
     """The first steps of a user without Linux."""
 
     def test_macos(self) -> None:
-        """Broken: the test broker, the client or a command needs a feature that only Linux has."""
+        """If this fails, the test broker, the client or a command needs a feature that only Linux has."""
         self.assertIn("passed on darwin", self.python("macos", str(HERE / "tour.py")))
 
     def test_windows(self) -> None:
-        """Broken: the client or a command needs POSIX, or `nebula dev` ends in a traceback."""
+        """If this fails, the client or a command needs POSIX, or `nebula dev` ends in a traceback."""
         with Broker() as broker:
             self.assertTrue(broker.registry_url)
             self.assertIn("passed", self.python("windows", str(HERE / "tour.py"), broker.bootstrap))

@@ -33,9 +33,9 @@ BINARY = bytes(range(256)) * 1000
 """Larger than a socket's buffer, and with every byte that a text mode would change."""
 
 
-def expect(found: object, expected: object) -> None:
-    if found != expected:
-        raise AssertionError(f"expected {expected!r:.500}, found {found!r:.500}")
+def expect(actual: object, expected: object) -> None:
+    if actual != expected:
+        raise AssertionError(f"expected {expected!r:.500}, found {actual!r:.500}")
 
 
 def nebula(*arguments: str, status: int = 0) -> str:
@@ -80,8 +80,8 @@ def refused_connection() -> None:
 
 
 def commands(bootstrap: str, directory: Path) -> None:
-    for place, _help in COMMANDS.values():
-        import_module(place.partition(":")[0])
+    for import_path, _help in COMMANDS.values():
+        import_module(import_path.partition(":")[0])
     nebula("context", "add", "tour", bootstrap)
     expect({"orders", "jobs"} - {row["topic"] for row in json.loads(nebula("topic", "list", "-o", "json"))}, set())
     for command in ("members", "raft", "group lag classic", "topic describe orders"):

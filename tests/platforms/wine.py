@@ -59,9 +59,9 @@ def main() -> int:
         print(f"The broker runs at {broker.bootstrap} and {broker.registry_url}", flush=True)
         tour = ["wine", str(PYTHON / "python.exe"), f"Z:{ROOT / 'tests' / 'platforms' / 'tour.py'}", broker.bootstrap]
         # Under Wine 8, Python starts only if its standard streams are pipes.
-        done = subprocess.run(tour, env=environ, input=b"", capture_output=True, timeout=900)
-    print((done.stdout + done.stderr).decode(errors="replace"))
-    return done.returncode
+        result = subprocess.run(tour, env=environ, input=b"", capture_output=True, timeout=900)
+    print((result.stdout + result.stderr).decode(errors="replace"))
+    return result.returncode
 
 
 if __name__ == "__main__":

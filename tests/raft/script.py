@@ -121,7 +121,7 @@ class Member:
         return raft.role, raft.term, raft.commit
 
     def drain(self) -> None:
-        """What `broker/replicas/replica.py` and `broker/replicas/drain.py` do with a Ready."""
+        """Process a Ready like `broker/replicas/replica.py` and `broker/replicas/drain.py`."""
         stepped = True  # the broker looks at a partition after every message, whatever came of it
         while self.raft is not None and not self.asleep and (stepped or self.raft.has_ready()):
             stepped = False
@@ -215,7 +215,7 @@ def members_in(words: Sequence[str]) -> tuple[tuple[Voter, ...], tuple[Voter, ..
 
 
 def names(voters: tuple[Voter, ...]) -> str:
-    return " ".join(each.node for each in voters)
+    return " ".join(voter.node for voter in voters)
 
 
 def shown(message: Any) -> str:
@@ -246,7 +246,7 @@ def shown(message: Any) -> str:
 
 
 class Script:
-    """A cluster, the messages under way, and what was told since the last `take`."""
+    """A cluster, its messages in flight, and its output since the last `take`."""
 
     def __init__(self) -> None:
         self.now = 0.0
@@ -326,8 +326,8 @@ class Script:
         raft.campaign()
         raft.tick(self.now)
 
-    def do_suspect(self, *who: str) -> None:
-        for name in who:
+    def do_suspect(self, *names: str) -> None:
+        for name in names:
             self.members[name].up.suspect_leader()
 
     def do_propose(self, name: str, *words: str) -> None:
@@ -371,7 +371,7 @@ class Script:
         self.cuts.clear()
 
     def do_hold(self, sender: str, to: str) -> None:
-        self.held[sender, to] = [message for *way, message in self.mail if way == [sender, to]]
+        self.held[sender, to] = [message for *route, message in self.mail if route == [sender, to]]
         self.mail = deque(row for row in self.mail if row[:2] != (sender, to))
 
     def do_release(self, sender: str, to: str, how: str = "") -> None:
@@ -412,7 +412,7 @@ class Script:
         self.members[name].asleep = True
 
     def do_wake(self, name: str) -> None:
-        """As `Replicas.step_down_after_pause`: the time that has passed is looked at before anything else."""
+        """Check the elapsed time before anything else, like `Replicas.step_down_after_pause`."""
         self.members[name].asleep = False
         self.members[name].up.tick(self.now)
 
@@ -422,8 +422,8 @@ class Script:
     def do_change(self, name: str, _voters: str, *words: str) -> None:
         self.members[name].up.change(*members_in(words), self._uses_markers(name))
 
-    def do_markers(self, *who: str) -> None:
-        self.in_markers.update(who or "*")
+    def do_markers(self, *names: str) -> None:
+        self.in_markers.update(names or "*")
 
     def _uses_markers(self, name: str) -> bool:
         return not self.in_markers.isdisjoint((name, "*"))
@@ -433,9 +433,9 @@ class Script:
 
     def do_compact(self, name: str) -> None:
         member = self.members[name]
-        place = member.up.commit
-        member.log.delete_before(member.log.record_at(place, place.offset, b""))
-        member.up.log_starts(place)
+        position = member.up.commit
+        member.log.delete_before(member.log.record_at(position, position.offset, b""))
+        member.up.log_starts(position)
 
     def do_watch(self) -> None:
         self.watching = True
@@ -450,9 +450,9 @@ class Script:
     # ── single steps ────────────────────────────────────────────────────────────────────────────────────────────────
 
     def _take_oldest(self, sender: str, to: str) -> Any:
-        at = [row[:2] for row in self.mail].index((sender, to))
-        message = self.mail[at][2]
-        del self.mail[at]
+        index = [row[:2] for row in self.mail].index((sender, to))
+        message = self.mail[index][2]
+        del self.mail[index]
         return message
 
     def do_untimed(self, *ignored: str) -> None:
@@ -526,7 +526,7 @@ def replay(path: Path, script: Any = None) -> tuple[str, str]:
     script = script or Script()
     rows: list[str] = []
     commands: list[str] = []
-    told, expecting = path.read_text(), False
+    text, expecting = path.read_text(), False
 
     def output() -> list[str]:
         for command in commands:
@@ -534,7 +534,7 @@ def replay(path: Path, script: Any = None) -> tuple[str, str]:
             script.run(command)
         return ["----", *script.take()]
 
-    for line in told.splitlines():
+    for line in text.splitlines():
         if line == "----":
             rows += output()
             commands, expecting = [], True
@@ -547,7 +547,7 @@ def replay(path: Path, script: Any = None) -> tuple[str, str]:
                 commands.append(line)
     if commands:
         rows += output()
-    return told, "\n".join(rows).rstrip("\n") + "\n"
+    return text, "\n".join(rows).rstrip("\n") + "\n"
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Raft messages as bytes: what is sent arrives, and what no log can be is refused."""
+"""The encoding of Raft messages: valid ones survive a round trip, and those of impossible logs are refused."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def sent(message: Any) -> Any:
 
 
 class CodecTests(SynchronousTestCase):
-    """What one node says to another."""
+    """Messages between nodes."""
 
     def refused(self, message: Any) -> None:
         with self.assertRaises(DecodeError, msg=str(message)):
@@ -48,14 +48,14 @@ class CodecTests(SynchronousTestCase):
             self.assertEqual(sent(message), (5, message))
 
     def test_terms_that_no_batch_can_say(self) -> None:
-        """If this failed, one message would end a group for good:
+        """If this failed, one message would end a group permanently:
         its leader could not write its term into any batch."""
         for message in EVERY_KIND:
             for term in (1 << 31, (1 << 63) - 1, -1):
                 self.refused(replace(message, term=term))
 
     def test_a_term_far_ahead(self) -> None:
-        """If this failed, one message with the last term there is would end a group for good:
+        """If this failed, one message with the last term there is would end a group permanently:
         no election could follow it."""
         last = TERMS.stop - 1
         for message in EVERY_KIND:
@@ -71,12 +71,12 @@ class CodecTests(SynchronousTestCase):
         for message in EVERY_KIND:
             for field in ("last", "prev", "commit", "match", "last_common"):
                 if hasattr(message, field):
-                    for place in NOWHERE:
-                        self.refused(replace(message, **{field: place}))
-        for place in NOWHERE:
-            self.refused(m.Append(4, HERE, Run((), place, 0), HERE, 1))
-            self.refused(m.Install(4, replace(START, position=place)))
-            self.refused(m.Install(4, replace(START, terms=(place,))))
+                    for position in NOWHERE:
+                        self.refused(replace(message, **{field: position}))
+        for position in NOWHERE:
+            self.refused(m.Append(4, HERE, Run((), position, 0), HERE, 1))
+            self.refused(m.Install(4, replace(START, position=position)))
+            self.refused(m.Install(4, replace(START, terms=(position,))))
         self.refused(m.Install(2, START))  # its leader's term could not follow
         self.refused(m.Install(4, replace(START, visible=1 << 62)))
         self.refused(m.Heartbeat(4, HERE, 1, 1 << 62))

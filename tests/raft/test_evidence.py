@@ -24,8 +24,8 @@ class EvidenceTests(SynchronousTestCase):
     def elected(self, seed: int) -> float:
         """Seconds from the evidence to the first leader, by both nodes' clock."""
         nodes: dict[Voter, RaftNode] = {N1: node(N1), N2: node(N2)}
-        for at, raft in enumerate(nodes.values()):
-            raft.elector._rng = random.Random(2 * seed + at)
+        for index, raft in enumerate(nodes.values()):
+            raft.elector._rng = random.Random(2 * seed + index)
             raft.tick(10.0)
             raft.suspect_leader()
         now = 10.0
@@ -34,42 +34,42 @@ class EvidenceTests(SynchronousTestCase):
             for raft in nodes.values():
                 raft.tick(now)
             for _ in range(6):  # messages are quicker than ticks; both nodes' cross each other on the way
-                said = [(me, to, what) for me, raft in nodes.items() for to, what in drain(raft)]
-                for me, to, what in said:
+                messages = [(sender, to, message) for sender, raft in nodes.items() for to, message in drain(raft)]
+                for me, to, raft_message in messages:
                     if to in nodes:
-                        nodes[to].step(me, what)
+                        nodes[to].step(me, raft_message)
             if any(raft.role == "leader" for raft in nodes.values()):
                 return now - 10.0
         raise AssertionError("nobody was elected")
 
     @in_tier("gate")
     def test_a_lost_election_is_tried_again_soon(self, seeds=200) -> None:
-        """Broken: two nodes stand at the same moment, both lose,
+        """If this fails, two nodes stand at the same moment, both lose,
         and their partition has no leader for one to two seconds."""
         slowest = max(self.elected(seed) for seed in range(seeds))
         self.assertLess(slowest, 1.0)
 
     def test_a_lost_election_is_tried_again_soon_with_few_seeds(self) -> None:
-        """Broken: two nodes stand at the same moment, both lose,
+        """If this fails, two nodes stand at the same moment, both lose,
         and their partition has no leader for one to two seconds."""
         self.test_a_lost_election_is_tried_again_soon(30)
 
     def test_without_evidence_a_lost_election_waits(self) -> None:
-        """Broken: voters that merely hear nobody would keep deposing each other (§5.2: randomized timeouts)."""
+        """If this failed, voters that merely hear nobody would keep deposing each other (§5.2: randomized timeouts)."""
         raft = node(N1)
         raft.campaign()
         raft.tick(10.0)
         drain(raft)
         raft.step(N2, m.PreVoteReply(1, True))
         self.assertEqual(raft.role, "candidate")
-        asked = [what for _to, what in drain(raft) if isinstance(what, m.Vote)]
-        self.assertTrue(asked)
+        vote_requests = [message for _to, message in drain(raft) if isinstance(message, m.Vote)]
+        self.assertTrue(vote_requests)
         raft.tick(10.0 + raft.settings.election_timeout * 0.9)
         self.assertEqual((raft.role, raft.term), ("candidate", 1))
 
     def test_a_leader_that_was_restarted(self) -> None:
-        """Broken: a leader's process ends and is back at once;
-        its followers still hear it, and refuse it for a second."""
+        """If this fails, a leader's process ends and is back at once; its followers still hear it,
+        and refuse it for a second."""
         raft = node(N1)
         raft.tick(10.0)
         raft.step(N2, m.Heartbeat(1, Position(0, 0), 1))
@@ -77,6 +77,6 @@ class EvidenceTests(SynchronousTestCase):
         drain(raft)
         for sender, granted in ((N3, False), (N2, True)):
             raft.step(sender, m.PreVote(2, Position(1, 0)))
-            answers = [what.granted for _to, what in drain(raft) if isinstance(what, m.PreVoteReply)]
+            answers = [message.granted for _to, message in drain(raft) if isinstance(message, m.PreVoteReply)]
             self.assertEqual(answers, [granted], sender)
         self.assertEqual((raft.leader, raft.term), (N2, 1))

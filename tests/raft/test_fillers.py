@@ -30,7 +30,7 @@ def run(term: int, base: int, count: int, first: bool = False) -> Run:
 
 
 def a_follower(commit: Position) -> RaftNode:
-    """It has six entries of term 1."""
+    """Return a follower with six entries of term 1."""
     follower = node(N2)
     follower.step(N1, m.Append(1, START, run(1, 0, 6, True), commit, 0))
     drain(follower)
@@ -47,7 +47,8 @@ class FillerTests(SynchronousTestCase):
     """A filler that begins before a follower's end, and ends behind it."""
 
     def test_the_rest_is_taken(self) -> None:
-        """Broken: entries that were counted are cut to make room for what says the same, or the partition stops."""
+        """If this fails, entries that were counted are cut to make room for what says the same,
+        or the partition stops."""
         follower = a_follower(Position(1, 5))
         filled(follower, Position(1, 2), 2, 9)
         ready = follower.ready()
@@ -58,14 +59,14 @@ class FillerTests(SynchronousTestCase):
         self.assertEqual(follower.commit, Position(1, 9))
 
     def test_a_filler_that_is_here_already(self) -> None:
-        """Broken: a late message with a filler cuts what a follower has of the same entries."""
+        """If this fails, a late message with a filler cuts what a follower has of the same entries."""
         follower = a_follower(Position(1, 6))
         filled(follower, Position(1, 1), 1, 5)
         ready = follower.ready()
         self.assertEqual((ready.truncate, ready.entries, follower.end()), (None, [], Position(1, 6)))
 
-    def test_what_contradicts_goes_up_to_where_it_does(self) -> None:
-        """Broken: a tail of another term is kept behind a filler, or too much is cut with it."""
+    def test_only_the_conflicting_tail_is_truncated(self) -> None:
+        """If this fails, a tail of another term is kept behind a filler, or too much is cut with it."""
         follower = a_follower(Position(1, 4))
         follower.step(N1, m.Append(2, Position(1, 6), run(2, 6, 2, True), Position(1, 4), 0))
         drain(follower)
@@ -76,7 +77,7 @@ class FillerTests(SynchronousTestCase):
         self.assertEqual(follower.end(), Position(1, 12))
 
     def test_other_batches_are_taken_whole_or_not(self) -> None:
-        """Broken: half a batch of records is made up."""
+        """If this fails, half a batch of records is made up."""
         follower = a_follower(Position(1, 2))
         batch = build_batch([(b"k", b"v", (), 0)] * 9)
         stamp(batch, 2, 1)

@@ -88,7 +88,7 @@ class ElectionTests(ForgettingTestCase):
 
     def test_earlier_releases_read_its_vote(self) -> None:
         """If this failed, a node of 0.3.0 would drop its connection to a damaged node during a rolling upgrade."""
-        plain, conditional = (b"".join(codec.encode(1, m.VoteReply(2, True, each))) for each in (False, True))
+        plain, conditional = (b"".join(codec.encode(1, m.VoteReply(2, True, message))) for message in (False, True))
         self.assertEqual((conditional[:-1], plain[-1], bool(conditional[-1])), (plain[:-1], 1, True))
 
 
@@ -96,7 +96,7 @@ class TwoVoterTests(ForgettingTestCase):
     voters = N1, N2
 
     def test_the_intact_one_is_elected(self) -> None:
-        """If this failed, one damaged replica of two would leave its partition offline for good."""
+        """If this failed, one damaged replica of two would leave its partition offline permanently."""
         self.restart(N1), self.restart(N2, damaged=True, loses_last=True)
         self.run_for(10, N1, N2)
         self.assertEqual((self.leaders(), self.nodes[N2].quarantine), ([N1], None))

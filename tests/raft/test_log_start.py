@@ -32,8 +32,8 @@ class InstallTests(SynchronousTestCase):
         leader.step(N2, m.AppendReply(1, Position(1, 6), 0))
         record = begin_at(leader, Position(1, 4))
         leader.step(N3, m.AppendReject(1, Position(1, 2), 0))
-        said = [message for to, message in drain(leader) if to == N3]
-        self.assertEqual([x for x in said if isinstance(x, m.Install)], [m.Install(1, record)])
+        messages = [message for to, message in drain(leader) if to == N3]
+        self.assertEqual([x for x in messages if isinstance(x, m.Install)], [m.Install(1, record)])
 
         behind = node(N3)
         behind.step(N1, m.Install(1, record))
@@ -48,7 +48,7 @@ class InstallTests(SynchronousTestCase):
         self.assertEqual((runs[0].prev, runs[0].run.end), (Position(1, 4), Position(1, 6)))
 
     def test_a_rotten_log_does_not_lead(self) -> None:
-        """Broken: a replica that lost committed records to bit rot stands for election,
+        """If this fails, a replica that lost committed records to bit rot stands for election,
         and may win with another that lacks them (5)."""
         rotten = node(N3)
         rotten.quarantine = Position(1, 3)
@@ -57,15 +57,16 @@ class InstallTests(SynchronousTestCase):
         self.assertEqual((rotten.role, drain(rotten)), ("follower", []))
 
     def test_a_rotten_log_elects_one_that_has_all(self) -> None:
-        """Broken: a partition with two replicas is lost when rot hits its leader, for the other cannot be elected."""
+        """If this fails, a partition with two replicas is lost when rot hits its leader,
+        for the other cannot be elected."""
         rotten = node(N3)
         rotten.quarantine = Position(1, 3)
         rotten.step(N2, m.Vote(2, Position(1, 2)))
         rotten.step(N2, m.Vote(2, Position(1, 3)))
         self.assertEqual(drain(rotten), [(N2, m.VoteReply(2, False)), (N2, m.VoteReply(2, True))])
 
-    def test_the_start_repairs_rot_before_it(self) -> None:
-        """Broken: a replica that was repaired gives no vote until it is started again;
+    def test_the_start_repairs_corruption_before_it(self) -> None:
+        """If this fails, a replica that was repaired gives no vote until it is started again;
         if the leader dies, nobody leads."""
         rotten = node(N3)
         rotten.quarantine = Position(1, 3)
@@ -79,7 +80,7 @@ class InstallTests(SynchronousTestCase):
         self.assertIn((N2, m.VoteReply(3, True)), drain(rotten))
 
     def test_a_lost_install_is_sent_again(self) -> None:
-        """Broken: one lost message and the follower is never fed again."""
+        """If this fails, one lost message and the follower is never fed again."""
         leader = a_leader()
         for _ in range(6):
             propose(leader)
@@ -92,10 +93,10 @@ class InstallTests(SynchronousTestCase):
         leader.step(N2, m.HeartbeatReply(1, Position(1, 6), 0))
         leader.step(N3, m.HeartbeatReply(1, Position(1, 0), 0))
         leader.tick(leader.now + 0.2)
-        said = [message for to, message in drain(leader) if to == N3]
-        self.assertEqual(len([x for x in said if isinstance(x, m.Install)]), 1)
+        messages = [message for to, message in drain(leader) if to == N3]
+        self.assertEqual(len([x for x in messages if isinstance(x, m.Install)]), 1)
 
-    def test_what_follows_the_start_is_kept(self) -> None:
+    def test_entries_after_the_start_are_kept(self) -> None:
         """
         "If existing log entry has same index and term as snapshot's last included entry, retain log entries following
         it and reply" (figure 13). Broken: entries that were counted as durable here are thrown away.
@@ -118,21 +119,22 @@ class InstallTests(SynchronousTestCase):
 class StartTests(SynchronousTestCase):
     """The start that consumers see."""
 
-    def test_it_rides_on_heartbeats_and_only_grows(self) -> None:
-        """Broken: followers keep for ever what the leader deleted, or a late heartbeat brings a start back."""
+    def test_the_start_is_sent_with_heartbeats_and_only_grows(self) -> None:
+        """If this fails, followers keep indefinitely what the leader deleted,
+        or a late heartbeat brings a start back."""
         follower = node(N2)
         for start in (5, 3):
             follower.step(N1, m.Heartbeat(1, Position(0, 0), 1, start, 4))
         self.assertEqual((follower.start_goal, follower.settled), (5, 4))
 
     def test_a_leader_takes_up_a_later_start_of_a_follower(self) -> None:
-        """Broken: records whose deletion was answered are there again once another node leads."""
+        """If this fails, records whose deletion was answered are there again once another node leads."""
         leader = a_leader()
         leader.step(N2, m.HeartbeatReply(1, Position(0, 0), 1, 7))
         self.assertEqual(leader.start_goal, 7)
 
     def test_a_start_counts_when_a_majority_has_it(self) -> None:
-        """Broken: a deletion is answered that the loss of one node undoes."""
+        """If this fails, a deletion is answered that the loss of one node undoes."""
         leader = a_leader()
         assert leader.lead is not None
         for _ in range(6):

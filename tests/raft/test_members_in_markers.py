@@ -84,7 +84,7 @@ class StandingAloneTests(SynchronousTestCase):
 
     def test_an_inherited_change_is_not_taken_back(self) -> None:
         """If this failed, a restarted leader would trust its outdated commit,
-        and go on alone while the others may decide too."""
+        and continue alone while the others may decide too."""
         script = played(*WITH_LEARNER, "change n1 voters n1 n2", "tick 0.2", "crash n1", "restart n1", "elect n1")
         play(script, "lead n1")
         leader = script.members["n1"].up
@@ -101,7 +101,7 @@ class StandingAloneTests(SynchronousTestCase):
 
 
 class ReelectionTests(SynchronousTestCase):
-    """A leader goes on leading while it stands."""
+    """A leader keeps leading during its re-election."""
 
     def setUp(self) -> None:
         self.script = played("markers", "cluster n1 n2 n3", "elect n1", "tick 0.2")
@@ -120,7 +120,7 @@ class ReelectionTests(SynchronousTestCase):
     def test_new_records_stay_at_the_leader(self) -> None:
         """If this failed, a voter could get ahead of the position in the request for its vote, and refuse it."""
         play(self.script, "slow n2", "slow n3", "change n1 voters n1 n2", "propose n1 waits", "tick 0.2")
-        self.assertEqual([each.up.end().offset for each in self.script.members.values()], [1, 0, 0])
+        self.assertEqual([member.up.end().offset for member in self.script.members.values()], [1, 0, 0])
         play(self.script, "sync n2")
         self.assert_reelected(1)
 
@@ -133,8 +133,8 @@ class ReelectionTests(SynchronousTestCase):
     def test_a_transfer_waits(self) -> None:
         """If this failed, a transfer would drop the change, and fail the requests that wait for it."""
         play(self.script, "slow n1", "change n1 voters n1 n2", "transfer n1 n2", "tick 0.2", "sync n1", "tick 0.2")
-        heir = self.script.members["n2"].up
-        self.assertEqual((heir.serving, heir.voters), (True, (N1, N2)))
+        successor = self.script.members["n2"].up
+        self.assertEqual((successor.serving, successor.voters), (True, (N1, N2)))
 
     def test_it_is_given_up(self) -> None:
         """If this failed, a leader whose disk hangs would keep the others from electing a new one."""
@@ -201,7 +201,7 @@ class RandomRun:
             return f"restart {name}"
         if member.slow:
             return f"sync {name}"
-        leaders = [each.up for each in self.script.members.values() if each.raft is not None and each.up.lead]
+        leaders = [peer.up for peer in self.script.members.values() if peer.raft is not None and peer.up.lead]
         if leaders and self.rng.random() < 0.5:
             leader = self.rng.choice(leaders)
             change = self._change(leader, name)

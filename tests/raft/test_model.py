@@ -40,6 +40,6 @@ class ModelTests(SynchronousTestCase):
         """If this failed, a rule that Raft's published proofs do not cover would have no model either."""
         mutants = (*MEMBERS_IN_MARKERS, *STEADY)
         without = {
-            each.name for each in mutants if not any(isinstance(by, Model | TimedModel) for by in each.caught_by)
+            mutant.name for mutant in mutants if not any(isinstance(by, Model | TimedModel) for by in mutant.caught_by)
         }
         self.assertEqual(without, set())

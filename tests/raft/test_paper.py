@@ -33,10 +33,10 @@ def node(me: Voter = N1, voters: tuple[Voter, ...] = (N1, N2, N3), term: int = 0
 
 def drain(raft: RaftNode, persist: bool = True) -> list[tuple[Voter, m.RaftMessage]]:
     """Carry out what the node asks for, and return its messages."""
-    said: list[tuple[Voter, m.RaftMessage]] = []
+    messages: list[tuple[Voter, m.RaftMessage]] = []
     for _ in range(4):
         ready = raft.ready()
-        said += ready.messages
+        messages += ready.messages
         if ready.truncate is not None:
             raft.tail.log.truncate(ready.truncate)  # type: ignore[attr-defined]
         if ready.entries:
@@ -46,7 +46,7 @@ def drain(raft: RaftNode, persist: bool = True) -> list[tuple[Voter, m.RaftMessa
         if persist and ready.entries:
             raft.persisted(ready.entries[-1].end)
         raft.applied(ready.commit)
-    return said
+    return messages
 
 
 def a_leader() -> RaftNode:
@@ -160,7 +160,7 @@ class ElectionTests(SynchronousTestCase):
         self.assertIn((N3, m.PreVoteReply(2, True)), drain(raft))
 
     def test_a_leader_that_hears_nobody_steps_down(self) -> None:
-        """If this failed, an isolated leader would keep its clients waiting for ever (dissertation §6.2)."""
+        """If this failed, an isolated leader would keep its clients waiting indefinitely (dissertation §6.2)."""
         leader = a_leader()
         for step in range(30):
             leader.tick(0.2 + step / 10)
@@ -180,12 +180,12 @@ class CommitTests(SynchronousTestCase):
         """
         leader = a_leader()
         for _ in range(2):
-            asked = leader.confirm()
-            self.assertLess(leader.confirmed_round, asked)
-            leader.step(N2, m.HeartbeatReply(1, START, asked - 1))
-            self.assertLess(leader.confirmed_round, asked)
-            leader.step(N2, m.HeartbeatReply(1, START, asked))
-            self.assertEqual(leader.confirmed_round, asked)
+            round_number = leader.confirm()
+            self.assertLess(leader.confirmed_round, round_number)
+            leader.step(N2, m.HeartbeatReply(1, START, round_number - 1))
+            self.assertLess(leader.confirmed_round, round_number)
+            leader.step(N2, m.HeartbeatReply(1, START, round_number))
+            self.assertEqual(leader.confirmed_round, round_number)
 
     def test_an_earlier_term_confirms_nothing(self) -> None:
         """
@@ -193,9 +193,9 @@ class CommitTests(SynchronousTestCase):
         offsets: it took the rounds of its earlier term, in a late rejection, for those of this one.
         """
         leader = a_leader()
-        asked = leader.confirm()
-        leader.step(N2, m.AppendReject(1, START, asked + 40))
-        self.assertLess(leader.confirmed_round, asked)
+        round_number = leader.confirm()
+        leader.step(N2, m.AppendReject(1, START, round_number + 40))
+        self.assertLess(leader.confirmed_round, round_number)
 
     def test_a_majority_on_disk_commits(self) -> None:
         """
@@ -290,8 +290,10 @@ class CommitTests(SynchronousTestCase):
         drain(leader)
         leader.step(N3, m.HeartbeatReply(1, end, 3, 0))
         leader.step(N2, m.HeartbeatReply(1, first, 3, 0))
-        asked = [(to, message.prev, message.run.size) for to, message in drain(leader) if isinstance(message, m.Append)]
-        self.assertEqual(asked, [(N2, end, 0)])
+        appends = [
+            (to, message.prev, message.run.size) for to, message in drain(leader) if isinstance(message, m.Append)
+        ]
+        self.assertEqual(appends, [(N2, end, 0)])
         leader.step(N2, m.AppendReject(1, first, 3, end))
         fed = [(to, message.prev, message.run.end) for to, message in drain(leader) if isinstance(message, m.Append)]
         self.assertEqual(fed, [(N2, first, end)])
@@ -345,7 +347,7 @@ class CommitTests(SynchronousTestCase):
         leader.step(N3, m.AppendReply(3, Position(3, 1), 0))
         self.assertEqual(leader.commit, Position(3, 1))
 
-    def test_late_word_of_a_disk_write_that_was_overwritten_is_ignored(self) -> None:
+    def test_a_late_completion_of_an_overwritten_disk_write_is_ignored(self) -> None:
         """If this failed, a follower would claim to have what a newer leader has replaced (scenario 25)."""
         leader = a_leader()
         lost = propose(leader)
@@ -457,7 +459,7 @@ class SentenceTests(SynchronousTestCase):
         raft.step(N3, m.Heartbeat(1, START, 0))
         self.assertEqual((raft.role, raft.leader), ("follower", N3))
 
-    def test_timeouts_are_drawn_anew(self) -> None:
+    def test_timeouts_are_drawn_again(self) -> None:
         """
         "Raft uses randomized election timeouts to ensure that split votes are rare and that they are resolved quickly."
         (§5.2)
@@ -512,8 +514,8 @@ class SentenceTests(SynchronousTestCase):
             propose(leader)
         drain(leader)
         first = m.Append(1, START, leader.tail.run(START, 70), START, 0)
-        whole = m.Append(1, START, leader.tail.run(START, 1 << 20), START, 0)
-        for message in (whole, first, whole):
+        complete = m.Append(1, START, leader.tail.run(START, 1 << 20), START, 0)
+        for message in (complete, first, complete):
             follower.step(N2, message)
             drain(follower)
         self.assertEqual(follower.end(), leader.end())

@@ -30,8 +30,8 @@ class ProbingTests(SynchronousTestCase):
         self.read = 0
         log, plain = self.script.members["n1"].log, self.script.members["n1"].log.read
 
-        def read(place: Position, most: int) -> Run:
-            run = plain(place, most)
+        def read(place: Position, max_bytes: int) -> Run:
+            run = plain(place, max_bytes)
             self.read += run.size
             return run
 
@@ -98,8 +98,8 @@ class ProbingTests(SynchronousTestCase):
         self.assertEqual(len(ends(self.script)), 1)
 
     def test_a_leader_whose_log_is_damaged_finds_out(self) -> None:
-        """If this failed, a follower refuses what its leader has on a rotten disk for ever,
-        and the leader goes on leading."""
+        """If this failed, a follower refuses what its leader has on a corrupt disk indefinitely,
+        and the leader keeps leading."""
         disk = self.script.members["n1"].disk
         disk.durable_files("/d/p/", ".log")[0].flip(250_000, 3)
         self.script.run("restart n3")
@@ -124,7 +124,7 @@ class SlowLinkTests(SynchronousTestCase):
     def appends(self) -> list[tuple[int, int]]:
         """The offsets from which and up to which the appends reach that n3 is sent now."""
         sent = [message for to, message in drain(self.leader) if to == N3 and isinstance(message, m.Append)]
-        return [(each.prev.offset, each.run.end.offset) for each in sent]
+        return [(message.prev.offset, message.run.end.offset) for message in sent]
 
     def test_late_appends_are_not_sent_again(self) -> None:
         """If this failed, a link or disk that is too slow for its load would get that load twice."""

@@ -24,27 +24,28 @@ def played(*commands: str) -> Script:
 
 def ends(script: Script) -> set[tuple[Position, Position]]:
     """(end, commit) of every node that is up."""
-    return {(each.raft.end(), each.raft.commit) for each in script.members.values() if each.raft is not None}
+    return {(member.raft.end(), member.raft.commit) for member in script.members.values() if member.raft is not None}
 
 
 class LateWordTests(SynchronousTestCase):
     """Messages and reports of the disk that come too late (25 to 27)."""
 
     def test_own_vote_of_an_older_term(self) -> None:
-        """26. Broken: a disk's late word about a ballot counts as this node's vote in a term it did not stand in."""
+        """26. If this fails, a disk's late word about a ballot counts as this node's vote in a term it did not stand
+        in."""
         raft = node()
         raft.tick(5.0)
         drain(raft)
         raft.step(N2, m.PreVoteReply(1, True))
-        asked = raft.ready().ballot
-        assert asked is not None
+        ballot = raft.ready().ballot
+        assert ballot is not None
         raft.step(N3, m.Vote(2, START))
-        raft.ballot_persisted(asked)
+        raft.ballot_persisted(ballot)
         self.assertEqual((raft.role, raft.term), ("follower", 2))
         self.assertEqual([x for _, x in raft.ready().messages if isinstance(x, m.Vote)], [])
 
     def test_own_write_after_the_term_changed(self) -> None:
-        """26. Broken: a deposed leader's own late write moves a commit it has no say in any more."""
+        """26. If this fails, a deposed leader's own late write moves a commit it has no say in any more."""
         leader = a_leader()
         end = propose(leader)
         drain(leader, persist=False)
@@ -53,7 +54,8 @@ class LateWordTests(SynchronousTestCase):
         self.assertEqual((leader.role, leader.commit), ("follower", START))
 
     def test_words_of_an_older_term(self) -> None:
-        """27. Broken: an acknowledgement that was on its way for a term counts in another, where the log may differ."""
+        """27. If this fails, an acknowledgement that was on its way for a term counts in another,
+        where the log may differ."""
         leader = a_leader()
         end = propose(leader)
         drain(leader)
@@ -67,7 +69,7 @@ class LateWordTests(SynchronousTestCase):
         self.assertEqual((candidate.role, candidate.term), ("candidate", 2))
 
     def test_one_that_stands_in_a_higher_term_is_freed(self) -> None:
-        """31. Broken: a node whose term is higher than the leader's is never led, and never leads."""
+        """31. If this fails, a node whose term is higher than the leader's is never led, and never leads."""
         script = played("cluster n1 n2 n3", "elect n1", "settle", "tick 0.5", "cut n3 n1 n2", "crash n3", "restart n3")
         lonely = script.members["n3"].up
         lonely.elector.stand()
@@ -75,7 +77,7 @@ class LateWordTests(SynchronousTestCase):
         self.assertGreater(lonely.term, script.members["n1"].up.term)
         for command in ("heal", "tick 5", "settle"):
             script.run(command)
-        self.assertEqual(len({each.up.term for each in script.members.values()}), 1)
+        self.assertEqual(len({member.up.term for member in script.members.values()}), 1)
         self.assertEqual(len(ends(script)), 1)
 
 
@@ -83,8 +85,8 @@ class RepairTests(SynchronousTestCase):
     """Logs that differ (34, 35, 39)."""
 
     def test_every_limit_of_a_run(self) -> None:
-        """34. Broken: with some size of appends a follower with a contradicting tail is never brought to
-        the leader's log."""
+        """34. If this fails, with some size of appends a follower with a contradicting tail is never brought to the
+        leader's log."""
         for size in (1, 61, 75, 140, 200, 1 << 20):
             script = played(f"runs {size}", "cluster n1 n2 n3", "elect n1", "settle", "cut n1 n2 n3")
             for number in range(7):
@@ -94,7 +96,8 @@ class RepairTests(SynchronousTestCase):
             self.assertEqual(len(ends(script)), 1, f"appends of {size} bytes")
 
     def test_one_lost_append_does_not_multiply(self) -> None:
-        """34. Broken: each append behind a lost one is rejected, and each rejection sends the whole window again."""
+        """34. If this fails, each append behind a lost one is rejected,
+        and each rejection sends the whole window again."""
         script = played("runs 1", "cluster n1 n2 n3", "elect n1", "settle", "tick 0.2", "mute n1 n2", "propose n1 lost")
         script.run("heal")
         for number in range(40):
@@ -113,8 +116,8 @@ class RepairTests(SynchronousTestCase):
         self.assertLessEqual(len(sent), 45)
 
     def test_an_older_answer_does_not_end_a_probe(self) -> None:
-        """Broken: each answer that was under way when a probe began sends the whole window again,
-        and so on for ever."""
+        """If this fails, each answer that was under way when a probe began sends the whole window again,
+        and so on indefinitely."""
         leader = a_leader()
         for _ in range(9):
             propose(leader)
@@ -129,7 +132,7 @@ class RepairTests(SynchronousTestCase):
         self.assertEqual([message.prev for to, message in drain(leader) if to == N3], [Position(1, 9)])
 
     def test_two_leaders_in_a_row_with_tails_of_their_own(self) -> None:
-        """35. Broken: a node cuts by offset or by its commit,
+        """35. If this fails, a node cuts by offset or by its commit,
         and keeps records of a term that lost (KIP-101, KIP-279)."""
         script = played("cluster n1 n2 n3", "elect n1", "settle", "tick 0.2", "cut n1 n2 n3", "propose n1 a", "settle")
         for command in (
@@ -146,11 +149,12 @@ class RepairTests(SynchronousTestCase):
         for command in ("cut n2 n1 n3", "tick 8", "heal", "tick 8"):
             script.run(command)
         self.assertEqual(len(ends(script)), 1)
-        contents = {bytes(each.log.read(START, 1 << 20).chunks[0]) for each in script.members.values()}
+        contents = {bytes(member.log.read(START, 1 << 20).chunks[0]) for member in script.members.values()}
         self.assertEqual(len(contents), 1)
 
     def test_two_starts_in_a_short_time(self) -> None:
-        """39. Broken: a follower that is given a start, and soon a later one, is left between them (etcd #18055)."""
+        """39. If this fails, a follower that is given a start, and soon a later one,
+        is left between them (etcd #18055)."""
         script = played("cluster n1 n2 n3", "elect n1", "settle", "crash n3")
         for text in "abc":
             script.run(f"propose n1 {text}")
@@ -162,7 +166,7 @@ class RepairTests(SynchronousTestCase):
         self.assertEqual(len(ends(script)), 1)
 
     def test_a_start_behind_what_was_acknowledged(self) -> None:
-        """39. Broken: a late start record takes away what the follower has acknowledged since."""
+        """39. If this fails, a late start record takes away what the follower has acknowledged since."""
         script = played("cluster n1 n2 n3", "elect n1", "settle", "propose n1 a", "settle", "compact n1", "tick 0.2")
         record = script.members["n1"].log.start_record()
         script.run("propose n1 b")
@@ -177,8 +181,8 @@ class TransferTests(SynchronousTestCase):
     """Leadership is handed over (40)."""
 
     def test_only_to_one_that_has_everything(self) -> None:
-        """40. Broken: a node that lacks records is told to stand.
-        It cannot win, and the group is without leader meanwhile."""
+        """40. If this fails, a node that lacks records is told to stand. It cannot win,
+        and the group is without leader meanwhile."""
         leader = a_leader()
         end = propose(leader)
         drain(leader)
@@ -194,7 +198,7 @@ class MemberTests(SynchronousTestCase):
     """Changes of the members (45 to 49)."""
 
     def test_all_three_replaced(self) -> None:
-        """45. Broken: a group cannot be moved to other nodes, or loses what it had on the way."""
+        """45. If this fails, a group cannot be moved to other nodes, or loses what it had on the way."""
         script = played("cluster n1 n2 n3", "elect n1", "settle", "propose n1 kept", "settle")
         now = ["n1", "n2", "n3"]
         for old, new in (("n2", "n4"), ("n3", "n5"), ("n1", "n6")):
@@ -205,7 +209,9 @@ class MemberTests(SynchronousTestCase):
             ]  # fmt: skip
             for step in steps:
                 leader = next(
-                    n for n, each in script.members.items() if each.raft is not None and each.raft.lead is not None
+                    n
+                    for n, member in script.members.items()
+                    if member.raft is not None and member.raft.lead is not None
                 )
                 script.run(step.replace("LEADER", leader))
             now = [name for name in [*now, new] if name != old]
@@ -217,7 +223,7 @@ class MemberTests(SynchronousTestCase):
         self.assertGreaterEqual(commit.offset, 10)
 
     def test_a_removed_voter_is_not_counted(self) -> None:
-        """45. Broken: a node that was removed helps to commit what the members do not have."""
+        """45. If this fails, a node that was removed helps to commit what the members do not have."""
         script = played(
             "cluster n1 n2 n3", "elect n1", "settle", "tick 0.2", "change n1 voters n1 n2", "settle", "tick 0.2"
         )
@@ -228,7 +234,7 @@ class MemberTests(SynchronousTestCase):
         self.assertLess(leader.commit, leader.end())
 
     def test_a_voter_without_anything_does_not_freeze_the_commit(self) -> None:
-        """47. Broken: a new node is a voter before it has the log,
+        """47. If this fails, a new node is a voter before it has the log,
         and commits wait for it (§4.2.1 of the dissertation)."""
         script = played("cluster n1 n2 n3", "elect n1", "settle", "change n1 voters n1 n2 n3 learners n4", "settle")
         script.run("propose n1 x")
@@ -237,8 +243,8 @@ class MemberTests(SynchronousTestCase):
         self.assertEqual(leader.commit, leader.end())
 
     def test_a_learner_that_lags_does_not_become_a_voter(self) -> None:
-        """47. Broken: a new voter lacks acknowledged records.
-        With another one that lacks them it elects a leader, and they are lost."""
+        """47. If this fails, a new voter lacks acknowledged records. With another one that lacks them it elects a
+        leader, and they are lost."""
         script = played("cluster n1 n2 n3", "elect n1", "settle", "propose n1 x", "settle", "join n4")
         leader = script.members["n1"].up
         four = tuple(Voter(name, name) for name in ("n1", "n2", "n3", "n4"))
@@ -251,7 +257,7 @@ class MemberTests(SynchronousTestCase):
         leader.change(four, ())
 
     def test_members_and_start_survive_a_crash_together(self) -> None:
-        """48. Broken: after a restart the log's start and the members do not fit,
+        """48. If this fails, after a restart the log's start and the members do not fit,
         and the node counts wrong majorities."""
         script = played("cluster n1 n2 n3", "elect n1", "settle", "change n1 voters n1 n2", "settle", "compact n1")
         script.run("crash n1")

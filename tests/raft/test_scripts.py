@@ -26,11 +26,11 @@ class ScriptTests(SynchronousTestCase):
         self.assertGreaterEqual(len(paths), 15)
         for path in paths:
             with self.subTest(path.stem):
-                told, outcome = replay(path)
+                script, outcome = replay(path)
                 if os.environ.get("NEBULA_REWRITE"):
                     path.write_text(outcome)
                 else:
-                    self.assertEqual(outcome, told, path.stem)
+                    self.assertEqual(outcome, script, path.stem)
 
     def test_mistakes(self) -> None:
         """If this failed, a typing mistake in a script would end in a traceback."""

@@ -22,9 +22,9 @@ N4 = Voter("n4", "n4")
 
 def append(raft, term, prev, *entries, commit=START):
     run = Run(
-        tuple(each.data for each in entries),
+        tuple(entry.data for entry in entries),
         entries[-1].end if entries else prev,
-        sum(len(each.data) for each in entries),
+        sum(len(entry.data) for entry in entries),
     )
     raft.step(N2, m.Append(term, prev, run, commit, 0))
 
@@ -54,13 +54,15 @@ class FollowerTests(SynchronousTestCase):
         raft = a_follower()
         append(raft, 1, raft.end(), data(raft.end()))
         raft.step(N2, m.Heartbeat(1, START, 1))
-        self.assertEqual([each.match for _, each in sent(raft, m.HeartbeatReply, persist=False)], [Position(1, 2)])
+        self.assertEqual(
+            [message.match for _, message in sent(raft, m.HeartbeatReply, persist=False)], [Position(1, 2)]
+        )
 
     def test_an_offset_of_another_term_does_not_match(self):
         """If this failed, two logs with different records would count as equal."""
         raft = a_follower()
         append(raft, 2, Position(2, 1))
-        self.assertEqual([each.last_common for _, each in sent(raft, m.AppendReject)], [Position(1, 2)])
+        self.assertEqual([message.last_common for _, message in sent(raft, m.AppendReject)], [Position(1, 2)])
 
     def test_only_verified_entries_count(self):
         """If this failed, a follower would commit or acknowledge the tail of an earlier leader."""
@@ -69,7 +71,7 @@ class FollowerTests(SynchronousTestCase):
         self.assertEqual(raft.commit, START)
         append(raft, 2, Position(1, 1), commit=Position(2, 1))
         raft.step(N2, m.Heartbeat(2, START, 1))
-        self.assertEqual([raft.commit, *(each.match for _, each in drain(raft))], [Position(1, 1)] * 3)
+        self.assertEqual([raft.commit, *(message.match for _, message in drain(raft))], [Position(1, 1)] * 3)
 
     def test_a_truncation_lowers_what_is_on_disk(self):
         """If this failed, a follower would acknowledge entries that it has cut off."""
@@ -98,28 +100,28 @@ class FollowerTests(SynchronousTestCase):
 
     def test_runs_that_do_not_continue_the_log(self):
         """If this failed, a follower would store a gap, or a term without its marker."""
-        here = Position(2, 5)
+        position = Position(2, 5)
         for entry in (
             data(Position(2, 6)),
             data(Position(1, 5)),
             data(Position(3, 5)),
-            mark(2, here),
-            data(here)._replace(end=here),
+            mark(2, position),
+            data(position)._replace(end=position),
         ):
-            self.assertRaises(InvalidBatch, entries_of, Run((entry.data,), entry.end, len(entry.data)), here)
+            self.assertRaises(InvalidBatch, entries_of, Run((entry.data,), entry.end, len(entry.data)), position)
 
     def test_pending_entries_of_two_terms(self):
         """If this failed, entries that are not written yet would match in the wrong term."""
         raft = a_follower()
         append(raft, 2, raft.end(), data(Position(1, 2)), mark(2, Position(1, 3)), data(Position(2, 3)))
         append(raft, 3, Position(1, 4))
-        self.assertEqual([each.last_common for _, each in sent(raft, m.AppendReject)], [Position(1, 3)])
+        self.assertEqual([message.last_common for _, message in sent(raft, m.AppendReject)], [Position(1, 3)])
 
     def test_a_repeated_append_is_acknowledged(self):
         """If this failed, a leader whose acknowledgement was lost would wait for a timeout."""
         raft = a_follower()
         append(raft, 1, Position(1, 1), data(Position(1, 1)))
-        self.assertEqual([each.match for _, each in sent(raft, m.AppendReply)], [Position(1, 2)])
+        self.assertEqual([message.match for _, message in sent(raft, m.AppendReply)], [Position(1, 2)])
 
     def test_a_late_start_record(self):
         """If this failed, a start record from before the log's own start would delete committed records."""
@@ -169,7 +171,7 @@ class FollowerTests(SynchronousTestCase):
         kept, dropped = data(Position(1, 2)), data(Position(1, 3))
         append(raft, 1, raft.end(), dropped._replace(data=kept.data + dropped.data))
         append(raft, 2, kept.end, marker := mark(2, kept.end))
-        self.assertEqual([each.data for each in raft.ready().entries], [kept.data, marker.data])
+        self.assertEqual([entry.data for entry in raft.ready().entries], [kept.data, marker.data])
 
     def test_impossible_states_are_noticed(self):
         """If this failed, the checks of the simulator and of the fast path would pass anything."""
@@ -245,7 +247,7 @@ class LeaderTests(SynchronousTestCase):
         raft.persisted(end)
         self.assertEqual(sent(raft, m.TimeoutNow), [(N2, m.TimeoutNow(1))])
 
-    def test_stepping_down_for_an_heir(self):
+    def test_stepping_down_for_a_successor(self):
         """If this failed, an unfit leader would keep leading, or leave its group to a timeout."""
         raft = a_serving_leader()
         raft.step_down_for(N3)
@@ -255,7 +257,9 @@ class LeaderTests(SynchronousTestCase):
         """If this failed, a follower would be told a commit beyond its log."""
         raft = a_serving_leader()
         raft.beat_soon()
-        self.assertEqual({to: each.commit for to, each in sent(raft, m.Heartbeat)}, {N2: Position(1, 0), N3: START})
+        self.assertEqual(
+            {to: message.commit for to, message in sent(raft, m.Heartbeat)}, {N2: Position(1, 0), N3: START}
+        )
 
     def test_only_committed_entries_are_paced(self):
         """If this failed, a new replica would stall its leader, or the pacing would delay producers."""
@@ -266,20 +270,20 @@ class LeaderTests(SynchronousTestCase):
             budget = Mock(allows=Mock(return_value=allowed), is_queue_full=lambda _follower: False)
             self.assertEqual(
                 (
-                    [to for to, each in raft.ready(budget=budget).messages if isinstance(each, m.Append)],
+                    [to for to, message in raft.ready(budget=budget).messages if isinstance(message, m.Append)],
                     budget.spend.called,
                 ),
                 (receivers, allowed),
             )
 
     def test_nothing_is_added_to_a_full_queue(self):
-        """If this failed, an append would be dropped, and all that follow it would cross the link in vain."""
+        """If this failed, an append would be dropped, and all that follow it would cross the link needlessly."""
         for full, receivers in ((N3, [N2]), (None, [N2, N3])):
             raft = a_serving_leader()
             raft.step(N3, m.AppendReply(1, Position(1, 0), 0))
             propose(raft)
             budget = Mock(is_queue_full=lambda follower, full=full: follower == full)
-            appends = [to for to, each in raft.ready(budget=budget).messages if isinstance(each, m.Append)]
+            appends = [to for to, message in raft.ready(budget=budget).messages if isinstance(message, m.Append)]
             self.assertEqual(appends, receivers)
 
     def test_late_events_change_nothing(self):

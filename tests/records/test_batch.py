@@ -44,10 +44,10 @@ class BatchTests(SynchronousTestCase):
     def test_round_trip_and_parity(self, pairs: list[tuple[bytes | None, bytes | None]], codec: int) -> None:
         """If this failed, keys or values would change between producer and consumer, for some codec."""
         batch = build_batch([(k, v, (("h", b"x"),), 5 + i) for i, (k, v) in enumerate(pairs)], codec=codec)
-        self.assertEqual([(r.key, r.value) for r in read_records(batch)], pairs)
-        theirs = list(DefaultRecordBatch(bytes(batch)))
+        self.assertEqual([(record.key, record.value) for record in read_records(batch)], pairs)
+        reference = list(DefaultRecordBatch(bytes(batch)))
         self.assertEqual(
-            [(r.key, r.value, r.timestamp) for r in theirs], [(k, v, 5 + i) for i, (k, v) in enumerate(pairs)]
+            [(r.key, r.value, r.timestamp) for r in reference], [(k, v, 5 + i) for i, (k, v) in enumerate(pairs)]
         )
 
     @in_tier("gate")
@@ -99,13 +99,13 @@ class BatchTests(SynchronousTestCase):
     def test_too_many_records(self) -> None:
         """If this failed, a publish of a kilobyte to a compacted topic would stop the node for many seconds."""
         small, large = (build_batch([(None, bytes(size), (), 5)]) for size in (100, MAX_RECORDS))
-        for good, most in ((small, PER_BYTE * len(small)), (large, MAX_RECORDS)):
-            for count in (most, most + 1):
+        for good, maximum in ((small, PER_BYTE * len(small)), (large, MAX_RECORDS)):
+            for count in (maximum, maximum + 1):
                 header = read_header(good)._replace(count=count, last_offset_delta=count - 1)
                 batch = bytearray(HEADER.pack(*header)) + good[HEADER_SIZE:]
                 batch[CRC_FROM - 4 : CRC_FROM] = crc32c(bytes(batch[CRC_FROM:])).to_bytes(4, "big")
-                self.assertEqual(plain_batch(memoryview(batch), 1 << 20, 0, 9) is not None, count == most)
-                if count == most:
+                self.assertEqual(plain_batch(memoryview(batch), 1 << 20, 0, 9) is not None, count == maximum)
+                if count == maximum:
                     self.assertEqual(check_produced(batch, max_bytes=1 << 20).count, count)
                     continue
                 with self.assertRaises(RefusedBatch) as caught:
@@ -146,11 +146,11 @@ class BatchTests(SynchronousTestCase):
         )
         for offset, batch in ((5, before), (8, change), (9, after)):
             stamp(batch, offset, 2)
-        given = b"".join(map(bytes, control.without_voters(b"".join((before, change, after)))))
-        seen = [(h.base_offset, h.end_offset, h.leader_epoch, h.count, h.is_control) for _at, h in walk(given)]
+        filtered = b"".join(map(bytes, control.without_voters(b"".join((before, change, after)))))
+        seen = [(h.base_offset, h.end_offset, h.leader_epoch, h.count, h.is_control) for _at, h in walk(filtered)]
         self.assertEqual(seen, [(5, 8, 2, 3, False), (8, 9, 2, 0, False), (9, 10, 2, 1, False)])
-        self.assertTrue(all(crc_ok(given, at) for at, _h in walk(given)))
-        self.assertEqual([control.is_voters_placeholder(h) for _at, h in walk(given)], [False, True, False])
+        self.assertTrue(all(crc_ok(filtered, position) for position, _h in walk(filtered)))
+        self.assertEqual([control.is_voters_placeholder(h) for _at, h in walk(filtered)], [False, True, False])
         self.assertEqual(control.without_voters(bytes(before)), [before])
 
     def changed(self, **fields):
@@ -200,9 +200,10 @@ class BatchTests(SynchronousTestCase):
     def test_the_newest_timestamp(self):
         """If this failed, retention would go by an understated timestamp, or by a delete horizon."""
         headers = (
-            read_header(self.changed(base_timestamp=9, attributes=each)) for each in (0, HORIZON, LOG_APPEND_TIME)
+            read_header(self.changed(base_timestamp=9, attributes=attributes))
+            for attributes in (0, HORIZON, LOG_APPEND_TIME)
         )
-        self.assertEqual([each.newest_ms for each in headers], [9, 6, 6])
+        self.assertEqual([header.newest_ms for header in headers], [9, 6, 6])
 
     def test_transaction_markers(self):
         """If this failed, an abort or an unknown control record would be taken for a commit."""

@@ -25,17 +25,24 @@ TIER = "quick"
 NOW = 10_000
 
 
-def batch(*pairs: tuple[bytes | None, bytes | None], base: int = 0, codec: int = 0, **more: int) -> bytearray:
+def batch(*pairs: tuple[bytes | None, bytes | None], base: int = 0, codec: int = 0, **options: int) -> bytearray:
     """One record a pair, at times 1000, 1001 …, stamped at `base` in term 3."""
     built = build_batch(
-        [(key, value, (("h", b"1"),), 1000 + i) for i, (key, value) in enumerate(pairs)], codec=codec, **more
+        [(key, value, (("h", b"1"),), 1000 + i) for i, (key, value) in enumerate(pairs)], codec=codec, **options
     )
     stamp(built, base, 3)
     return built
 
 
-def run(data: bytes | bytearray, latest: dict[bytes, int], **more: int | bool) -> bytes | bytearray | None:
-    settings = {"below": 1 << 40, "settled": 1 << 40, "now_ms": NOW, "delete_after_ms": 500, "needed": False, **more}
+def run(data: bytes | bytearray, latest: dict[bytes, int], **overrides: int | bool) -> bytes | bytearray | None:
+    settings = {
+        "below": 1 << 40,
+        "settled": 1 << 40,
+        "now_ms": NOW,
+        "delete_after_ms": 500,
+        "needed": False,
+        **overrides,
+    }
     known = {key_or_digest(key): offset for key, offset in latest.items()}
     return compact_batch(data, read_header(data), known.get, **settings)  # type: ignore[arg-type,return-value]
 
@@ -49,12 +56,12 @@ class BatchTests(SynchronousTestCase):
     """One batch."""
 
     def test_nothing_to_take_out(self) -> None:
-        """Broken: batches are written anew for nothing, and replicas differ without a reason."""
+        """If this fails, batches are written again needlessly, and replicas differ without a reason."""
         data = batch((b"a", b"1"), (b"b", b"2"))
         self.assertIs(run(data, {b"a": 0, b"b": 1}), data)
 
     def test_replaced_records_go(self) -> None:
-        """Broken: an old value is served, or an offset, time, header or the batch's width changes."""
+        """If this fails, an old value is served, or an offset, time, header or the batch's width changes."""
         for codec in range(5):
             data = batch((b"a", b"1"), (b"b", b"2"), (b"a", b"3"), base=40, codec=codec)
             kept = run(data, {b"a": 42, b"b": 50})
@@ -63,7 +70,7 @@ class BatchTests(SynchronousTestCase):
             self.assertEqual((*after[:3:2], after.width, after.codec), (*before[:3:2], 3, codec))
 
     def test_an_emptied_batch(self) -> None:
-        """Broken: a producer is forgotten and its retry taken twice; or fillers never come together."""
+        """If this fails, a producer is forgotten and its retry taken twice; or fillers never come together."""
         data = batch((b"a", b"1"), base=7, producer_id=9, producer_epoch=1, base_sequence=5)
         self.assertIsNone(run(data, {b"a": 99}))
         kept = run(data, {b"a": 99}, needed=True)
@@ -75,15 +82,15 @@ class BatchTests(SynchronousTestCase):
         )
         self.assertFalse(is_filler(header))
 
-    def test_what_the_map_does_not_reach_is_kept(self) -> None:
-        """Broken: records are dropped because of a map that was full before their successors."""
+    def test_records_beyond_the_map_are_kept(self) -> None:
+        """If this fails, records are dropped because of a map that was full before their successors."""
         data = batch((b"a", b"1"), (b"a", b"2"), base=10)
-        self.assertEqual([r.offset for r in records(run(data, {b"a": 11}, below=11))], [11])
+        self.assertEqual([record.offset for record in records(run(data, {b"a": 11}, below=11))], [11])
         self.assertIs(run(data, {b"a": 9}, below=10), data)
 
     def test_records_without_keys_go(self) -> None:
-        """Broken: a topic that is compacted since today keeps what can never be replaced."""
-        self.assertEqual([r.key for r in records(run(batch((None, b"x"), (b"a", b"1")), {b"a": 1}))], [b"a"])
+        """If this fails, a topic that is compacted since today keeps what can never be replaced."""
+        self.assertEqual([record.key for record in records(run(batch((None, b"x"), (b"a", b"1")), {b"a": 1}))], [b"a"])
 
     def test_keys_and_values_that_are_easily_confused(self):
         """If this failed, compaction would take an empty key or value for none, or two long keys for one."""
@@ -110,14 +117,14 @@ class TombstoneTests(SynchronousTestCase):
     """Keys without values."""
 
     def test_the_longest_retention(self) -> None:
-        """Broken: a topic that keeps its tombstones for ever cannot be compacted."""
+        """If this fails, a topic that keeps its tombstones indefinitely cannot be compacted."""
         data = batch((b"a", None))
         kept = run(data, {b"a": 0}, delete_after_ms=(1 << 63) - 1)
         self.assertEqual(records(kept), records(data))
         self.assertIs(run(kept, {b"a": 0}, now_ms=1 << 61), kept)
 
     def test_a_later_horizon(self) -> None:
-        """Broken: a mirror changes a record, shortens a tombstone's life, or rewrites batches for nothing."""
+        """If this fails, a mirror changes a record, shortens a tombstone's life, or rewrites batches needlessly."""
         for codec in range(5):
             data = batch((b"a", None), (b"b", b"1"), codec=codec)
             marked = run(data, {})
@@ -128,7 +135,8 @@ class TombstoneTests(SynchronousTestCase):
                 self.assertIsNone(with_later_horizon(unchanged, read_header(unchanged), horizon_ms))
 
     def test_a_life(self) -> None:
-        """Broken: a deletion is gone before readers saw it, or stays for ever; or other records' times change."""
+        """If this fails, a deletion is gone before readers saw it, or stays indefinitely;
+        or other records' times change."""
         data = batch((b"a", None), (b"b", b"2"))
         first = run(data, {b"a": 0, b"b": 1})
         header = read_header(first or b"")
@@ -139,7 +147,7 @@ class TombstoneTests(SynchronousTestCase):
         kept = run(first, {b"a": 0, b"b": 1}, now_ms=NOW + 500, settled=0)
         self.assertIs(kept, first, "a replica may have an older record of that key yet")
         last = run(first, {b"a": 0, b"b": 1}, now_ms=NOW + 500)
-        self.assertEqual([r.key for r in records(last)], [b"b"])
+        self.assertEqual([record.key for record in records(last)], [b"b"])
         self.assertEqual(records(last), read_records(data)[1:])
 
     def test_a_bound_inside_a_batch(self):
@@ -148,7 +156,7 @@ class TombstoneTests(SynchronousTestCase):
         for bound in ("below", "settled"):
             kept = run(marked, {}, now_ms=NOW + 500, **{bound: 1})
             self.assertEqual(
-                ([each.key for each in records(kept)], read_header(kept).base_timestamp), ([b"b"], NOW + 500)
+                ([record.key for record in records(kept)], read_header(kept).base_timestamp), ([b"b"], NOW + 500)
             )
 
 
@@ -156,7 +164,7 @@ class FillerTests(SynchronousTestCase):
     """Batches that only cover offsets."""
 
     def test_rest(self) -> None:
-        """Broken: a follower that has half of what became one filler cannot go on."""
+        """If this fails, a follower that has half of what became one filler cannot continue."""
         header = read_header(filler_from(read_header(filler_batch(10, 20, 3)), 15))
         self.assertEqual((header.base_offset, header.end_offset, header.leader_epoch, header.count), (15, 20, 3, 0))
         self.assertTrue(is_filler(header) and crc_ok(filler_batch(10, 20, 3)))
@@ -178,17 +186,17 @@ class PropertyTests(SynchronousTestCase):
         st.integers(0, 4),
         st.integers(0, 9),
     )
-    def test_what_is_kept_is_as_it_was(self, pairs: list[tuple[bytes, bytes | None]], codec: int, cut: int) -> None:
-        """Broken: some record comes out changed, or the wrong one is kept."""
+    def test_kept_records_are_unchanged(self, pairs: list[tuple[bytes, bytes | None]], codec: int, cut: int) -> None:
+        """If this fails, some record comes out changed, or the wrong one is kept."""
         data = batch(*pairs, base=100, codec=codec)
         latest = {key: 100 + i if 100 + i >= 100 + cut else 1000 for i, (key, _) in enumerate(pairs)}
         kept = run(data, latest)
-        wanted = [r for r in read_records(data) if latest[r.key or b""] <= r.offset]
-        self.assertEqual(records(kept) if kept is not None else [], wanted)
+        expected = [record for record in read_records(data) if latest[record.key or b""] <= record.offset]
+        self.assertEqual(records(kept) if kept is not None else [], expected)
 
     @given(st.binary(max_size=200), st.integers(0, 300))
     def test_damage(self, junk: bytes, at: int) -> None:
-        """Broken: a damaged batch stops compaction with something else than InvalidBatch, or for ever."""
+        """If this fails, a damaged batch stops compaction with something else than InvalidBatch, or indefinitely."""
         data = batch((b"a" * 50, b"1" * 50), (b"b" * 50, b"2" * 50))
         data[61 + at % 200 : 61 + at % 200 + len(junk)] = junk
         try:

@@ -26,7 +26,7 @@ class CommitTests(SynchronousTestCase):
         subsets = [each for size in range(4) for each in combinations(range(FIRST + 1, END), size)]
         for others, target, may_keep in product(subsets, range(LOG_END + 1), (True, False)):
             unfinished = [FIRST, *others]
-            retries = [CommittedRetry(each, 1, 2, 3) for each in unfinished]
+            retries = [CommittedRetry(offset, 1, 2, 3) for offset in unfinished]
             committed = FIRST, metadata_of(unfinished, END) + encode_retries(FIRST, retries, 1000)
             before, tail = {*unfinished, *range(END, LOG_END)}, set(range(target, LOG_END))
             self.assertEqual(remaining(*committed), before)
@@ -35,7 +35,7 @@ class CommitTests(SynchronousTestCase):
             after = remaining(plan.offset, plan.metadata)
             self.assertEqual(after, tail & before if keeps else tail)
             self.assertEqual(plan[1:4], (len(before - after), len(after - before), len(tail - after)))
-            kept_retries = [each for each in retries if keeps and each.offset >= target]
+            kept_retries = [retry for retry in retries if keeps and retry.offset >= target]
             self.assertEqual(decode_retries(plan.offset, plan.metadata), kept_retries)
 
     def test_other_metadata(self):

@@ -21,8 +21,10 @@ class ErrorFilterTests(SynchronousTestCase):
         """If this failed, a line that is copied from `nebula job list` would select no jobs, or other ones."""
         for error in ERRORS:
             for line in table([{"error": error_pattern(error)}, {"error": first_line(error)}])[1:]:
-                for wanted in (line, "=" + line):
-                    self.assertEqual([each for each in ERRORS if matches_error(wanted, each)], [error], wanted)
+                for pattern in (line, "=" + line):
+                    self.assertEqual(
+                        [exception for exception in ERRORS if matches_error(pattern, exception)], [error], pattern
+                    )
 
     def test_numbers_beside_escapes_must_match(self):
         """If this failed, discarding the jobs with one status would discard those with another."""

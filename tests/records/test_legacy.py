@@ -23,7 +23,7 @@ def message(offset, magic, value=b"v", attributes=0, time=5):
 
 def converted(data):
     batches = in_format_v2(memoryview(data))
-    return [record[:4] for at, _header in walk(batches) for record in read_records(batches, at)]
+    return [record[:4] for position, _header in walk(batches) for record in read_records(batches, position)]
 
 
 class ConversionTests(SynchronousTestCase):

@@ -53,8 +53,11 @@ class LineTests(SynchronousTestCase):
 
     def test_timestamps_are_exact(self) -> None:
         """If this failed, a time would be off by a millisecond because it went through a float."""
-        for source, wanted in (('"2004-01-10T13:37:04.001Z"', 1073741824001), ("9007199254740993.0", 9007199254740993)):
-            self.assertEqual(parsed(f'{{"value": 1, "timestamp": {source}}}').timestamp_ms, wanted)
+        for source, expected in (
+            ('"2004-01-10T13:37:04.001Z"', 1073741824001),
+            ("9007199254740993.0", 9007199254740993),
+        ):
+            self.assertEqual(parsed(f'{{"value": 1, "timestamp": {source}}}').timestamp_ms, expected)
 
     def test_invalid_lines(self) -> None:
         """If this failed, a part of an ambiguous line would be dropped silently,
@@ -81,8 +84,8 @@ class LineTests(SynchronousTestCase):
             ("timestamp", 0, -2, 0.5, 1 << 62),
         ):
             self.assertIn(field, parsed(json.dumps({"value": 1, field: valid})).fields)
-            for each in invalid:
-                self.assertRaises(ValueError, parsed, json.dumps({"value": 1, field: each}))
+            for value in invalid:
+                self.assertRaises(ValueError, parsed, json.dumps({"value": 1, field: value}))
 
 
 class JsonTextTests(SynchronousTestCase):
@@ -92,8 +95,8 @@ class JsonTextTests(SynchronousTestCase):
         self.assertEqual(dumps(loads(text)), text)
         self.assertEqual([name for name, _source in members(text)], ["a", "b"])
 
-    def test_what_fits_a_double(self) -> None:
+    def test_numbers_that_fit_a_double(self) -> None:
         """If this failed, ordinary floats would become text in a table, or long decimals would be rounded."""
         fitting = ["0.1", "1.10", "1E2", "0.10000000000000001", "0.30000000000000004", "5e-324", "0.0"]
         rounded = ["99999999999999.99", "1.123456789012345678", "1e400", "1e-400", "1e" + "9" * 30]
-        self.assertEqual([each for each in fitting + rounded if fits_double(each)], fitting)
+        self.assertEqual([value for value in fitting + rounded if fits_double(value)], fitting)

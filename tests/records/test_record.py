@@ -43,5 +43,5 @@ class RecordTests(SynchronousTestCase):
         """If this failed, a lookup by time would use the producer's timestamps, or fail at an invalid batch."""
         rows = [(b"k", b"v", (), 5), (b"k", b"v", (), 9)]
         appended = compress_batch(build_batch(rows, attributes=LOG_APPEND_TIME), 1)
-        self.assertEqual([each[:2] for each in timed_records(appended)], [(0, 9), (1, 9)])
-        self.assertEqual([each[:2] for each in timed_records(build_batch(rows)[:-2])], [(0, 9)])
+        self.assertEqual([record[:2] for record in timed_records(appended)], [(0, 9), (1, 9)])
+        self.assertEqual([record[:2] for record in timed_records(build_batch(rows)[:-2])], [(0, 9)])

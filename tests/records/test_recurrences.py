@@ -101,7 +101,7 @@ class RuleTests(SynchronousTestCase):
     def test_occurrence_ids_differ(self):
         """If this failed, an occurrence would be skipped because another one was delivered."""
         rows = product("tu", (b"a", b"b"), (SECOND, MINUTE), (START, START + 1))
-        self.assertEqual(len({occurrence_id(*each) for each in rows}), 16)
+        self.assertEqual(len({occurrence_id(*row) for row in rows}), 16)
 
 
 class ProgressTests(SynchronousTestCase):
@@ -125,10 +125,10 @@ class ProgressTests(SynchronousTestCase):
             (None, False, [None, progress(1)]),
             (None, True, [declared(), progress(1), CANCELLATION, (PROGRESS + b"a", None, [])]),
         ):
-            found = history(*rows).recurrences
-            current = found.progress(b"a")
+            recurrences = history(*rows).recurrences
+            current = recurrences.progress(b"a")
             self.assertEqual(
-                (current and (current.next_ms - START) / 1000, not found.unsaved), (seconds, is_saved), rows
+                (current and (current.next_ms - START) / 1000, not recurrences.unsaved), (seconds, is_saved), rows
             )
 
 
@@ -142,7 +142,9 @@ class CopyTests(SynchronousTestCase):
         self.assertEqual((after.corrections(present).notes("t"), after.losses("t")), ([], []))
         self.assertTrue(all(key.startswith(RECOVERED) and value == b"v" for key, value, _headers in again))
         times = [int(dict(headers)[DUE]) for _key, _value, headers in again]
-        return [(each - START) / 1000 for each in (*times, *(each.next_ms for each in after.recurring().values()))]
+        return [
+            (time_ms - START) / 1000 for time_ms in (*times, *(each.next_ms for each in after.recurring().values()))
+        ]
 
     def test_occurrences_that_the_target_has(self):
         """If this failed, a promotion would repeat occurrences, or skip those of another rule or partition."""

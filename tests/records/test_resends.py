@@ -30,27 +30,27 @@ class ProgressTests(SynchronousTestCase):
 
         progress = ResendProgress(*self.commit, group, jobs)
         unread = list(enumerate(self.letters))[progress.start :]
-        selected = [at for at, letter in unread if progress.select(at, headers(*letter))]
+        selected = [offset for offset, letter in unread if progress.select(offset, headers(*letter))]
         sent = selected[:limit]
         self.commit = progress.to_commit(len(self.letters) if sent == selected else sent[-1] + 1)
-        self.assertEqual(sent, [at for at in self.left() if is_wanted(*self.letters[at])][:limit])
+        self.assertEqual(sent, [offset for offset in self.left() if is_wanted(*self.letters[offset])][:limit])
         self.sent.update(sent)
 
     def left(self):
-        return [at for at in range(len(self.letters)) if at not in self.sent]
+        return [index for index in range(len(self.letters)) if index not in self.sent]
 
     def test_each_letter_once_in_any_order_of_resends(self):
         """If this failed, a resend of some letters would skip or repeat others, or their count be wrong."""
         columns = ("a", "b", ""), range(4), ("HTTP 404", "HTTP 503", "é ~@1")
-        for dice in map(random.Random, range(100)):
+        for rng in map(random.Random, range(100)):
             self.letters, self.sent, self.commit = [], set(), (0, "")
             for _ in range(12):
-                self.letters += [tuple(map(dice.choice, columns)) for _ in range(dice.randrange(5))]
-                self.resend(dice.choice("ab"), dice.choice((1, 2, None)), dice.choice(SELECTIONS))
-                self.resend(dice.choice(("a", "b", "", None)), dice.choice((1, 2, None)))
+                self.letters += [tuple(map(rng.choice, columns)) for _ in range(rng.randrange(5))]
+                self.resend(rng.choice("ab"), rng.choice((1, 2, None)), rng.choice(SELECTIONS))
+                self.resend(rng.choice(("a", "b", "", None)), rng.choice((1, 2, None)))
                 progress = ResendProgress(*self.commit)
-                later = [(at, headers(*self.letters[at])) for at in range(progress.start, len(self.letters))]
-                left = [at for at, each in later if not progress.was_resent(at, failure_of(each), each)]
+                later = [(index, headers(*self.letters[index])) for index in range(progress.start, len(self.letters))]
+                left = [offset for offset, each in later if not progress.was_resent(offset, failure_of(each), each)]
                 self.assertEqual(left, self.left())
             self.resend(None)
             self.assertEqual(self.commit, (len(self.letters), ""))
@@ -58,7 +58,7 @@ class ProgressTests(SynchronousTestCase):
     def test_the_metadata_is_bounded(self):
         """If this failed, letters would be sent whose progress cannot be committed, and so be sent again."""
         self.letters, self.sent, self.commit = [("a", offset, "") for offset in range(301)], set(), (0, "")
-        first, last = (JobSelection.parse([f"t-0@{at + n}" for n in range(100)], None) for at in (1, 101))
+        first, last = (JobSelection.parse([f"t-0@{offset + n}" for n in range(100)], None) for offset in (1, 101))
         self.assertTrue(ResendProgress(*self.commit, "a", first).has_space)
         self.resend("a", None, first)
         self.assertEqual(

@@ -77,12 +77,14 @@ class FormatTests(SynchronousTestCase):
         expected = [(b"a", 10**12), (b"b", INVALID), (b"c", CANCELLED)]
         for batches in ([build_batch(rows, codec=1)], [build_batch([row]) for row in rows]):
             self.assertEqual(
-                [row[1:] for each in batches for row in due_times(memoryview(each), read_header(each))], expected
+                [row[1:] for batch in batches for row in due_times(memoryview(batch), read_header(batch))], expected
             )
 
     def test_delivery_ids_differ(self):
         """If this failed, a schedule would be removed because another one was delivered."""
-        self.assertEqual(len({delivery_id(*each) for each in product("tu", (b"a", b"b"), (0, 1), (DUE, DUE + 1))}), 16)
+        self.assertEqual(
+            len({delivery_id(*parts) for parts in product("tu", (b"a", b"b"), (0, 1), (DUE, DUE + 1))}), 16
+        )
 
     def test_only_the_prefix_makes_a_schedule_topic(self):
         """If this failed, a topic with a similar name would get the ACLs of another, and be deleted with it."""
@@ -93,9 +95,9 @@ class FormatTests(SynchronousTestCase):
 class HistoryTests(SynchronousTestCase):
     def test_a_pending_schedule_that_the_target_has(self):
         """If this failed, a record would be delivered twice after a failover, or never."""
-        found = history(scheduled(b"a"), scheduled(b"b", DUE + 5), scheduled(b"c"), (b"c", None, []))
-        self.assertEqual(found.corrections({delivery_id("t", b"a", 0, DUE)})[:2], ([b"a"], {}))
-        self.assertEqual((found.search_from_ms(), history().search_from_ms()), (DUE - CLOCK_MARGIN_MS, None))
+        replayed = history(scheduled(b"a"), scheduled(b"b", DUE + 5), scheduled(b"c"), (b"c", None, []))
+        self.assertEqual(replayed.corrections({delivery_id("t", b"a", 0, DUE)})[:2], ([b"a"], {}))
+        self.assertEqual((replayed.search_from_ms(), history().search_from_ms()), (DUE - CLOCK_MARGIN_MS, None))
 
     def test_deliveries_beyond_the_copy(self):
         """If this failed, a record that neither copy has would be lost, or a copied one repeated."""
@@ -107,9 +109,9 @@ class HistoryTests(SynchronousTestCase):
             (receipt(2, 2, {0: 11, 1: 11}, "deleted"), []),
             (receipt(2, 2, {0: 11, 1: 11}, "restored", "restored"), [0, 1]),
         ):
-            found = history(scheduled(b"a"), scheduled(b"b"), delivered(b"a"), delivered(b"b", 1), last)
+            replayed = history(scheduled(b"a"), scheduled(b"b"), delivered(b"a"), delivered(b"b", 1), last)
             self.assertEqual(
-                (list(found.corrections(())[1]), found.losses("t"), found.search_from_ms() is None),
+                (list(replayed.corrections(())[1]), replayed.losses("t"), replayed.search_from_ms() is None),
                 (again, [], not again),
                 last,
             )
@@ -124,9 +126,9 @@ class HistoryTests(SynchronousTestCase):
 
     def test_losses_are_reported(self):
         """If this failed, a restore would be called complete although scheduled records are lost."""
-        found = history(None, delivered(b"a"), receipt(0, 2, {0: 11, 1: 4}))
-        self.assertIn("'a'; up to 1 with unknown IDs", found.losses("t")[0])
-        self.assertEqual(found.confirmed_ends, {1: 4})
+        replayed = history(None, delivered(b"a"), receipt(0, 2, {0: 11, 1: 4}))
+        self.assertIn("'a'; up to 1 with unknown IDs", replayed.losses("t")[0])
+        self.assertEqual(replayed.confirmed_ends, {1: 4})
         self.assertEqual(history(None, delivered(b"a"), receipt(0, 2, {0: 10})).losses("t"), [])
         self.assertEqual([TargetCopy.decode(text) for text in (COPY.encode(), "{}")], [COPY, None])
 
@@ -134,10 +136,12 @@ class HistoryTests(SynchronousTestCase):
         """If this failed, a later receipt would confirm an earlier delivery, or outdated ends be trusted."""
         first = scheduled(b"a"), delivered(b"a"), receipt(1, 1, {0: 11, 1: 4}), scheduled(b"b"), delivered(b"b")
         for target, again, ends in ("target", [0], {0: 2, 1: 4}), ("restored", [], {0: 2}):
-            found = history(*first, receipt(4, 1, {0: 2}, target, "other schedules"))
-            self.assertEqual((list(found.corrections(())[1]), found.confirmed_ends), (again, ends))
+            replayed = history(*first, receipt(4, 1, {0: 2}, target, "other schedules"))
+            self.assertEqual((list(replayed.corrections(())[1]), replayed.confirmed_ends), (again, ends))
 
     def test_a_reused_schedule_id(self):
         """If this failed, the delivery of an earlier schedule would cancel the one that has replaced it."""
-        found = history(scheduled(b"a"), scheduled(b"a"))
-        self.assertEqual([found.corrections({delivery_id("t", b"a", at, DUE)})[0] for at in (0, 1)], [[], [b"a"]])
+        replayed = history(scheduled(b"a"), scheduled(b"a"))
+        self.assertEqual(
+            [replayed.corrections({delivery_id("t", b"a", offset, DUE)})[0] for offset in (0, 1)], [[], [b"a"]]
+        )

@@ -28,7 +28,7 @@ TIER = "quick"
 class MetadataTests(SynchronousTestCase):
     def test_round_trips_and_refusals(self):
         """If this failed, a restore would rely on an object that is corrupt or of a newer format."""
-        for each in (
+        for snapshot in (
             PositionsSnapshot({("group", "g", 1): (7, "text")}, {"g": {"a": "b"}}, 5),
             RegistrySnapshot("ab", 1, 2, b"x\ny"),
             PartitionDescription(
@@ -42,10 +42,10 @@ class MetadataTests(SynchronousTestCase):
                 revision=6,
             ),
         ):
-            data = each.encode()
-            self.assertEqual(astuple(each.decode(data)), astuple(each))
+            data = snapshot.encode()
+            self.assertEqual(astuple(snapshot.decode(data)), astuple(snapshot))
             for invalid in (data[:-1], data.replace(b'"format": 1', b'"format": 2'), b'{"format": 1}'):
-                self.assertRaises(DecodeError, each.decode, invalid)
+                self.assertRaises(DecodeError, snapshot.decode, invalid)
 
     def test_names_carry_times_and_ends(self):
         """If this failed, a deleted topic's objects would be removed early, or lost records go unreported."""
@@ -60,8 +60,8 @@ class MetadataTests(SynchronousTestCase):
         tail, size = data[-FOOTER_BYTES:], len(data)
         self.assertEqual(
             [
-                is_footer(*each)
-                for each in ((tail, size), (tail, size - 1), (tail[1:], size), (bytes(FOOTER_BYTES), FOOTER_BYTES))
+                is_footer(*arguments)
+                for arguments in ((tail, size), (tail, size - 1), (tail[1:], size), (bytes(FOOTER_BYTES), FOOTER_BYTES))
             ],
             [True, False, False, False],
         )

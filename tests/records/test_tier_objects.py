@@ -47,9 +47,11 @@ class Objects(unittest.SynchronousTestCase):
             rng = random.Random(seed)
             stored = list(batches(rng, 120))
             headers = [next(walk(batch))[1] for batch in stored]
-            tier_object = TierObject(*written(b"".join(stored[at : at + 17]) for at in range(0, 120, 17)))
+            tier_object = TierObject(*written(b"".join(stored[index : index + 17]) for index in range(0, 120, 17)))
             end = headers[-1].end_offset
-            records = [r for b, h in zip(stored, headers, strict=True) if not h.is_control for r in read_records(b)]
+            records = [
+                record for b, h in zip(stored, headers, strict=True) if not h.is_control for record in read_records(b)
+            ]
             self.assertEqual(tier_object.name[:3], (end, 100, max(record.timestamp for record in records)))
             for _ in range(100):
                 offset = rng.randrange(100, end)
@@ -62,10 +64,14 @@ class Objects(unittest.SynchronousTestCase):
                     if header.end_offset > offset:
                         expected += batch
                         expected_end = header.end_offset
-                found, found_end = tier_object.read(offset, max_bytes, below)
-                self.assertEqual((bytes(found), found_end), (expected, expected_end))
+                data, found_end = tier_object.read(offset, max_bytes, below)
+                self.assertEqual((bytes(data), found_end), (expected, expected_end))
                 time = rng.randrange(90, end + 60)
-                later = ((r.timestamp, r.offset) for r in records if r.timestamp >= time and r.offset >= offset)
+                later = (
+                    (record.timestamp, record.offset)
+                    for record in records
+                    if record.timestamp >= time and record.offset >= offset
+                )
                 self.assertEqual(tier_object.offset_for_time(time, offset), next(later, None))
 
     def test_aborted_transactions_that_overlap_a_read(self):
@@ -78,9 +84,11 @@ class Objects(unittest.SynchronousTestCase):
         """A changed, truncated or exchanged object would be served."""
         rng = random.Random(2)
         name, data = written(batches(rng, 10), [(1, 100, 101)])
-        for at in [*range(len(data) - 100, len(data)), *rng.sample(range(len(data)), 50)]:
-            self.assertRaises(DecodeError, TierObject, name, data[:at] + bytes([data[at] ^ 4]) + data[at + 1 :])
-            self.assertRaises(DecodeError, TierObject, name, data[:at])
+        for position in [*range(len(data) - 100, len(data)), *rng.sample(range(len(data)), 50)]:
+            self.assertRaises(
+                DecodeError, TierObject, name, data[:position] + bytes([data[position] ^ 4]) + data[position + 1 :]
+            )
+            self.assertRaises(DecodeError, TierObject, name, data[:position])
         self.assertRaises(DecodeError, TierObject, name, b"")
         self.assertRaises(DecodeError, TierObject, name, written(batches(rng, 10))[1])
 

@@ -42,14 +42,14 @@ class NodePort:
         return connection.getresponse()
 
     def __call__(self, method: str, path: str, body: Any = None, headers: dict[str, str] | None = None) -> Answered:
-        with self.begin(method, path, body, headers) as answer:
-            return Answered(answer.status, answer.read(), answer.headers)
+        with self.begin(method, path, body, headers) as response:
+            return Answered(response.status, response.read(), response.headers)
 
     def publish(self, topic: str, *rows: Any) -> Answered:
         return self("POST", f"/topics/{topic}/records", "\n".join(map(json.dumps, rows)).encode(), LINES)
 
-    def register(self, subject: str, schema: Any, **more: Any) -> Answered:
-        return self("POST", f"/subjects/{subject}/versions", {"schema": json.dumps(schema), **more})
+    def register(self, subject: str, schema: Any, **overrides: Any) -> Answered:
+        return self("POST", f"/subjects/{subject}/versions", {"schema": json.dumps(schema), **overrides})
 
 
 def events(stream: HTTPResponse) -> Iterator[tuple[str, Any]]:

@@ -10,7 +10,7 @@ def for_fastavro(parsed):
 def _without_defaults(schema):
     """A writer's defaults mean nothing to a reader, and fastavro refuses some that registries have taken."""
     if isinstance(schema, list):
-        return [_without_defaults(each) for each in schema]
+        return [_without_defaults(item) for item in schema]
     if isinstance(schema, dict):
-        return {name: _without_defaults(each) for name, each in schema.items() if name != "default"}
+        return {name: _without_defaults(item) for name, item in schema.items() if name != "default"}
     return schema

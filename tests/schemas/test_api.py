@@ -35,7 +35,7 @@ FOREIGN = [
 
 
 class ManualRegistry:
-    """A store, the topic that it has read, and somebody who has these `rights`, or all."""
+    """A store, the topic that it has read, and a user with these `rights`, or with all."""
 
     def __init__(self, log: Any = ()) -> None:
         self.store, self.log = SchemaStore(), list[SchemaRecord]()
@@ -44,7 +44,7 @@ class ManualRegistry:
 
     def _write(self, records: Any) -> None:
         self.log += records
-        assert all(self.store.apply(*each) for each in records)
+        assert all(self.store.apply(*record) for record in records)
 
     def may(self, operation: str, topic: str | None) -> bool:
         return self.rights is None or (operation, topic) in self.rights
@@ -59,29 +59,31 @@ class ManualRegistry:
             return do(*task)
 
         async def answer() -> Any:
-            method, _, place = line.partition(" ")
-            path, _, query = place.partition("?")
+            method, _, target = line.partition(" ")
+            path, _, query = target.partition("?")
             try:
                 request = RegistryRequest(method, path.split("/"), parse_qs(query), json.dumps(body))
                 call = request.handler(self.store, parse, self, request)
-                found = await call.answer()
+                response = await call.answer()
             except RegistryRefusal as refused:
                 self.said = str(refused)
                 return refused.number
             self._write(call.records)
-            return found
+            return response
 
         return SynchronousTestCase().successResultOf(Deferred.fromCoroutine(answer()))
 
-    def register(self, subject: str, said: Any, query: str = "", **more: Any) -> Any:
+    def register(self, subject: str, definition: Any, query: str = "", **overrides: Any) -> Any:
         """The id and the version, or the code of the refusal."""
-        found = self(f"POST subjects/{subject}/versions?{query}", {"schema": json.dumps(said), **more})
-        return found if isinstance(found, int) else (found["id"], found["version"])
+        response = self(f"POST subjects/{subject}/versions?{query}", {"schema": json.dumps(definition), **overrides})
+        return response if isinstance(response, int) else (response["id"], response["version"])
 
     def compacted(self) -> ManualRegistry:
-        """One that reads the topic after compaction has removed old records and tombstones."""
-        last = {key: at for at, (key, _value) in enumerate(self.log)}
-        return ManualRegistry([each for at, each in enumerate(self.log) if last[each[0]] == at and each[1] is not None])
+        """Return a registry that reads the topic after compaction has removed old records and tombstones."""
+        last = {key: index for index, (key, _value) in enumerate(self.log)}
+        return ManualRegistry(
+            [entry for index, entry in enumerate(self.log) if last[entry[0]] == index and entry[1] is not None]
+        )
 
 
 class ApiTests(SynchronousTestCase):
@@ -98,11 +100,11 @@ class ApiTests(SynchronousTestCase):
     def test_a_schema_has_one_id_and_a_version_in_each_subject(self) -> None:
         """If this failed, one schema would have two ids, or a serializer would not find what it has registered."""
         ask = self.ask
-        found = [
-            ask.register(*each)
-            for each in (("a", FIRST), ("a", OPTIONAL), ("a", dict(reversed(FIRST.items()))), ("b", OPTIONAL))
+        results = [
+            ask.register(*arguments)
+            for arguments in (("a", FIRST), ("a", OPTIONAL), ("a", dict(reversed(FIRST.items()))), ("b", OPTIONAL))
         ]
-        self.assertEqual(found, [(1, 1), (2, 2), (1, 1), (2, 1)])
+        self.assertEqual(results, [(1, 1), (2, 2), (1, 1), (2, 1)])
         self.assertEqual(ask("POST subjects/a", {"schema": json.dumps(FIRST, indent=2)})["version"], 1)
         self.assertEqual(json.loads(ask("GET subjects/a/versions/latest/schema")), OPTIONAL)
         self.assertEqual(
@@ -110,7 +112,7 @@ class ApiTests(SynchronousTestCase):
         )
         self.assertEqual(ask(f"GET schemas/guids/{ask('GET schemas/ids/2')['guid']}"), ask("GET schemas/ids/2"))
         self.assertEqual([ask("GET subjects?offset=1&limit=-1"), ask("GET subjects/a/versions")], [["b"], [1, 2]])
-        self.assertEqual([each["id"] for each in ask("GET schemas?latestOnly=true&subjectPrefix=a")], [2])
+        self.assertEqual([row["id"] for row in ask("GET schemas?latestOnly=true&subjectPrefix=a")], [2])
         key, value = ask.log[0]
         self.assertEqual(key, b'{"keytype":"SCHEMA","subject":"a","version":1,"magic":1}')
         self.assertEqual(list(json.loads(value or b"")), ["subject", "version", "id", "guid", "schema", "deleted"])
@@ -160,12 +162,14 @@ class ApiTests(SynchronousTestCase):
         }.items():
             self.assertEqual(self.ask("PUT config", {"compatibility": level.lower()}), {"compatibility": level})
             for (name, (earlier, new)), may in zip(changes.items(), allowed, strict=True):
-                for each in earlier:
-                    self.ask.register(level + name, each)
-                told = self.ask(
+                for schema_text in earlier:
+                    self.ask.register(level + name, schema_text)
+                response = self.ask(
                     f"POST compatibility/subjects/{level}{name}/versions?verbose=true", {"schema": json.dumps(new)}
                 )
-                self.assertEqual((told["is_compatible"], not told["messages"]), (may == "1",) * 2, (level, name))
+                self.assertEqual(
+                    (response["is_compatible"], not response["messages"]), (may == "1",) * 2, (level, name)
+                )
                 self.assertEqual(self.ask.register(level + name, new) != 409, may == "1", (level, name))
         self.assertIn("Version 1 cannot read the new schema. The reader has a field without a default", self.ask.said)
 
@@ -174,20 +178,24 @@ class ApiTests(SynchronousTestCase):
         or an id would be given again after a hard one."""
         ask = self.ask
         self.assertEqual([ask.register("a", FIRST), ask.register("a", OPTIONAL)], [(1, 1), (2, 2)])
-        one, hard = "DELETE subjects/a/versions/2", "?permanent=true"
+        delete_version, hard = "DELETE subjects/a/versions/2", "?permanent=true"
         self.assertEqual(
-            [ask(each) for each in (one + hard, one, one, "GET subjects/a/versions")], [40407, 2, 40406, [1]]
+            [
+                ask(request)
+                for request in (delete_version + hard, delete_version, delete_version, "GET subjects/a/versions")
+            ],
+            [40407, 2, 40406, [1]],
         )
         self.assertEqual(json.loads(ask("GET schemas/ids/2")["schema"]), OPTIONAL)
         self.assertEqual([ask.register("a", OPTIONAL), ask("GET subjects/a/versions?deleted=true")], [(2, 3), [1, 3]])
         ask("PUT config/a", {"compatibility": "NONE"})
-        whole = "DELETE subjects/a"
+        delete_subject = "DELETE subjects/a"
         self.assertEqual(
-            [ask(each) for each in (whole + hard, whole, whole, "GET config/a")],
+            [ask(request) for request in (delete_subject + hard, delete_subject, delete_subject, "GET config/a")],
             [40405, [1, 3], 40404, {"compatibilityLevel": "NONE"}],
         )
         self.assertEqual(
-            [ask("GET subjects"), ask("GET subjects?deleted=true"), ask(whole + hard)], [[], ["a"], [1, 3]]
+            [ask("GET subjects"), ask("GET subjects?deleted=true"), ask(delete_subject + hard)], [[], ["a"], [1, 3]]
         )
         self.assertEqual([ask("GET schemas/ids/2"), ask.compacted().register("a", REQUIRED)], [40403, (3, 1)])
         self.assertEqual(ask("GET config/a"), 40408)
@@ -219,16 +227,20 @@ class ApiTests(SynchronousTestCase):
         self.assertEqual([ask.register("new", wrong), ask.register("old", wrong, id=5)], [42201, (5, 1)])
         ask("DELETE mode/old")
         self.assertEqual([ask.register("old", wrong), ask.register("old", OPTIONAL)], [(5, 1), (6, 2)])
-        found = ask("POST compatibility/subjects/new/versions?verbose=true", {"schema": json.dumps(wrong)})
-        self.assertEqual((found["is_compatible"], "does not match its type" in found["messages"][0]), (False, True))
+        response = ask("POST compatibility/subjects/new/versions?verbose=true", {"schema": json.dumps(wrong)})
+        self.assertEqual(
+            (response["is_compatible"], "does not match its type" in response["messages"][0]), (False, True)
+        )
         ask("PUT config/new", {"validateNewSchemas": False})
         self.assertEqual(ask.register("new", wrong), (5, 1))
 
     def test_all_spellings_of_a_schema_get_one_id(self) -> None:
         """If this failed, spaces, comments or an import would give one schema several ids."""
         ask, text = self.ask, proto("message A {}")
-        sent = [{"schemaType": "PROTOBUF", "schema": each} for each in (text, f"// An order.\n{text}")]
-        self.assertEqual([ask(f"POST subjects/p{at}/versions", each)["id"] for at, each in enumerate(sent)], [1, 1])
+        sent = [{"schemaType": "PROTOBUF", "schema": body} for body in (text, f"// An order.\n{text}")]
+        self.assertEqual(
+            [ask(f"POST subjects/p{index}/versions", body)["id"] for index, body in enumerate(sent)], [1, 1]
+        )
         ask("PUT mode/a", {"mode": "IMPORT"})
         self.assertEqual([ask.register("a", FIRST, id=9), ask.register("b", FIRST)], [(9, 1)] * 2)
         guid = guid_of({"schema": json.dumps(OPTIONAL)})
@@ -248,28 +260,30 @@ class ApiTests(SynchronousTestCase):
         ask = self.ask = ManualRegistry([SchemaStore().record("SCHEMA", *each, 1) for each in stored.items()])
         self.assertEqual(ask("POST subjects/other/versions", {"schemaType": "PROTOBUF", "schema": text})["id"], 1)
         self.assertEqual([ask.register("a", FIRST), ask.register("r", "long")], [(2, 1), (4, 1)])
-        found = ask("POST subjects/n/versions", {"schema": '"int"', "metadata": {"properties": {"n": 1}}})
-        self.assertEqual((found["id"], found["guid"], ask(f"GET schemas/guids/{guid}")["schema"]), (3, guid, '"int"'))
+        response = ask("POST subjects/n/versions", {"schema": '"int"', "metadata": {"properties": {"n": 1}}})
+        self.assertEqual(
+            (response["id"], response["guid"], ask(f"GET schemas/guids/{guid}")["schema"]), (3, guid, '"int"')
+        )
 
     def test_guids_cover_metadata_and_rules_as_confluents_do(self) -> None:
         """If this failed, records that name their schema by its GUID could not be read after a move.
         The GUID is Confluent's."""
-        said = {
+        body = {
             "schema": json.dumps(record({"name": "x", "type": "int"}, name="A")),
             "metadata": {"properties": {"owner": "x"}},
         }
-        self.assertEqual(self.ask("POST subjects/a/versions", said)["guid"], "c4d40220-740b-1420-1d3e-2c7aea4a6a91")
+        self.assertEqual(self.ask("POST subjects/a/versions", body)["guid"], "c4d40220-740b-1420-1d3e-2c7aea4a6a91")
         rule = {"name": "r", "type": "CEL", "params": {"b": "2", "a": "1"}, "tags": ["y", "x"]}
-        found = self.ask("POST subjects/b/versions", {"schema": '"int"', "ruleSet": {"domainRules": [rule]}})
-        self.assertEqual(found["guid"], str(UUID(md5(b'"int"\1rTRANSFORMWRITEREADCELxya1b2').hexdigest())))
+        response = self.ask("POST subjects/b/versions", {"schema": '"int"', "ruleSet": {"domainRules": [rule]}})
+        self.assertEqual(response["guid"], str(UUID(md5(b'"int"\1rTRANSFORMWRITEREADCELxya1b2').hexdigest())))
 
     def test_new_metadata_or_the_next_version_number_creates_a_version(self) -> None:
         """If this failed, metadata could not be added to a schema,
         or an unchanged schema could not be made the latest."""
         ask = self.ask
         ask.register("a", FIRST)
-        found = ask("POST subjects/a/versions", {"metadata": {"properties": {"owner": "crm"}}})
-        self.assertEqual((found["id"], found["version"], json.loads(found["schema"])), (2, 2, FIRST))
+        response = ask("POST subjects/a/versions", {"metadata": {"properties": {"owner": "crm"}}})
+        self.assertEqual((response["id"], response["version"], json.loads(response["schema"])), (2, 2, FIRST))
         self.assertEqual([ask.register("a", FIRST, version=n) for n in (3, 3, 5)], [(3, 3), (3, 3), 42201])
         self.assertEqual([ask.register("a", FIRST), ask.register("a", OPTIONAL)], [(3, 3), (4, 4)])
         self.assertEqual(
@@ -287,7 +301,8 @@ class ApiTests(SynchronousTestCase):
         )
         own = {"properties": {"owner": "me", "tier": "2"}}
         self.assertEqual(
-            [ask.register("a", each, metadata=own) for each in (FIRST, FIRST, OPTIONAL)], [(1, 1), (1, 1), 42201]
+            [ask.register("a", schema_text, metadata=own) for schema_text in (FIRST, FIRST, OPTIONAL)],
+            [(1, 1), (1, 1), 42201],
         )
         self.assertEqual(
             ask("GET schemas/ids/1")["metadata"]["properties"], defaults["properties"] | {"owner": "me", "tier": "1"}
@@ -320,10 +335,10 @@ class ApiTests(SynchronousTestCase):
         """If this failed, a tool would miss an attribute that Confluent's registry sends."""
         ask = self.ask
         self.assertEqual([ask.register("a", FIRST), ask.register("b", FIRST)], [(1, 1)] * 2)
-        found = ask("GET schemas/ids/1?subject=b")
-        self.assertEqual([found[name] for name in ("schemaType", "subject", "version")], ["AVRO", "b", 1])
+        response = ask("GET schemas/ids/1?subject=b")
+        self.assertEqual([response[name] for name in ("schemaType", "subject", "version")], ["AVRO", "b", 1])
         ask("PUT config/other", {"alias": "a"})
-        self.assertEqual([each.get("aliases") for each in ask("GET schemas?aliases=true")], [["other"], None])
+        self.assertEqual([row.get("aliases") for row in ask("GET schemas?aliases=true")], [["other"], None])
         self.assertEqual(ask("POST compatibility/subjects/c/versions/1", {"schema": '"int"'}), 40402)
         self.assertEqual((ask.register("c", {"type": "array"}), ask.said[:14]), (42201, "Invalid schema"))
 
@@ -335,16 +350,20 @@ class ApiTests(SynchronousTestCase):
         self.assertEqual(ask.register("b", outer, references=refers), (2, 1))
         self.assertEqual(ask("GET schemas/ids/2")["references"], [refers[0] | {"version": 1}])
         self.assertEqual([ask("GET subjects/a/versions/1/referencedby"), ask("DELETE subjects/a")], [[2], 42206])
-        self.assertEqual([ask(f"DELETE subjects/{each}") for each in ("b", "a", "a?permanent=true")], [[1], [1], 42206])
+        self.assertEqual([ask(f"DELETE subjects/{path}") for path in ("b", "a", "a?permanent=true")], [[1], [1], 42206])
 
     def test_property_order_creates_a_version_unless_normalized(self) -> None:
         """If this failed, the order of properties would make a new version where it should not,
         or none where it should."""
-        one, other = {"type": "string", "title": "t"}, {"title": "t", "type": "string"}
+        first, other = {"type": "string", "title": "t"}, {"title": "t", "type": "string"}
         self.ask("PUT config/b", {"normalize": True})
         for subject, query, versions in (("a", "normalize=True", [1, 1]), ("b", "", [1, 1]), ("c", "", [1, 2])):
             self.assertEqual(
-                [self.ask.register(subject, each, query, schemaType="JSON")[1] for each in (one, other)], versions
+                [
+                    self.ask.register(subject, schema_text, query, schemaType="JSON")[1]
+                    for schema_text in (first, other)
+                ],
+                versions,
             )
 
     def test_import_mode_keeps_given_ids_and_readonly_mode_refuses_changes(self) -> None:
@@ -354,11 +373,11 @@ class ApiTests(SynchronousTestCase):
         self.assertEqual(
             [ask("PUT mode", {"mode": "IMPORT"}), ask("PUT mode/b", {"mode": "import"})], [42205, {"mode": "IMPORT"}]
         )
-        found = [ask.register("b", each, **more) for each, more in [
+        results = [ask.register("b", schema_text, **extra) for schema_text, extra in [
             ("int", {}), ("int", {"id": 1}), ("int", {"id": 70, "version": 5}), ("long", {"id": 71, "version": 5}),
             (FIRST, {"id": 1}),
         ]]  # fmt: skip
-        self.assertEqual(found, [42205, 42205, (70, 5), 42205, (1, 6)])
+        self.assertEqual(results, [42205, 42205, (70, 5), 42205, (1, 6)])
         self.assertEqual([ask("DELETE mode/b"), ask.register("b", OPTIONAL)], [{"mode": "IMPORT"}, (71, 7)])
         ask("PUT mode", {"mode": "READONLY"})
         self.assertEqual(
@@ -369,8 +388,10 @@ class ApiTests(SynchronousTestCase):
         """If this failed, ids or configs of one context would be taken for another's."""
         ask = self.ask
         ask("PUT config/:.test:", {"compatibility": "NONE"})
-        found = [ask.register(*each) for each in (("a", FIRST), (":.test:b", "int"), (":.test:b", "string"))]
-        self.assertEqual(found, [(1, 1), (1, 1), (2, 2)])
+        results = [
+            ask.register(*arguments) for arguments in (("a", FIRST), (":.test:b", "int"), (":.test:b", "string"))
+        ]
+        self.assertEqual(results, [(1, 1), (1, 1), (2, 2)])
         for line in ("schemas/ids/1?subject=:.test:", "contexts/.test/schemas/ids/1", "schemas/ids/1?subject=b"):
             self.assertEqual(ask(f"GET {line}")["schema"], '"int"')
         self.assertEqual(json.loads(ask("GET schemas/ids/1")["schema"]), FIRST)
@@ -384,23 +405,23 @@ class ApiTests(SynchronousTestCase):
         """If this failed, an application could not begin a new line of versions, or find its own."""
         ask = self.ask
         ask("PUT config/a", {"compatibilityGroup": "major"})
-        found = [
-            ask.register("a", each, metadata={"properties": {"major": n}})
-            for each, n in (("int", "1"), ("string", "2"))
+        results = [
+            ask.register("a", schema_text, metadata={"properties": {"major": n}})
+            for schema_text, n in (("int", "1"), ("string", "2"))
         ]
-        self.assertEqual([*found, ask.register("a", "boolean")], [(1, 1), (2, 2), 409])
+        self.assertEqual([*results, ask.register("a", "boolean")], [(1, 1), (2, 2), 409])
         ask("PUT config/other", {"alias": "a"})
         self.assertEqual(ask("GET subjects/other/metadata?key=major&value=1")["id"], 1)
 
     def test_a_user_sees_and_changes_only_the_schemas_of_permitted_topics(self) -> None:
-        """If this failed, somebody could see or change the schemas of a topic that is not theirs."""
+        """If this failed, a user could see or change the schemas of a topic that is not theirs."""
         ask, refers = self.ask, [{"name": "Order", "subject": "shared", "version": 1}]
-        found = [
+        results = [
             ask.register("shared", FIRST),
             ask.register("secret-value", "int"),
             ask.register("a-value", ["Order"], references=refers),
         ]
-        self.assertEqual(found, [(1, 1), (2, 1), (3, 1)])
+        self.assertEqual(results, [(1, 1), (2, 1), (3, 1)])
         ask.rights = {("DESCRIBE", "a"), ("WRITE", "a"), ("ALTER_CONFIGS", "a")}
         self.assertEqual(
             [ask("GET subjects"), len(ask("GET schemas")), ask.register("a-key", "int")], [["a-value"], 1, (2, 1)]

@@ -57,7 +57,8 @@ class DecoderTests(SynchronousTestCase):
             {"schemaType": "PROTOBUF", "schema": inner},
         ]
         rows = [
-            SchemaStore().record("SCHEMA", "a-value", each | {"id": at}, at) for at, each in enumerate(self.contents, 1)
+            SchemaStore().record("SCHEMA", "a-value", content | {"id": index}, index)
+            for index, content in enumerate(self.contents, 1)
         ]
         self.asked: list[int] = []
 
@@ -81,7 +82,7 @@ class DecoderTests(SynchronousTestCase):
         )
         self.assertEqual(self.asked, [0])
 
-    def test_what_cannot_be_decoded(self) -> None:
+    def test_undecodable_records(self) -> None:
         """If this failed, invalid bytes would raise a library's error, or have the topic read again and again."""
         for data in (None, b"text", b"\0\0\0\0\1", b"\0\0\0\0\2{", b"\0\0\0\0\3\2\x08", b"\0\0\0\0\7a", b"\0\0\0\0\7b"):
             self.assertRaises(UndecodableValue, self.decode, data)
@@ -118,7 +119,9 @@ class DecoderTests(SynchronousTestCase):
             "payments-shop.Order",
         )
         for topic in ("my-orders", "dc1.my-orders", "my-orders.dlq"):
-            self.assertEqual([each for each in (*own, *others) if may_describe(each, topic, "value")], list(own))
+            self.assertEqual(
+                [subject for subject in (*own, *others) if may_describe(subject, topic, "value")], list(own)
+            )
 
     def test_the_latest_schema_follows_the_registry(self) -> None:
         """If this failed, a table would get the columns of an old or deleted version."""
@@ -138,7 +141,7 @@ class ExactValueTests(SynchronousTestCase):
     def test_logical_types(self) -> None:
         """If this failed, a value of a logical type would be rounded, or would make its whole record unreadable."""
         money = {"precision": 4, "scale": 2}
-        for kind, logical, more, written, shown in [
+        for kind, logical, extra, written, expected in [
             ("long", "timestamp-millis", {}, (1 << 63) - 1, (1 << 63) - 1),
             ("long", "timestamp-micros", {}, -(1 << 62), -(1 << 62)),
             ("long", "timestamp-micros", {}, 253402300799999999, datetime.max.replace(tzinfo=UTC)),
@@ -163,22 +166,26 @@ class ExactValueTests(SynchronousTestCase):
             ),
             ("fixed", "duration", {"name": "F", "size": 12}, b"\1\0\0\0" * 3, "P1M1DT0.001S"),
         ]:
-            found = schema("AVRO", record({"name": "v", "type": {"type": kind, "logicalType": logical, **more}}))
-            value = decode_value(found, written if kind == "fixed" else avro_bytes(kind, written))["v"]
-            self.assertEqual((value, type(value)), (shown, type(shown)), logical)
+            parsed_schema = schema(
+                "AVRO", record({"name": "v", "type": {"type": kind, "logicalType": logical, **extra}})
+            )
+            value = decode_value(parsed_schema, written if kind == "fixed" else avro_bytes(kind, written))["v"]
+            self.assertEqual((value, type(value)), (expected, type(expected)), logical)
         self.assertEqual(jsonable([Decimal("0E-8"), Decimal("1E+9999")]), ["0.00000000", "1E+9999"])
 
     def test_union_of_records(self) -> None:
         """If this failed, two events with the same fields could not be told apart."""
         events = [record(ID, name=name, namespace="shop") for name in ("Created", "Deleted")]
-        found = schema(
+        parsed_schema = schema(
             "AVRO", record({"name": "event", "type": events}, {"name": "first", "type": ["null", "shop.Created"]})
         )
-        value = decode_value(found, b"\2\2\2\4")
+        value = decode_value(parsed_schema, b"\2\2\2\4")
         self.assertEqual(value, {"event": {"-type": "shop.Deleted", "id": 1}, "first": {"id": 2}})
-        self.assertEqual(avro_bytes(for_fastavro(found), value), b"\2\2\2\4")
-        self.assertEqual(decode_value(declared_form(found), b"\2\2\2\4"), {"event": {"id": 1}, "first": {"id": 2}})
-        self.assertEqual((is_reshaped(found), is_reshaped(schema("AVRO", events[0]))), (True, False))
+        self.assertEqual(avro_bytes(for_fastavro(parsed_schema), value), b"\2\2\2\4")
+        self.assertEqual(
+            decode_value(declared_form(parsed_schema), b"\2\2\2\4"), {"event": {"id": 1}, "first": {"id": 2}}
+        )
+        self.assertEqual((is_reshaped(parsed_schema), is_reshaped(schema("AVRO", events[0]))), (True, False))
 
     def test_avro_names_that_java_refuses(self) -> None:
         """If this failed, records of a schema that an older registry has stored would stay undecoded."""
@@ -193,17 +200,17 @@ class ExactValueTests(SynchronousTestCase):
     def test_timestamps_of_protobuf(self) -> None:
         """If this failed, nanoseconds would be dropped, or a time beyond the calendar would make its
         record unreadable."""
-        found = schema("PROTOBUF", message("google.protobuf.Timestamp at = 1;"))
-        exact = decode_value(found, b"\0" + nested(1, b"\x08\x01\x10\x95\x9a\xef\x3a"))["at"]
+        parsed_schema = schema("PROTOBUF", message("google.protobuf.Timestamp at = 1;"))
+        exact = decode_value(parsed_schema, b"\0" + nested(1, b"\x08\x01\x10\x95\x9a\xef\x3a"))["at"]
         self.assertEqual(
             jsonable([exact, pickle.loads(pickle.dumps(exact))]), ["1970-01-01T00:00:01.123456789+00:00"] * 2
         )
-        far = decode_value(found, b"\0" + nested(1, b"\x08" + b"\x80" * 6 + b"\1"))
+        far = decode_value(parsed_schema, b"\0" + nested(1, b"\x08" + b"\x80" * 6 + b"\1"))
         self.assertEqual(far, {"at": {"seconds": 1 << 42, "nanos": 0}})
 
     def test_struct_and_any(self) -> None:
         """If this failed, free-form values would be shown as their wire structure."""
-        found = schema(
+        parsed_schema = schema(
             "PROTOBUF",
             message("google.protobuf.Struct s = 1; repeated google.protobuf.Any a = 2; message B { bool b = 1; }"),
         )
@@ -211,24 +218,28 @@ class ExactValueTests(SynchronousTestCase):
         struct = nested(1, nested(1, b"k") + nested(2, nested(6, values)))
         packed = [nested(2, nested(1, url) + nested(2, b"\x08\1")) for url in (b"t/shop.A.B", b"t/unknown")]
         self.assertEqual(
-            decode_value(found, b"\0" + nested(1, struct) + b"".join(packed)),
+            decode_value(parsed_schema, b"\0" + nested(1, struct) + b"".join(packed)),
             {
                 "s": {"k": [None, "x"]},
                 "a": [{"@type": "t/shop.A.B", "b": True}, {"type_url": "t/unknown", "value": b"\x08\1"}],
             },
         )
-        declared = decode_value(declared_form(found), b"\0" + nested(1, struct) + packed[0])
+        declared = decode_value(declared_form(parsed_schema), b"\0" + nested(1, struct) + packed[0])
         self.assertEqual(declared["s"]["fields"]["k"]["list_value"]["values"][1]["string_value"], "x")
         self.assertEqual(declared["a"], [{"type_url": "t/shop.A.B", "value": b"\x08\1"}])
         self.assertFalse(is_reshaped(schema("PROTOBUF", message("google.protobuf.Timestamp t = 1;"))))
 
     def test_extensions(self) -> None:
         """If this failed, a field that extends a message would be left out."""
-        found = schema("PROTOBUF", proto("message A { extensions 2; } extend A { optional int32 n = 2; }", "proto2"))
-        self.assertEqual(decode_value(found, b"\0\x10\7"), {"[shop.n]": 7})
+        parsed_schema = schema(
+            "PROTOBUF", proto("message A { extensions 2; } extend A { optional int32 n = 2; }", "proto2")
+        )
+        self.assertEqual(decode_value(parsed_schema, b"\0\x10\7"), {"[shop.n]": 7})
 
     def test_message_indexes(self) -> None:
         """If this failed, records of KafkaJS, or of a message nested behind a map, would not be decoded."""
-        found = schema("PROTOBUF", message("map<bool, bool> m = 2; int32 a = 1; message B { int32 b = 1; }"))
-        self.assertEqual(decode_value(found, b"\x08\7"), {"m": {}, "a": 7})
-        self.assertEqual([decode_value(found, bytes([4, 0, index]) + b"\x08\7") for index in (0, 2)], [{"b": 7}] * 2)
+        parsed_schema = schema("PROTOBUF", message("map<bool, bool> m = 2; int32 a = 1; message B { int32 b = 1; }"))
+        self.assertEqual(decode_value(parsed_schema, b"\x08\7"), {"m": {}, "a": 7})
+        self.assertEqual(
+            [decode_value(parsed_schema, bytes([4, 0, index]) + b"\x08\7") for index in (0, 2)], [{"b": 7}] * 2
+        )

@@ -32,15 +32,15 @@ NAMES = "abc"
 def containers(value: Any) -> Iterator[Any]:
     if isinstance(value, dict | list):
         yield value
-        for each in value.values() if isinstance(value, dict) else value:
-            yield from containers(each)
+        for item in value.values() if isinstance(value, dict) else value:
+            yield from containers(item)
 
 
 def crossed(rng: Random, one: Any, other: Any) -> Any:
     """A copy of `one` in which a part is removed, or replaced by or joined by a similar part of `other`."""
     changed = deepcopy(one)
     target = rng.choice(list(containers(changed)))
-    donors = [each for each in containers(other) if type(each) is type(target) and each]
+    donors = [container for container in containers(other) if type(container) is type(target) and container]
     if target and (rng.random() < 0.3 or not donors):
         del target[rng.choice(list(target) if isinstance(target, dict) else range(len(target)))]
     elif donors and isinstance(target, dict):
@@ -62,27 +62,32 @@ def avro_type(rng: Random, depth: int, names: list[str]) -> Any:
     if kind in ("array", "map"):
         return {"type": kind, "items" if kind == "array" else "values": avro_type(rng, depth - 1, names)}
     names.append(f"T{len(names)}")
-    named: dict[str, Any] = {"type": kind, "name": names[-1]}
+    definition: dict[str, Any] = {"type": kind, "name": names[-1]}
     if kind == "enum":
-        return named | {"symbols": ["A", *rng.sample("BCD", rng.randint(0, 2))]} | rng.choice([{}, {"default": "A"}])
+        return (
+            definition | {"symbols": ["A", *rng.sample("BCD", rng.randint(0, 2))]} | rng.choice([{}, {"default": "A"}])
+        )
     if kind == "fixed":
-        return named | {"size": rng.randint(1, 2)}
+        return definition | {"size": rng.randint(1, 2)}
     defaults = [{}, {}, {"default": None}, {"default": 1}, {"default": "A"}, {"default": []}]
-    fields = [{"name": each, "type": avro_type(rng, depth - 1, names)} for each in rng.sample(NAMES, rng.randint(0, 3))]
-    return named | {"fields": [each | (rng.choice(defaults) if rng.random() < 0.2 else {}) for each in fields]}
+    fields = [
+        {"name": field_name, "type": avro_type(rng, depth - 1, names)}
+        for field_name in rng.sample(NAMES, rng.randint(0, 3))
+    ]
+    return definition | {"fields": [field | (rng.choice(defaults) if rng.random() < 0.2 else {}) for field in fields]}
 
 
-def avro_value(rng: Random, kind: Any, named: dict[str, Any]) -> Any:
-    kind = named.get(kind, kind) if isinstance(kind, str) else kind
+def avro_value(rng: Random, kind: Any, named_types: dict[str, Any]) -> Any:
+    kind = named_types.get(kind, kind) if isinstance(kind, str) else kind
     if isinstance(kind, list):
         branch = rng.choice(kind)
         name = (branch["name"] if branch["type"] in NAMED else branch["type"]) if isinstance(branch, dict) else branch
-        return name, avro_value(rng, branch, named)
+        return name, avro_value(rng, branch, named_types)
     name = kind if isinstance(kind, str) else kind["type"]
     makers: dict[str, Callable[[], Any]] = {
-        "record": lambda: {each["name"]: avro_value(rng, each["type"], named) for each in kind["fields"]},
-        "array": lambda: [avro_value(rng, kind["items"], named)],
-        "map": lambda: {"k": avro_value(rng, kind["values"], named)},
+        "record": lambda: {field["name"]: avro_value(rng, field["type"], named_types) for field in kind["fields"]},
+        "array": lambda: [avro_value(rng, kind["items"], named_types)],
+        "map": lambda: {"k": avro_value(rng, kind["values"], named_types)},
         "enum": lambda: rng.choice(kind["symbols"]),
         "fixed": lambda: bytes(kind["size"]),
     }
@@ -109,7 +114,7 @@ def json_schema(rng: Random, depth: int) -> Any:
         return [inner() for _ in range(rng.randint(1, 3))]
 
     def properties() -> dict[str, Any]:
-        return {each: {"$ref": "#"} if rng.random() < 0.1 else inner() for each in names()}
+        return {name: {"$ref": "#"} if rng.random() < 0.1 else inner() for name in names()}
 
     keywords: dict[str, dict[str, Callable[[], Any]]] = {
         "string": {"minLength": count, "maxLength": count, "pattern": lambda: rng.choice(NAMES)},
@@ -137,14 +142,14 @@ def json_schema(rng: Random, depth: int) -> Any:
         "null": {"anyOf": several, "allOf": several, "not": inner, "if": inner, "then": inner, "else": inner},
     }
     kind = rng.choice([*keywords, "object", "null"])
-    found = {word: keywords[kind][word]() for word in rng.sample(list(keywords[kind]), rng.randint(0, 3))}
-    return found | rng.choice([{}, {"type": [kind, "null"]}, *[{"type": kind}] * 3 * (kind != "null")])
+    keywords_used = {word: keywords[kind][word]() for word in rng.sample(list(keywords[kind]), rng.randint(0, 3))}
+    return keywords_used | rng.choice([{}, {"type": [kind, "null"]}, *[{"type": kind}] * 3 * (kind != "null")])
 
 
 def json_value(rng: Random, depth: int) -> Any:
     kind = rng.choice(["plain", *(["object", "object", "array"] * bool(depth))])
     if kind == "object":
-        return {each: json_value(rng, depth - 1) for each in rng.sample(NAMES, rng.randint(0, 2))}
+        return {field_name: json_value(rng, depth - 1) for field_name in rng.sample(NAMES, rng.randint(0, 2))}
     return (
         [json_value(rng, depth - 1) for _ in range(rng.randint(0, 3))] if kind == "array" else rng.choice(JSON_VALUES)
     )
@@ -156,20 +161,22 @@ PROTO_TYPES = ["int32", "uint64", "sint32", "sint64", "fixed32", "float", "doubl
 
 
 def proto_fields(rng: Random) -> list[dict[str, Any]]:
-    places = ["optional", "repeated", "required", "", "oneof x", "oneof y"]
+    labels_of = ["optional", "repeated", "required", "", "oneof x", "oneof y"]
     return [
-        {"number": n, "type": rng.choice(PROTO_TYPES), "place": rng.choice(places)} for n in rng.sample(range(1, 5), 3)
+        {"number": n, "type": rng.choice(PROTO_TYPES), "place": rng.choice(labels_of)}
+        for n in rng.sample(range(1, 5), 3)
     ]
 
 
 def proto_text(fields: list[dict[str, Any]], syntax: str) -> str:
     lines = {
-        each["number"]: (each["place"], f"{each['type']} f{each['number']} = {each['number']};") for each in fields
+        field["number"]: (field["place"], f"{field['type']} f{field['number']} = {field['number']};")
+        for field in fields
     }
     labels = {"required": "optional"} if syntax == "proto3" else {"": "optional"}
-    body = [f"{labels.get(place, place)} {line}" for place, line in lines.values() if not place.startswith("oneof")]
-    for oneof in sorted({place for place, _line in lines.values() if place.startswith("oneof")}):
-        body.append(f"{oneof} {{ {' '.join(line for place, line in lines.values() if place == oneof)} }}")
+    body = [f"{labels.get(label, label)} {line}" for label, line in lines.values() if not label.startswith("oneof")]
+    for oneof in sorted({label for label, _line in lines.values() if label.startswith("oneof")}):
+        body.append(f"{oneof} {{ {' '.join(line for label, line in lines.values() if label == oneof)} }}")
     return proto(f"message A {{ {' '.join(body)} }} message B {{}} enum E {{ X = 0; Y = 1; }}", syntax)
 
 
@@ -206,7 +213,7 @@ class BackwardTests(SynchronousTestCase):
             if rng.random() < 0.5:
                 old, new = new, old
             try:
-                written, read = (schema(kind, text(each)) for each in (old, new))
+                written, read = (schema(kind, text(definition)) for definition in (old, new))
                 written.validate()
                 read.validate()
             except (RegistryRefusal, ValueError, KeyError, TypeError):  # a random change need not be a schema
@@ -230,12 +237,12 @@ class BackwardTests(SynchronousTestCase):
 
         for rng, written, read in self.compatible_changes("AVRO", generate, lambda each: each):
             parts = list(containers(written.definition))
-            if any(each == [] for each in parts):
+            if any(part == [] for part in parts):
                 continue  # an empty enum or union has no value
-            named = {each["name"]: each for each in parts if isinstance(each, dict) and each.get("type") in NAMED}
+            by_name = {part["name"]: part for part in parts if isinstance(part, dict) and part.get("type") in NAMED}
             for _ in range(3):
                 data = BytesIO()
-                fastavro.schemaless_writer(data, for_fastavro(written), avro_value(rng, written.definition, named))
+                fastavro.schemaless_writer(data, for_fastavro(written), avro_value(rng, written.definition, by_name))
                 data.seek(0)
                 fastavro.schemaless_reader(data, for_fastavro(written), read.definition)
 
@@ -249,7 +256,7 @@ class BackwardTests(SynchronousTestCase):
             for _rng, written, read in changes:
                 old, new = validator(written.definition), validator(read.definition)
                 if old.schema != new.schema and not is_exception(old.schema, new.schema):
-                    refused = [each for each in values if old.is_valid(each) and not new.is_valid(each)]
+                    refused = [value for value in values if old.is_valid(value) and not new.is_valid(value)]
                     self.assertEqual(refused, [], (old.schema, new.schema))
 
     def test_protobuf(self) -> None:
@@ -266,18 +273,20 @@ class BackwardTests(SynchronousTestCase):
                 }
                 for _ in range(3):
                     value = proto_value(rng, old, required)
-                    found = GetMessageClass(new).FromString(value.SerializeToString())
+                    parsed_message = GetMessageClass(new).FromString(value.SerializeToString())
                     kept = numbers_set(value) & {*new.fields_by_number}
-                    self.assertEqual((numbers_set(found), found.IsInitialized()), (kept, True), read.stored(False))
+                    self.assertEqual(
+                        (numbers_set(parsed_message), parsed_message.IsInitialized()), (kept, True), read.stored(False)
+                    )
 
 
 def is_exception(*schemas: Any) -> bool:
     """Whether a condition refers to a definition, or a schema applies itself to the same value,
     which no validator survives."""
-    for part in (each for whole in schemas for each in containers(whole) if isinstance(each, dict)):
+    for part in (container for root in schemas for container in containers(root) if isinstance(container, dict)):
         if any("$ref" in json.dumps(part.get(word)) for word in ("if", "then", "else")):
             return True
-    return any(refers_in_place(each) for each in schemas)
+    return any(refers_in_place(schema) for schema in schemas)
 
 
 def refers_in_place(part: Any) -> bool:

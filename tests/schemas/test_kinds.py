@@ -1,4 +1,4 @@
-"""Avro, JSON Schema and Protobuf: what is valid, what is the same, what can read what, and what records say."""
+"""Avro, JSON Schema and Protobuf: validity, equality, compatibility, and the decoding of records."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ from tests.support.tiers import in_tier
 TIER = "quick"
 
 
-def schema(kind: str, said: Any, **imports: Any) -> Any:
+def schema(kind: str, definition: Any, **imports: Any) -> Any:
     def text(each: Any) -> str:
         return each if kind == "PROTOBUF" else json.dumps(each)
 
-    return parsed(SchemaText(kind, text(said), tuple((name, text(each)) for name, each in imports.items())))
+    return parsed(SchemaText(kind, text(definition), tuple((name, text(each)) for name, each in imports.items())))
 
 
-def record(*fields: dict[str, Any], name: str = "Order", **more: Any) -> dict[str, Any]:
-    return {"type": "record", "name": name, "fields": list(fields), **more}
+def record(*fields: dict[str, Any], name: str = "Order", **overrides: Any) -> dict[str, Any]:
+    return {"type": "record", "name": name, "fields": list(fields), **overrides}
 
 
 def proto(body: str, syntax: str = "proto3") -> str:
@@ -180,19 +180,19 @@ class KindTests(SynchronousTestCase):
     def test_changes(self) -> None:
         """If this failed, a change would be judged otherwise than by Confluent's registry, or for another reason."""
         for kind, rows in CHANGES.items():
-            for written, read, why in rows:
-                found = schema(kind, read).cannot_read(schema(kind, written))
-                self.assertEqual(" ".join(name for name, _text in found), why, (written, read))
+            for written, read, reason in rows:
+                reasons = schema(kind, read).cannot_read(schema(kind, written))
+                self.assertEqual(" ".join(name for name, _text in reasons), reason, (written, read))
                 self.assertEqual(schema(kind, read).cannot_read(schema(kind, read)), [])
 
     @in_tier("gate")
     def test_wide_record(self) -> None:
         """If this failed, a record with thousands of fields could be registered, and never get a second version."""
-        fields, began = [ID | {"name": f"f{n}"} for n in range(8000)], time.process_time()
+        fields, started_at = [ID | {"name": f"f{n}"} for n in range(8000)], time.process_time()
         old, new = schema("AVRO", record(*fields)), schema("AVRO", record(*fields, ID | {"default": 0}))
-        parsing = time.process_time() - began
+        parsing = time.process_time() - started_at
         self.assertEqual(new.cannot_read(old), [])
-        self.assertLess(time.process_time() - began, 5 * parsing)
+        self.assertLess(time.process_time() - started_at, 5 * parsing)
 
     def test_depth_limit(self) -> None:
         """If this failed, the documented limit of 200 levels would be off by one."""
@@ -202,8 +202,8 @@ class KindTests(SynchronousTestCase):
 
     def test_invalid(self) -> None:
         """If this failed, a schema would be taken that no client can use,
-        or people would not hear what is wrong with it."""
-        for kind, text, said in [
+        or users would not learn what is wrong with it."""
+        for kind, text, expected_text in [
             ("AVRO", '{"type": "record", "name": "A"}', "needs a list of fields"),
             ("AVRO", '"Missing"', "Missing"),
             ("AVRO", "[" * 100_000, "nested too deeply"),
@@ -228,8 +228,8 @@ class KindTests(SynchronousTestCase):
             ("PROTOBUF", "message A { bool a = 1; }", "must be optional"),
             ("PROTOBUF", "// nothing", "empty"),
             *(
-                ("AVRO", json.dumps(each), said)
-                for each, said in [
+                ("AVRO", json.dumps(definition), message)
+                for definition, message in [
                     (record(ID | {"default": None}), "default null of the field id"),
                     (record(ID | {"default": 1 << 31}), "does not match"),
                     (record(ID | {"type": ["null", "int"], "default": "null"}), "does not match"),
@@ -245,7 +245,7 @@ class KindTests(SynchronousTestCase):
         ]:
             refused = self.assertRaises(RegistryRefusal, do, "validate", SchemaText(kind, text))
             self.assertEqual((refused.number, refused.status), (42201, 422))
-            self.assertIn(said, str(refused))
+            self.assertIn(expected_text, str(refused))
 
     def test_valid_for_confluent(self) -> None:
         """If this failed, a schema that Confluent's registry accepts would be refused,
@@ -253,8 +253,8 @@ class KindTests(SynchronousTestCase):
         old = {"$schema": "http://json-schema.org/draft-04/schema#"}
         rows = [
             *(
-                ("JSON", json.dumps(each))
-                for each in (
+                ("JSON", json.dumps(definition))
+                for definition in (
                     {"dependencies": {"a": {"required": ["c"]}, "b": ["c"]}},
                     LATEST | closed(a=TEXT | {"$id": "#/properties/a"}),
                     old | {"required": [], "enum": [1, 1]},
@@ -266,8 +266,8 @@ class KindTests(SynchronousTestCase):
                 )
             ),
             *(
-                ("AVRO", json.dumps(each))
-                for each in (
+                ("AVRO", json.dumps(definition))
+                for definition in (
                     record(ID | {"order": "ASCENDING"}),
                     record(ID | {"type": "E"}, {"name": "b", "type": ENUM}, {"name": "c", "type": ENUM}),
                     record(ID | {"type": ["null", "int"], "default": 1}),
@@ -293,14 +293,14 @@ class KindTests(SynchronousTestCase):
     def test_avro_as_java_writes_it(self) -> None:
         """If this failed, a schema would get a second id for another spelling,
         or another guid than in Confluent's registry."""
-        said = {
+        definition = {
             "z": 1,
             "fields": [{"default": None, "type": ["null", "a.B"], "name": "b"}, {"type": TEXT, "name": "c"}],
             "name": "a.B",
             "type": "record",
         }
         self.assertEqual(
-            schema("AVRO", said).stored(False),
+            schema("AVRO", definition).stored(False),
             '{"type":"record","name":"B","namespace":"a","fields":[{"name":"b","type":["null","B"],"default":null},'
             '{"name":"c","type":"string"}],"z":1}',
         )
@@ -316,10 +316,10 @@ class KindTests(SynchronousTestCase):
             "default": "1",
             **ID,
         }
-        found = schema("AVRO", record(field | {"type": "double"}, size=1))
+        parsed_schema = schema("AVRO", record(field | {"type": "double"}, size=1))
         head = '{"type":"record","name":"Order","fields":[{"name":"id","type":"double","default":1.0,'
-        self.assertEqual(found.stored(False), head + '"aliases":["y","x"],"z":{"b":1.0E10,"a":1.0E-5}}]}')
-        self.assertEqual(found.stored(True), head + '"aliases":["x","y"],"z":{"a":1.0E-5,"b":1.0E10}}]}')
+        self.assertEqual(parsed_schema.stored(False), head + '"aliases":["y","x"],"z":{"b":1.0E10,"a":1.0E-5}}]}')
+        self.assertEqual(parsed_schema.stored(True), head + '"aliases":["x","y"],"z":{"a":1.0E-5,"b":1.0E10}}]}')
 
     def test_numbers_in_json_schemas(self) -> None:
         """If this failed, a bound would be rounded when its schema is stored."""
@@ -334,7 +334,7 @@ class KindTests(SynchronousTestCase):
             (
                 "PROTOBUF",
                 proto('import "part"; message A { P p = 1; }'),
-                *(proto(f"message P {{ {each} a = 1; }}") for each in ("int32", "string")),
+                *(proto(f"message P {{ {proto_type} a = 1; }}") for proto_type in ("int32", "string")),
             ),
         ]:
             self.assertEqual(len(schema(kind, outer, part=new).cannot_read(schema(kind, outer, part=old))), 1, kind)

@@ -36,15 +36,16 @@ TIER = "full"
 NEEDS = ("go", "java")
 
 FLINK = "org.apache.flink:flink-sql-avro-confluent-registry:2.3.0"
-AVRO = [json.dumps(each) for each in (FIRST, OPTIONAL, record(ID, NOTE, NOTE | {"name": "more"}))]
+AVRO = [json.dumps(definition) for definition in (FIRST, OPTIONAL, record(ID, NOTE, NOTE | {"name": "more"}))]
 """The first schema, one that can read it, and one that cannot."""
 JSON = [
-    json.dumps(each | {"title": "Order"}) for each in (closed(id=WHOLE), closed(id=WHOLE, note=TEXT), closed(note=TEXT))
+    json.dumps(definition | {"title": "Order"})
+    for definition in (closed(id=WHOLE), closed(id=WHOLE, note=TEXT), closed(note=TEXT))
 ]
 MONEY = proto("message Money { int64 cents = 1; }")
 PROTOBUF = [
-    proto(f'import "shop/money.proto"; message Other {{}} message Order {{ {each} Money price = 9; }}')
-    for each in ("int32 id = 1;", "int32 id = 1; string note = 2;", "int32 id = 1; int32 note = 2;")
+    proto(f'import "shop/money.proto"; message Other {{}} message Order {{ {fields} Money price = 9; }}')
+    for fields in ("int32 id = 1;", "int32 id = 1; string note = 2;", "int32 id = 1; int32 note = 2;")
 ]
 Say = Callable[[str], str]
 
@@ -52,9 +53,9 @@ Say = Callable[[str], str]
 def generated(text: str) -> Any:
     """The class that protoc would have made of `Order`."""
     pool, file = DescriptorPool(), schema("PROTOBUF", text, **{"shop/money.proto": MONEY}).descriptor
-    for each in (*file.dependencies, file):
+    for dependency in (*file.dependencies, file):
         described = FileDescriptorProto()
-        each.CopyToProto(described)
+        dependency.CopyToProto(described)
         pool.Add(described)
     return GetMessageClass(pool.FindMessageTypeByName("shop.Order"))
 
@@ -76,11 +77,11 @@ class SerializerTests(SynchronousTestCase):
             registry, context = SchemaRegistryClient({"url": self.urls}), SerializationContext(topic, "value", [])
             order: Any = {"id": int(number)} | ({"note": "new"} if "note" in text else {})
             if kind == "PROTOBUF":
-                made = generated(text)
-                order = made(id=int(number), **({"note": "new"} if "string note" in text else {}))
+                order_class = generated(text)
+                order = order_class(id=int(number), **({"note": "new"} if "string note" in text else {}))
                 writer, reader = (
-                    ProtobufSerializer(made, registry, settings),
-                    ProtobufDeserializer(made, None, registry),
+                    ProtobufSerializer(order_class, registry, settings),
+                    ProtobufDeserializer(order_class, None, registry),
                 )
             elif kind == "JSON":
                 writer, reader = JSONSerializer(text, registry, conf=settings), JSONDeserializer(text, None, registry)
@@ -88,11 +89,13 @@ class SerializerTests(SynchronousTestCase):
                 writer, reader = AvroSerializer(registry, text, conf=settings), AvroDeserializer(registry, text)
             if verb == "read":
                 records = self.client.consume(topic, until_end=True)
-                found = [
-                    reader(each.value, SerializationContext(topic, "value", list(each.headers))) for each in records
+                values = [
+                    reader(record.value, SerializationContext(topic, "value", list(record.headers)))
+                    for record in records
                 ]
                 pairs = [
-                    (each.id, each.note) if kind == "PROTOBUF" else (each["id"], each.get("note", "")) for each in found
+                    (item.id, item.note) if kind == "PROTOBUF" else (item["id"], item.get("note", ""))
+                    for item in values
                 ]
                 return " ".join(f"{number}:{note}" for number, note in pairs)
             try:
@@ -140,14 +143,17 @@ class SerializerTests(SynchronousTestCase):
         for topic in writers:
             self.client.create_topic(topic, 1, configs={"confluent.value.schema.validation": "true"})
 
-        def everybody(verb: str, number: int, which: int, expected: str, meanwhile: Callable[[], object] = str) -> None:
+        def everybody(
+            verb: str, number: int, variant: int, expected: str, meanwhile: Callable[[], object] = str
+        ) -> None:
             with ThreadPoolExecutor(len(writers)) as pool:
-                said = {
-                    name: pool.submit(say, f"{verb} {number} {texts[which]}") for name, (say, texts) in writers.items()
+                futures = {
+                    name: pool.submit(say, f"{verb} {number} {texts[variant]}")
+                    for name, (say, texts) in writers.items()
                 }
                 meanwhile()
                 self.assertEqual(
-                    {name: each.result(120) for name, each in said.items()}, dict.fromkeys(writers, expected)
+                    {name: future.result(120) for name, future in futures.items()}, dict.fromkeys(writers, expected)
                 )
 
         everybody("write", 1, 0, "written")
@@ -155,13 +161,13 @@ class SerializerTests(SynchronousTestCase):
         everybody("write", 3, 2, "refused 409")
         everybody("read", 2, 1, "1: 2:new")
         for topic in writers:
-            shown = nebula("topic", "consume", topic, "-e", "-b", self.cluster.bootstrap).out.splitlines()
+            lines = nebula("topic", "consume", topic, "-e", "-b", self.cluster.bootstrap).out.splitlines()
             self.assertEqual(
-                [(each["id"], each.get("note")) for each in map(json.loads, shown)], [(1, None), (2, "new")], topic
+                [(value["id"], value.get("note")) for value in map(json.loads, lines)], [(1, None), (2, "new")], topic
             )
         named = {"name": "a.B", "z": 1, "aliases": ["C"], "doc": "d", "type": "fixed", "size": 2}
-        for said in (
-            *(read for _written, read, why in CHANGES["AVRO"] if why != "READER_FIELD_MISSING_DEFAULT_VALUE"),
+        for definition in (
+            *(read for _written, read, reason in CHANGES["AVRO"] if reason != "READER_FIELD_MISSING_DEFAULT_VALUE"),
             record(
                 {"z": {"b": 1e10, "a": [{"d": 1e-5, "c": 0.5}]}, "aliases": ["y", "x"], "order": "ascending", **ID},
                 aliases=["B", "A"],
@@ -178,7 +184,8 @@ class SerializerTests(SynchronousTestCase):
         ):
             for verb, normalize in (("spell", False), ("normalize", True)):
                 self.assertEqual(
-                    writers["java"][0](f"{verb} 0 {json.dumps(said)}"), schema("AVRO", said).stored(normalize)
+                    writers["java"][0](f"{verb} 0 {json.dumps(definition)}"),
+                    schema("AVRO", definition).stored(normalize),
                 )
 
     def test_client_of_confluent(self) -> None:
@@ -188,7 +195,7 @@ class SerializerTests(SynchronousTestCase):
         first = registry.get_latest_version("first")
         self.assertEqual(registry.get_schema_by_guid(first.guid).schema_str, '"int"')
         self.assertEqual(registry.lookup_schema("first", first.schema).version, 1)
-        self.assertEqual([each.subject for each in registry.get_schema_versions(first.schema_id)], ["first"])
+        self.assertEqual([version.subject for version in registry.get_schema_versions(first.schema_id)], ["first"])
         self.assertEqual(
             [registry.get_subjects(), registry.get_versions("first"), registry.get_contexts()], [["first"], [1], ["."]]
         )

@@ -78,7 +78,7 @@ class ProtoTextTests(SynchronousTestCase):
         (folder / "confluent").mkdir(parents=True)
         (folder / "confluent/meta.proto").write_text(f'syntax = "proto3"; {CONFLUENT["confluent/meta.proto"]}')
         (folder / "default").write_text(text)
-        paths = [f"-I{each}" for each in (folder, INCLUDED, Path(money_pb2.__file__).parents[2])]
+        paths = [f"-I{directory}" for directory in (folder, INCLUDED, Path(money_pb2.__file__).parents[2])]
         self.assertEqual(protoc.main(["protoc", *paths, f"-o{folder / 'out'}", "default"]), 0, text)
         return FileDescriptorSet.FromString((folder / "out").read_bytes()).file[0]
 
@@ -110,13 +110,13 @@ class ProtoTextTests(SynchronousTestCase):
 
     def test_map_entries(self) -> None:
         """If this failed, a map as Java prints it would not be the same as `map<>`, or would be decoded as a list."""
-        found = schema("PROTOBUF", FROM_JAVA)
-        found.validate()
-        self.assertEqual(decode_value(found, b"\0\x12\x06\x0a\x01a\x12\x01b")["labels"], {"a": "b"})
-        self.assertIn("  map<string, string> labels = 2;\n", found.canonical(False))
-        self.assertNotIn("LabelsEntry", found.canonical(False))
+        parsed_schema = schema("PROTOBUF", FROM_JAVA)
+        parsed_schema.validate()
+        self.assertEqual(decode_value(parsed_schema, b"\0\x12\x06\x0a\x01a\x12\x01b")["labels"], {"a": "b"})
+        self.assertIn("  map<string, string> labels = 2;\n", parsed_schema.canonical(False))
+        self.assertNotIn("LabelsEntry", parsed_schema.canonical(False))
 
-    def test_what_protoc_refuses(self) -> None:
+    def test_schemas_that_protoc_refuses(self) -> None:
         """If this failed, a schema that Confluent's registry accepts would be refused,
         or its records would not be decoded."""
         meta = '[(confluent.field_meta).tags = "PII"]'
@@ -142,18 +142,18 @@ class ProtoTextTests(SynchronousTestCase):
                 {"a": 1},
             ),
         ]:
-            found = schema("PROTOBUF", text)
-            found.validate()
-            self.assertEqual(decode_value(found, b"\0\x08\1"), value)
-            self.assertEqual(found.cannot_read(schema("PROTOBUF", found.stored(True))), [])
+            parsed_schema = schema("PROTOBUF", text)
+            parsed_schema.validate()
+            self.assertEqual(decode_value(parsed_schema, b"\0\x08\1"), value)
+            self.assertEqual(parsed_schema.cannot_read(schema("PROTOBUF", parsed_schema.stored(True))), [])
             self.assertEqual(descriptor_of(text).name, "default")
 
     def test_stored_although_broken(self) -> None:
         """If this failed, a schema that only another registry has accepted could not be decoded or replaced."""
-        found = schema("PROTOBUF", message("Missing m = 1; bool a = 2; bool b = 2; bool a = 3;"))
-        self.assertRaises(ValueError, found.validate)
-        self.assertEqual(decode_value(found, b"\0\x0a\1x\x10\1\x18\1"), {"m": b"x", "a": True, "Xa": True})
-        self.assertEqual(schema("PROTOBUF", message("bool a = 2;")).cannot_read(found), [])
+        parsed_schema = schema("PROTOBUF", message("Missing m = 1; bool a = 2; bool b = 2; bool a = 3;"))
+        self.assertRaises(ValueError, parsed_schema.validate)
+        self.assertEqual(decode_value(parsed_schema, b"\0\x0a\1x\x10\1\x18\1"), {"m": b"x", "a": True, "Xa": True})
+        self.assertEqual(schema("PROTOBUF", message("bool a = 2;")).cannot_read(parsed_schema), [])
 
     def test_normalizing_keeps_every_difference(self) -> None:
         """If this failed, a changed schema would be acknowledged with the ID of the old one."""
@@ -162,4 +162,4 @@ class ProtoTextTests(SynchronousTestCase):
             "map<bool, int32> a = 1;", "map<int32, bool> a = 1;", "reserved 1;", "reserved 1 to 2;", 'reserved "a";',
             "message B {} message C {}", "message C {} message B {}", "message B { bool key = 1; bool value = 2; }",
         )  # fmt: skip
-        self.assertEqual(len({schema("PROTOBUF", message(each)).canonical(True) for each in bodies}), len(bodies))
+        self.assertEqual(len({schema("PROTOBUF", message(body)).canonical(True) for body in bodies}), len(bodies))

@@ -34,8 +34,8 @@ class RegistryCase(SynchronousTestCase):
 
     def setUp(self):
         self.ask = ManualRegistry()
-        for each in FIRST, OPTIONAL:
-            self.ask.register("a", each)
+        for definition in FIRST, OPTIONAL:
+            self.ask.register("a", definition)
 
     def assert_responses(self, *steps):
         """Each step is a request, optionally its body, and its response or error code."""
@@ -49,8 +49,8 @@ class PermissionTests(RegistryCase):
         everything = set(product(("DESCRIBE", "READ", "WRITE", "DELETE", "ALTER", "ALTER_CONFIGS"), ("a", None)))
         bodies = {"config": NONE, "mode": {"mode": "READWRITE"}}
         settings = [*product(("PUT", "DELETE"), bodies)]
-        versions = (f"GET subjects/a/versions{each}" for each in ("", "/1", "/latest/schema", "/1/referencedby"))
-        ids = (f"GET schemas/ids/1{each}" for each in ("", "/schema", "/subjects", "/versions"))
+        versions = (f"GET subjects/a/versions{suffix}" for suffix in ("", "/1", "/latest/schema", "/1/referencedby"))
+        ids = (f"GET schemas/ids/1{suffix}" for suffix in ("", "/schema", "/subjects", "/versions"))
         for permission, requests in {
             ("DESCRIBE", "a"): [
                 *versions,
@@ -74,7 +74,7 @@ class PermissionTests(RegistryCase):
                 self.ask.rights = {permission}
                 self.assertNotEqual(self.ask(line, body), FORBIDDEN, line)
         self.assertEqual(
-            [api.topic_of(each) for each in ("a-key-value", "a-values", "-key")], ["a-key", "a-values", "-key"]
+            [api.topic_of(subject) for subject in ("a-key-value", "a-values", "-key")], ["a-key", "a-values", "-key"]
         )
 
     def test_a_reference_opens_only_the_referenced_version(self):
@@ -210,7 +210,7 @@ class DeletionTests(RegistryCase):
         schemas.apply(*schemas.record("DELETE_SUBJECT", "a", {"version": 1}))
         for subject, value, ids in ("", None, [1, 2, 3]), ("a", {}, [2, 3]), ("", {}, [2]):
             self.assertTrue(schemas.apply(*schemas.record("CLEAR_SUBJECT", subject, value)))
-            self.assertEqual(sorted(each.id for each in schemas.everything()), ids)
+            self.assertEqual(sorted(version.id for version in schemas.everything()), ids)
 
     def test_a_copy_skips_the_ids_of_its_source(self):
         """If this failed, a restored or promoted registry would assign an ID that records already use."""
@@ -221,8 +221,8 @@ class DeletionTests(RegistryCase):
             (early, [MIN_SKIPPED + 2, MIN_SKIPPED + 1]),
             (schemas.reservations(ID_EPOCH_S + 10**6) + early, [10**6] * 2),
         ):
-            for each in records:
-                schemas.apply(*each)
+            for entry in records:
+                schemas.apply(*entry)
             self.assertEqual([*schemas.last_ids.values()], ids)
         self.assertEqual(len(SchemaStore().reservations(0)), 1)
 
@@ -345,8 +345,8 @@ class ModeTests(RegistryCase):
         self.ask(f"PUT config/{GLOBAL}", NONE | {"normalize": True})
         self.ask("PUT config", {"compatibility": "FULL"})
         self.ask("PUT mode", {"mode": "READONLY"})
-        for each in self.ask.store.globalizing_records():
-            self.ask.store.apply(*each)
+        for entry in self.ask.store.globalizing_records():
+            self.ask.store.apply(*entry)
         self.assert_responses(
             ("GET config/:.x:a?defaultToGlobal=true", {"compatibilityLevel": "FULL", "normalize": True}),
             ("GET mode/:.x:a?defaultToGlobal=true", {"mode": "READONLY"}),
@@ -374,10 +374,10 @@ class RegistrationTests(RegistryCase):
     def test_the_same_text_can_be_another_schema(self):
         """If this failed, records would get the ID of a schema of another type, or with other imports."""
         self.ask("PUT config", NONE)
-        found = [self.ask.register("b", SALE, references=reference("a", version)) for version in (1, 2, -1)]
-        self.assertEqual(found, [(3, 1), (4, 2), (4, 2)])
-        found = [self.ask.register("c", {"type": "string", "x": 1}, schemaType=kind) for kind in ("AVRO", "JSON")]
-        self.assertEqual(found, [(5, 1), (6, 2)])
+        results = [self.ask.register("b", SALE, references=reference("a", version)) for version in (1, 2, -1)]
+        self.assertEqual(results, [(3, 1), (4, 2), (4, 2)])
+        results = [self.ask.register("c", {"type": "string", "x": 1}, schemaType=kind) for kind in ("AVRO", "JSON")]
+        self.assertEqual(results, [(5, 1), (6, 2)])
 
     def test_rules_and_reserved_names_are_kept(self):
         """If this failed, a producer could drop an enforced rule or a reserved name."""
@@ -397,7 +397,7 @@ class RegistrationTests(RegistryCase):
             "b", FIRST, ruleSet=rules("own", "y", "z"), metadata={"properties": {"confluent:reserved": "old"}}
         )
         self.assertEqual(
-            [each["type"] for each in self.ask("GET schemas/ids/3")["ruleSet"]["domainRules"]],
+            [rule["type"] for rule in self.ask("GET schemas/ids/3")["ruleSet"]["domainRules"]],
             ["default", "own", "override"],
         )
         self.assertEqual(self.ask.register("b", OPTIONAL, metadata={"properties": {"a": "1"}}), INVALID_SCHEMA)
@@ -480,8 +480,8 @@ class RegistrationTests(RegistryCase):
     def test_a_producer_need_not_know_the_stored_version(self):
         """If this failed, each start of a producer with metadata would add a version."""
         metadata = {"properties": {"owner": "crm"}}
-        found = [self.ask.register("b", "int", metadata=metadata, version=version) for version in (1, 0)]
-        self.assertEqual(found, [(3, 1)] * 2)
+        results = [self.ask.register("b", "int", metadata=metadata, version=version) for version in (1, 0)]
+        self.assertEqual(results, [(3, 1)] * 2)
 
     def test_a_parser_failure_is_no_verdict(self):
         """If this failed, a parser without memory would cause a duplicate version, or a wrong verdict."""

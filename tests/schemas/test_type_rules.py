@@ -24,8 +24,8 @@ def reads(kind, reader, writer):
 class CompatibilityTests(SynchronousTestCase):
     def assert_widens(self, kind, *schemas):
         """Each schema reads itself and those before it, and none after it."""
-        for (at, reader), (other, writer) in product(enumerate(schemas), repeat=2):
-            self.assertEqual(reads(kind, reader, writer), at >= other, f"reader {reader}, writer {writer}")
+        for (index, reader), (other, writer) in product(enumerate(schemas), repeat=2):
+            self.assertEqual(reads(kind, reader, writer), index >= other, f"reader {reader}, writer {writer}")
 
     def test_json_keywords(self):
         """If this failed, a schema that rejects old records would be approved, or a laxer one refused."""
@@ -64,7 +64,7 @@ class CompatibilityTests(SynchronousTestCase):
             ({}, "anyOf", [WHOLE], [WHOLE, TEXT], [TEXT, NUMBER], [TEXT, NUMBER, NULL]),
             ({}, "allOf", [WHOLE, {"minimum": 0}, {"maximum": 9}], [WHOLE, {"minimum": 0}], [NUMBER]),
         ):
-            self.assert_widens("JSON", *(base | {keyword: each} for each in values), base)
+            self.assert_widens("JSON", *(base | {keyword: value} for value in values), base)
         self.assert_widens("JSON", False, WHOLE, {"oneOf": [WHOLE, TEXT]}, {"anyOf": [WHOLE, TEXT]}, True)
 
     def test_json_changes_that_break_both_directions(self):
@@ -75,8 +75,8 @@ class CompatibilityTests(SynchronousTestCase):
             ({"then": {"minimum": 0}, "else": TEXT}, "if", WHOLE, NUMBER),
             (LATEST | {"maxContains": 1}, "contains", WHOLE, NUMBER),
         ):
-            one, other = (base | {keyword: each} for each in values)
-            self.assertEqual([reads("JSON", one, other), reads("JSON", other, one)], [False, False], keyword)
+            first, other = (base | {keyword: value} for value in values)
+            self.assertEqual([reads("JSON", first, other), reads("JSON", other, first)], [False, False], keyword)
 
     def test_leniency_covers_only_new_properties_of_open_objects(self):
         """If this failed, the policy LENIENT would approve a change of a property's type."""
@@ -111,8 +111,8 @@ class CompatibilityTests(SynchronousTestCase):
             ("double",),
         )
         typed = [(family, message(f"{kind} a = 1;")) for family in families for kind in family]
-        for (one, reader), (other, writer) in product(typed, repeat=2):
-            self.assertEqual(reads("PROTOBUF", reader, writer), one == other, (reader, writer))
+        for (first, reader), (other, writer) in product(typed, repeat=2):
+            self.assertEqual(reads("PROTOBUF", reader, writer), first == other, (reader, writer))
         for writer, reader, compatible in (
             (message("required bool a = 1;", "proto2"), message("", "proto2"), False),
             (message("bool a = 1;"), message("required bool a = 1;", "proto2"), False),
@@ -125,24 +125,24 @@ class CompatibilityTests(SynchronousTestCase):
         ):
             self.assertEqual(reads("PROTOBUF", reader, writer), compatible, (writer, reader))
 
-    def test_what_counts_as_the_same_type(self):
+    def test_type_equality(self):
         """If this failed, different types with one name would be confused, or equal ones told apart."""
         self.assertFalse(reads("AVRO", record(name="E"), ENUM) or reads("AVRO", ENUM, record(name="E")))
         self.assertTrue(reads("JSON", {"allOf": [NUMBER]}, WHOLE) and reads("JSON", NUMBER, {"oneOf": [WHOLE]}))
         foreign = record(ID | {"type": ENUM | {"namespace": "x"}}, {"name": "b", "type": "x.E"})
         local = record(ID | {"type": ENUM}, {"name": "b", "type": "E"}, namespace="x")
-        for each in foreign, local:
-            self.assertEqual(json.loads(schema("AVRO", each).stored(False)), each)
-        one, other = (
-            schema("PROTOBUF", message(each)) for each in ("bool a = 1; bool b = 2;", "bool b = 2; bool a = 1;")
+        for definition in foreign, local:
+            self.assertEqual(json.loads(schema("AVRO", definition).stored(False)), definition)
+        first, other = (
+            schema("PROTOBUF", message(fields)) for fields in ("bool a = 1; bool b = 2;", "bool b = 2; bool a = 1;")
         )
         self.assertEqual(
-            [one.canonical(normalize) == other.canonical(normalize) for normalize in (False, True)], [False, True]
+            [first.canonical(normalize) == other.canonical(normalize) for normalize in (False, True)], [False, True]
         )
 
     def test_one_incompatible_part_is_enough(self):
         """If this failed, a compatible field, branch or pattern would hide an incompatible one beside it."""
-        for kind, whole, narrow, wide in (
+        for kind, outer, narrow, wide in (
             ("AVRO", lambda a, b: record({"name": "a", "type": a}, {"name": "b", "type": b}), "int", "long"),
             ("AVRO", lambda a, b: [INTS | {"items": a}, INTS_BY_NAME | {"values": b}], "int", "long"),
             ("JSON", lambda a, b: closed(a=a, b=b), WHOLE, NUMBER),
@@ -151,8 +151,8 @@ class CompatibilityTests(SynchronousTestCase):
             ("JSON", lambda a, b: {"dependencies": {"a": a, "b": b}}, ["x", "y"], ["x"]),
             ("PROTOBUF", lambda a, b: message(f"{a} bool a = 1; {b} bool b = 2;"), "", "repeated"),
         ):
-            for one in whole(narrow, wide), whole(wide, narrow):
-                self.assert_widens(kind, one, whole(wide, wide))
+            for first in outer(narrow, wide), outer(wide, narrow):
+                self.assert_widens(kind, first, outer(wide, wide))
 
     def test_alternatives_and_overlaps(self):
         """If this failed, one matching alternative would not suffice, or a partial overlap would."""
@@ -191,7 +191,8 @@ class CompatibilityTests(SynchronousTestCase):
 class ValidityTests(SynchronousTestCase):
     def assert_boundary(self, kind, valid, *invalid):
         valid, *invalid = (
-            SchemaText(kind, each if kind == "PROTOBUF" else json.dumps(each)) for each in (valid, *invalid)
+            SchemaText(kind, definition if kind == "PROTOBUF" else json.dumps(definition))
+            for definition in (valid, *invalid)
         )
         do("validate", valid)
         for each in invalid:
@@ -207,13 +208,13 @@ class ValidityTests(SynchronousTestCase):
             (INTS, [1], [1, "a"], {}),
             (INTS_BY_NAME, {"a": 1}, {"a": 1, "b": "c"}),
         ):
-            self.assert_boundary("AVRO", *(record(ID | {"type": kind, "default": each}) for each in defaults))
+            self.assert_boundary("AVRO", *(record(ID | {"type": kind, "default": default}) for default in defaults))
         self.assert_boundary("AVRO", ["int"], ["int", "int"], [["int"]], ["null", ["int"]])
         self.assert_boundary(
             "AVRO",
             *(
-                ENUM | each
-                for each in (
+                ENUM | change
+                for change in (
                     {"default": "A"},
                     {"default": "B"},
                     {"symbols": ["A", "A"]},
@@ -266,7 +267,7 @@ class ValidityTests(SynchronousTestCase):
             ("map<%s, bool> a = 1;", "bool", "bytes", "float"),
             ("oneof o { %s bool a = 1; }", "", "repeated"),
         ):
-            self.assert_boundary("PROTOBUF", *(message(template % each) for each in values))
+            self.assert_boundary("PROTOBUF", *(message(template % value) for value in values))
 
     def test_the_grammar_of_protobuf(self):
         """If this failed, a text that no client can parse would be registered."""
@@ -288,7 +289,7 @@ class ResolutionTests(SynchronousTestCase):
         """If this failed, a renamed field would lose its value, or a default would replace one."""
         item = record(ID | {"aliases": ["number"], "default": 0}, {"name": "data", "type": "bytes", "default": "ÿ"})
         old, new = {"number": 7, "dropped": 1}, {"id": 7, "data": b"\xff"}
-        for kind, value, wanted in (
+        for kind, value, expected in (
             (["null", item], old, new),
             (["null", item], None, None),
             (["null", INTS | {"items": item}], [old], [new]),
@@ -301,9 +302,9 @@ class ResolutionTests(SynchronousTestCase):
                 {"a": [new]},
             ),
         ):
-            self.assertEqual(schema("AVRO", kind).resolved(value), wanted, kind)
+            self.assertEqual(schema("AVRO", kind).resolved(value), expected, kind)
         self.assertRaises(ValueError, schema("AVRO", record(ID)).resolved, {})
-        for kind, wanted in ("int", ({"number": "id"}, {"data": b"\xff"})), ("string", ({}, {})):
+        for kind, expected in ("int", ({"number": "id"}, {"data": b"\xff"})), ("string", ({}, {})):
             self.assertEqual(
-                schema("AVRO", item).evolution(schema("AVRO", record({"name": "number", "type": kind}))), wanted
+                schema("AVRO", item).evolution(schema("AVRO", record({"name": "number", "type": kind}))), expected
             )

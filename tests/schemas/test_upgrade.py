@@ -60,14 +60,14 @@ class RegistryUpgradeTests(SynchronousTestCase):
 
         self.assertEqual(in_other_context(), ("FULL", "READONLY"))
         client = broker.client()
-        follower = next(each.id for each in client.nodes() if each.id != client.leader(SCHEMAS_TOPIC, 0).id)
+        follower = next(node.id for node in client.nodes() if node.id != client.leader(SCHEMAS_TOPIC, 0).id)
         client.order(follower, "finalize", str(NEWEST))
         eventually("the new level", lambda: broker.cluster.node.view.finalized(NEWEST))
         self.assertEqual(in_other_context(), ("FULL", "READONLY"))
         ask(broker, "/mode", {"mode": "READWRITE"})
         self.assertEqual(in_other_context(), ("FULL", "READONLY"), "a new request applies only to the default context")
 
-    def test_what_is_copied(self) -> None:
+    def test_the_copied_records(self) -> None:
         """If this failed, a second attempt would write again,
         or a copy of READONLY_OVERRIDE would outlast its removal."""
         store = SchemaStore()
@@ -97,5 +97,5 @@ class RegistryUpgradeTests(SynchronousTestCase):
                 events.clear()
                 with Broker(directory=directory, base=base, **settings) as broker:
                     self.assertEqual(ask(broker, "/subjects"), [] if has_registry else 403)
-                    eventually("a warning", lambda: any("--http-data on" in formatEvent(each) for each in events))
+                    eventually("a warning", lambda: any("--http-data on" in formatEvent(event) for event in events))
                     self.assertEqual(nebula("upgrade", "--yes", "-b", broker.bootstrap).code, 0)

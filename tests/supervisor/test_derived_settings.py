@@ -24,8 +24,8 @@ class WorkerSettingsTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.directory = self.mktemp()
 
-    def machine(self, **given: Any) -> NodeSettings:
-        flags = {"node": "n1", "workers": "3", "data_dir": self.directory, "peers": "n2:10.0.0.2:5001", **given}
+    def machine(self, **options: Any) -> NodeSettings:
+        flags = {"node": "n1", "workers": "3", "data_dir": self.directory, "peers": "n2:10.0.0.2:5001", **options}
         return load_settings(flags, {})
 
     def join_cluster(self, number: int) -> None:
@@ -36,7 +36,7 @@ class WorkerSettingsTests(SynchronousTestCase):
             json.dump({"cluster": "c"}, file)
 
     def test_names(self) -> None:
-        """If this failed, a node that ran alone could not go on as the first worker,
+        """If this failed, a node that ran alone could not continue as the first worker,
         or strangers would count as one machine."""
         names = ["n1", "n1.w2", "n1.w10"]
         self.assertEqual([worker_name("n1", number) for number in (1, 2, 10)], names)
@@ -48,9 +48,9 @@ class WorkerSettingsTests(SynchronousTestCase):
     def test_ports_and_places(self) -> None:
         """If this failed, two workers would want one port or one directory,
         or an existing node's data would not be found."""
-        found = [worker_settings(self.machine(port="6001"), number) for number in (1, 2, 3)]
-        self.assertEqual([(s.node, s.port) for s in found], [("n1", 6001), ("n1.w2", 6002), ("n1.w3", 6003)])
-        self.assertEqual([os.path.relpath(s.data_dir, self.directory) for s in found], [".", "w2", "w3"])
+        settings = [worker_settings(self.machine(port="6001"), number) for number in (1, 2, 3)]
+        self.assertEqual([(s.node, s.port) for s in settings], [("n1", 6001), ("n1.w2", 6002), ("n1.w3", 6003)])
+        self.assertEqual([os.path.relpath(s.data_dir, self.directory) for s in settings], [".", "w2", "w3"])
 
     def test_peers(self) -> None:
         """If this failed, later workers would not find their cluster,
@@ -96,13 +96,13 @@ class WorkerSettingsTests(SynchronousTestCase):
 
     def test_refusals(self) -> None:
         """If this failed, a worker would fail long after its machine was started, or take another's socket."""
-        for given, said in (
+        for options, message in (
             ({"listen_clients": ["unix:/run/nebula.sock"]}, "listen_clients: .*'unix:/run/nebula.sock' has no port"),
             ({"port": "62534"}, "--port: worker 3 would have port 62536"),
             ({"node": "n" * 62}, "--id: .* too long"),
         ):
-            with self.assertRaisesRegex(StartRefused, said):
-                worker_settings(self.machine(**given), 3)
+            with self.assertRaisesRegex(StartRefused, message):
+                worker_settings(self.machine(**options), 3)
         for wrong in ("0", "65", "two"):
             with self.assertRaisesRegex(StartRefused, "workers: "):
                 self.machine(workers=wrong)
@@ -118,7 +118,7 @@ class WorkerSettingsTests(SynchronousTestCase):
         self.assertEqual([(s.join, s.secret_file) for s in (first, second)], [("token", ""), ("", secret)])
 
     def test_fewer_workers(self) -> None:
-        """If this failed, nobody would hear that replicas are missing since a machine has fewer workers."""
+        """If this failed, nobody would learn that replicas are missing since a machine has fewer workers."""
         machine = self.machine(workers="2")
         for number in (1, 2, 3):
             self.join_cluster(number)

@@ -79,7 +79,7 @@ class MachineProcessTests(SynchronousTestCase):
         self.assertEqual([*self.system.running], ["1", "2"])
 
     def test_a_dead_worker_is_started_again(self) -> None:
-        """If this failed, a machine would go on with fewer cores,
+        """If this failed, a machine would continue with fewer cores,
         or start a worker that fails a hundred times a second."""
         self.both_ready()
         for pause in (RESTART_S, 2 * RESTART_S):
@@ -92,7 +92,8 @@ class MachineProcessTests(SynchronousTestCase):
         self.assertFalse(self.system.stopped, "it was ready before, so its settings are right")
 
     def test_a_refused_start(self) -> None:
-        """If this failed, a wrong setting would be tried for ever, and systemd would take the machine for started."""
+        """If this failed, a wrong setting would be tried indefinitely,
+        and systemd would treat the machine as started."""
         self.system.end("1", 1)
         self.assertEqual((self.system.stopped, self.machine.exit_code), (True, 1))
 
@@ -147,17 +148,17 @@ class MachineProcessTests(SynchronousTestCase):
 
 
 class CaughtUpTests(SynchronousTestCase):
-    """What a worker tells after its start."""
+    """A worker node's notifications after its start."""
 
-    def test_it_waits_for_its_replicas(self) -> None:
+    def test_a_worker_waits_for_its_replicas(self) -> None:
         """If this failed, the next worker would be stopped while this one lacks records."""
         from twisted.internet.defer import succeed
 
-        clock, said, missing = Clock(), list[str](), ["orders-0 is behind"]
-        notice = CaughtUpNotice(said.append, lambda: succeed([*missing]), clock)
+        clock, notifications, missing = Clock(), list[str](), ["orders-0 is behind"]
+        notice = CaughtUpNotice(notifications.append, lambda: succeed([*missing]), clock)
         notice.ready()
         clock.advance(PAUSE_S)
-        self.assertEqual(said, [])
+        self.assertEqual(notifications, [])
         missing.clear()
         clock.advance(PAUSE_S)
-        self.assertEqual((said, clock.getDelayedCalls()), ([CAUGHT_UP], []))
+        self.assertEqual((notifications, clock.getDelayedCalls()), ([CAUGHT_UP], []))

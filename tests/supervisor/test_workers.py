@@ -49,11 +49,11 @@ class TwoMachines(ProcessCluster):
     def workers(self, name: str) -> dict[str, int]:
         """The processes of a machine's workers, by the number of the worker."""
         pid = self.processes[name].pid
-        found = {}
+        children = {}
         for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split():
             words = Path(f"/proc/{child}/cmdline").read_text().split("\0")
-            found[words[words.index("--worker") + 1]] = int(child)
-        return found
+            children[words[words.index("--worker") + 1]] = int(child)
+        return children
 
 
 class WorkerTests(SynchronousTestCase):

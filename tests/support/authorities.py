@@ -36,7 +36,7 @@ class Signed(NamedTuple):
 
 def pem(*signed: Signed) -> bytes:
     """Certificates, one behind the other."""
-    return b"".join(each.certificate.public_bytes(Encoding.PEM) for each in signed)
+    return b"".join(identity.certificate.public_bytes(Encoding.PEM) for identity in signed)
 
 
 def sign(names: Sequence[str], by: Signed | None = None, days: float = 30, begins_in_days: float = -2) -> Signed:
@@ -57,6 +57,6 @@ def sign(names: Sequence[str], by: Signed | None = None, days: float = 30, begin
         usage = x509.KeyUsage(True, False, False, False, False, True, True, False, False)
         builder = builder.add_extension(usage, critical=True)
     else:
-        hosts = [x509.IPAddress(ip_address(each)) if each[0].isdigit() else x509.DNSName(each) for each in names]
+        hosts = [x509.IPAddress(ip_address(name)) if name[0].isdigit() else x509.DNSName(name) for name in names]
         builder = builder.add_extension(x509.SubjectAlternativeName(hosts), critical=False)
     return Signed(builder.sign(by.key if by else key, hashes.SHA256()), key)

@@ -33,9 +33,9 @@ Tests of another process have another one."""
 
 def ip(*args: str) -> None:
     """Run ip(8). :raises AssertionError: it refuses."""
-    done = subprocess.run(["ip", *args], capture_output=True, text=True, timeout=30)
-    if done.returncode:
-        raise AssertionError(f"ip {' '.join(args)}: {done.stderr.strip()}")
+    result = subprocess.run(["ip", *args], capture_output=True, text=True, timeout=30)
+    if result.returncode:
+        raise AssertionError(f"ip {' '.join(args)}: {result.stderr.strip()}")
 
 
 class NetnsCluster(ProcessCluster):

@@ -18,8 +18,8 @@ from tests.support.tools import need
 
 def programs() -> Path:
     """The folder of the server's programs. Debian keeps it out of the PATH."""
-    if found := sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb")):
-        return found[-1].parent
+    if paths := sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb")):
+        return paths[-1].parent
     if (initdb := shutil.which("initdb")) is None:
         need("pg_createcluster")
         raise FileNotFoundError("initdb is not installed: apt-get install postgresql")

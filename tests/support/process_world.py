@@ -22,7 +22,7 @@ from nebula.testing.wireclient import WireClient
 def folder_of(cluster: ProcessCluster, name: str, suffix: str) -> str:
     """The directory of one replica: suffix is "-topic-0", or "-controller" for group 0."""
     root = os.path.join(cluster.data_dir(name), "partitions")
-    (folder,) = [each for each in os.listdir(root) if each.endswith(suffix)]
+    (folder,) = [file_name for file_name in os.listdir(root) if file_name.endswith(suffix)]
     return os.path.join(root, folder)
 
 
@@ -35,32 +35,40 @@ def voter_of(cluster: ProcessCluster, name: str) -> Voter:
 def membership(cluster: ProcessCluster, name: str, suffix: str) -> tuple[set[Voter], set[Voter]]:
     """Voters and learners by the last membership change in a replica's log; empty if there was none."""
     folder, found = folder_of(cluster, name, suffix), (set[Voter](), set[Voter]())
-    for file in sorted(each for each in os.listdir(folder) if each.endswith(".log")):
+    for file in sorted(file_name for file_name in os.listdir(folder) if file_name.endswith(".log")):
         with open(os.path.join(folder, file), "rb") as stream:
-            data, at = stream.read(), 0
-        while len(data) - at >= HEADER_SIZE and data[at + 16] == 2 and at + read_header(data, at).size <= len(data):
-            header = read_header(data, at)
-            batch = data[at : at + header.size]
+            data, position = stream.read(), 0
+        while (
+            len(data) - position >= HEADER_SIZE
+            and data[position + 16] == 2
+            and position + read_header(data, position).size <= len(data)
+        ):
+            header = read_header(data, position)
+            batch = data[position : position + header.size]
             if is_voters(batch, header):
                 voters, learners = read_voters(batch)
                 found = set(voters), set(learners)
-            at += header.size
+            position += header.size
     return found
 
 
 def batches(cluster: ProcessCluster, name: str, topic: str, partition: int) -> dict[int, bytes]:
     """The record batches in one replica's segment files, by offset; term markers are left out: they cover none."""
     root = os.path.join(cluster.data_dir(name), "partitions")
-    (folder,) = [each for each in os.listdir(root) if each.endswith(f"-{topic}-{partition}")]
+    (folder,) = [file_name for file_name in os.listdir(root) if file_name.endswith(f"-{topic}-{partition}")]
     found = {}
-    for file in sorted(each for each in os.listdir(os.path.join(root, folder)) if each.endswith(".log")):
+    for file in sorted(file_name for file_name in os.listdir(os.path.join(root, folder)) if file_name.endswith(".log")):
         with open(os.path.join(root, folder, file), "rb") as stream:
-            data, at = stream.read(), 0
-        while len(data) - at >= HEADER_SIZE and data[at + 16] == 2 and at + read_header(data, at).size <= len(data):
-            header = read_header(data, at)
+            data, position = stream.read(), 0
+        while (
+            len(data) - position >= HEADER_SIZE
+            and data[position + 16] == 2
+            and position + read_header(data, position).size <= len(data)
+        ):
+            header = read_header(data, position)
             if not header.is_control:
-                found[header.base_offset] = data[at : at + header.size]
-            at += header.size
+                found[header.base_offset] = data[position : position + header.size]
+            position += header.size
     return found
 
 
@@ -142,10 +150,10 @@ class ThreeNodes(SynchronousTestCase):
         """Partition → (leader, its epoch), as the node `name` answers in one go;
         partitions without a leader are left out."""
         with WireClient(self.cluster.client_address(name)) as client:
-            answer = client.metadata([topic], create=False)
-        ports = {broker["node_id"]: broker["port"] for broker in answer["brokers"]}
-        names = {self.cluster.client_address(each)[1]: each for each in self.cluster.names}
-        rows = answer["topics"][0]["partitions"]
+            response = client.metadata([topic], create=False)
+        ports = {broker["node_id"]: broker["port"] for broker in response["brokers"]}
+        names = {self.cluster.client_address(node_name)[1]: node_name for node_name in self.cluster.names}
+        rows = response["topics"][0]["partitions"]
         led = [row for row in rows if row["leader_id"] > 0]
         return {row["partition_index"]: (names[ports[row["leader_id"]]], row["leader_epoch"]) for row in led}
 
@@ -163,7 +171,7 @@ class ThreeNodes(SynchronousTestCase):
         return rows
 
     def check(self, topic: str, load: Load) -> None:
-        """Everything sent is there once, in order, at the offset that its acknowledgement named."""
+        """Assert that each sent record is stored once, in order, at its acknowledged offset."""
         for index, sent in enumerate(load.sent):
             self.assertEqual(self.read(topic, index, len(sent)), list(enumerate(sent)), f"{topic}-{index}")
             self.assertEqual(load.acked[index], dict(enumerate(sent)), f"{topic}-{index}")
@@ -173,7 +181,7 @@ class ThreeNodes(SynchronousTestCase):
 
         def agree() -> bool:
             replicas = [batches(self.cluster, name, topic, partition) for name in self.cluster.names]
-            cut = [dict(takewhile(lambda row: row[0] < end, sorted(each.items()))) for each in replicas]
+            cut = [dict(takewhile(lambda row: row[0] < end, sorted(replica.items()))) for replica in replicas]
             last = max(cut[0], default=-1)
             complete = last >= 0 and read_header(cut[0][last]).end_offset >= end
             return complete and cut[1] == cut[0] and cut[2] == cut[0]

@@ -55,11 +55,11 @@ QUOTED = re.compile(r"(?<!`)`([^`\n]+)`(?!`)")
 
 def numbers(text: str) -> set[int]:
     """The numbers of "3", "5, 6", "74 to 77" or "1-3 and 7"."""
-    found: set[int] = set()
+    numbers_found: set[int] = set()
     for part in re.split(r", | and ", text):
         first, *last = map(int, re.split(r" to |-|–", part))
-        found.update(range(first, (last or [first])[0] + 1))
-    return found
+        numbers_found.update(range(first, (last or [first])[0] + 1))
+    return numbers_found
 
 
 @cache
@@ -79,8 +79,10 @@ def rows(table: Path) -> frozenset[int]:
 def own_rules(path: Path | None) -> set[int]:
     """The rules that a module numbers in its docstring, or in those of its classes."""
     tree = ast.parse(path.read_text() if path is not None else "")
-    told = (ast.get_docstring(each) or "" for each in (tree, *tree.body) if isinstance(each, ast.Module | ast.ClassDef))
-    return set(map(int, re.findall(r"^(?:Rule )?(\d+)[.:] ", "\n".join(told), re.M)))
+    docstrings = (
+        ast.get_docstring(node) or "" for node in (tree, *tree.body) if isinstance(node, ast.Module | ast.ClassDef)
+    )
+    return set(map(int, re.findall(r"^(?:Rule )?(\d+)[.:] ", "\n".join(docstrings), re.M)))
 
 
 def file_of(name: str, seen_from: Path) -> Path | None:
@@ -135,17 +137,17 @@ def listed(essay: str) -> list[str]:
 
 
 def unresolved(path: Path) -> Iterator[str]:
-    """What `path` refers to and is not there."""
+    """Find the references in `path` that do not resolve."""
     source = path.read_text()
     text = re.sub(r"\s*\n\s*(?:# )?", " ", source)
-    for found in RULE.finditer(text if "rule" in text else ""):
-        if not numbers(found[2]) <= rules_meant(found[1], found[3], path):
-            yield found[0]
-    for found in ROW.finditer(text):
-        if not numbers(found[2]) <= rows(TABLES[found[1].lower()]):
-            yield found[0]
-    yield from (found[0] for found in NOWHERE.finditer(text))
-    yield from (found[0] for found in PAPER.finditer(text if "§" in text else "") if found[1] not in PAPERS)
+    for match in RULE.finditer(text if "rule" in text else ""):
+        if not numbers(match[2]) <= rules_meant(match[1], match[3], path):
+            yield match[0]
+    for match in ROW.finditer(text):
+        if not numbers(match[2]) <= rows(TABLES[match[1].lower()]):
+            yield match[0]
+    yield from (matched[0] for matched in NOWHERE.finditer(text))
+    yield from (matched[0] for matched in PAPER.finditer(text if "§" in text else "") if matched[1] not in PAPERS)
     yield from (name for name in QUOTED.findall(source) if not is_there(name, path))
     if path.name == "__init__.py":
         yield from (name for name in listed(source) if not list(path.parent.glob(f"{name}*")))

@@ -54,8 +54,8 @@ def error(status: int, code: str, message: str) -> Response:
 
 def slow_down(share: float, seed: int = 1) -> Rule:
     """Amazon S3 under load: a share of the requests gets 503."""
-    dice = random.Random(seed)
-    return lambda _request: error(503, "SlowDown", "Reduce your request rate.") if dice.random() < share else None
+    rng = random.Random(seed)
+    return lambda _request: error(503, "SlowDown", "Reduce your request rate.") if rng.random() < share else None
 
 
 def latency(kind: str, seconds: float) -> Rule:
@@ -93,7 +93,7 @@ def generated_listing(folder: str, names: Callable[[str], Sequence[str]]) -> Rul
             return None
         every = names(request.key)
         first = bisect_right(every, request.query.get("continuation-token", request.query.get("start-after", "")))
-        page = [every[at] for at in range(first, min(len(every), first + PAGE))]
+        page = [every[index] for index in range(first, min(len(every), first + PAGE))]
         row = "<Contents><Key>{}</Key><LastModified>2026-01-01T00:00:00Z</LastModified><Size>9000</Size></Contents>"
         more = f"<NextContinuationToken>{page[-1]}</NextContinuationToken>" if first + PAGE < len(every) else ""
         return Response(200, f"<ListBucketResult>{''.join(map(row.format, page))}{more}</ListBucketResult>".encode())
@@ -154,8 +154,12 @@ class _Handler(BaseHTTPRequestHandler):
         try:
             connection.request(self.command, self.path, body or None, dict(self.headers))
             response = connection.getresponse()
-            whole = b"" if response.length else response.read()
-            self._respond(kind, Response(response.status, whole, response.getheaders()), response.length or len(whole))
+            request_body = b"" if response.length else response.read()
+            self._respond(
+                kind,
+                Response(response.status, request_body, response.getheaders()),
+                response.length or len(request_body),
+            )
             buffer = memoryview(bytearray(1 << 18))
             while size := response.readinto(buffer):
                 self.wfile.write(buffer[:size])
@@ -184,9 +188,11 @@ class S3Proxy(ThreadingHTTPServer):
         self.keys_file = f"{self._folder.name}/s3.env"
         self.write_keys()
 
-    def write_keys(self, **more: str) -> None:
+    def write_keys(self, **overrides: str) -> None:
         """Replace the keys file, with further variables."""
-        Path(self.keys_file).write_text("".join(f"{name}={value}\n" for name, value in (self.environ | more).items()))
+        Path(self.keys_file).write_text(
+            "".join(f"{name}={value}\n" for name, value in (self.environ | overrides).items())
+        )
 
     def handle_error(self, *_arguments: object) -> None:
         """Ignore it: clients that time out close their connections."""

@@ -99,12 +99,12 @@ def end_offset(cluster: ProcessCluster, topic: str, partition: int = 0) -> int:
 
 
 def wait_for_end(cluster: ProcessCluster, topic: str, offset: int) -> None:
-    """Until partition 0 ends at `offset`: the only way to see acks=0 arrive."""
+    """Wait until partition 0 ends at `offset`, which is the only way to see records with acks=0 arrive."""
     eventually(f"{topic}-0 ends at {offset}", lambda: end_offset(cluster, topic) == offset)
 
 
 def wait_for_topic(cluster: ProcessCluster, topic: str) -> None:
-    """Until every node lists it: creation is answered when it is committed, and nodes apply it at their own pace."""
+    """Wait until every node lists the topic. Creation is acknowledged at the commit, and each node applies it later."""
 
     def listed(name: str) -> bool:
         with WireClient(cluster.client_address(name)) as client:

@@ -73,9 +73,9 @@ class DeclaredModule:
 
     def is_about(self, subject: str) -> bool:
         """Whether it tests a subject, which is written as `broker/mirrors`, as a path, or as a dotted name."""
-        wanted = re.sub(r"^(tests|nebula)\.", "", subject.removesuffix(".py").strip("./").replace("/", ".") + ".")
+        prefix = re.sub(r"^(tests|nebula)\.", "", subject.removesuffix(".py").strip("./").replace("/", ".") + ".")
         own = self.name.removeprefix("tests."), *(each.replace("/", ".") for each in self.also_tests)
-        return any(f"{each}.".startswith(wanted) for each in own)
+        return any(f"{each}.".startswith(prefix) for each in own)
 
     def tier_of(self, test: TestCase) -> str:
         """The tier of the test's method, else of its class, else of this module."""
@@ -112,7 +112,7 @@ def tests_in(suite: TestSuite) -> Iterator[TestCase]:
 
 def load_tier(modules: Iterable[DeclaredModule], tier: str) -> TestSuite:
     """The tests of one tier. Modules without any are not imported."""
-    return TestLoader().suiteFactory([test for each in modules if tier in each.tiers for test in each.load(tier)])
+    return TestLoader().suiteFactory([test for module in modules if tier in module.tiers for test in module.load(tier)])
 
 
 def limit_packages_to_quick_tier() -> None:

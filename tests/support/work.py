@@ -8,8 +8,8 @@ from collections.abc import Callable
 
 
 def lines_run(action: Callable[[], object]) -> int:
-    """How many lines of Python `action` runs.
-    Each round of a loop or comprehension counts; what C does within a line does not."""
+    """Count the lines of Python that `action` runs. Each iteration of a loop or comprehension counts,
+    but work in C does not."""
     lines = 0
 
     def count(_frame, event, _argument):
@@ -27,7 +27,7 @@ def lines_run(action: Callable[[], object]) -> int:
 
 
 def calls_made(action: Callable[[], object], *packages: str) -> Counter[str]:
-    """How often `action` calls or resumes each Python function of these packages, by its qualified name."""
+    """Count how often `action` calls or resumes each Python function of these packages, by qualified name."""
     calls = Counter[str]()
 
     def count(frame, event, _argument):

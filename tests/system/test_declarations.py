@@ -22,7 +22,7 @@ def packages(top):
 class DeclarationTests(SynchronousTestCase):
     def test_each_package_has_quick_tests(self):
         """If this failed, the README's command would pass whatever a package does."""
-        folders = {each.name.replace(".", "/") for each in batches_of(declared_modules(), ["quick"])}
+        folders = {batch.name.replace(".", "/") for batch in batches_of(declared_modules(), ["quick"])}
         self.assertEqual({f"tests/{package}" for package in packages("nebula")} - folders, set())
 
     def test_each_folder_mirrors_the_source(self):
@@ -39,11 +39,11 @@ class DeclarationTests(SynchronousTestCase):
 
     def test_each_batch_of_ci_has_a_cost(self):
         """If this failed, a tier's time would be unknown, and a simulation could run beside tests with deadlines."""
-        unmeasured = {each.key for each in batches_of(declared_modules(), MAX_CPU_S)} - read_costs().keys()
+        unmeasured = {batch.key for batch in batches_of(declared_modules(), MAX_CPU_S)} - read_costs().keys()
         self.assertEqual(unmeasured, set(), "run `python -m tests --record --tier TIER NAME` for each")
 
     def test_each_tier_fits_its_time(self):
         """If this failed, the README's command or CI would take too long."""
         for tier, maximum in MAX_CPU_S.items():
-            total = sum(each.cost.cpu_s for each in batches_of(declared_modules(), [tier]))
+            total = sum(batch.cost.cpu_s for batch in batches_of(declared_modules(), [tier]))
             self.assertLessEqual(total, maximum, f"make tests of the {tier} tier cheaper, or move some to the next")

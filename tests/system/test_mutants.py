@@ -17,17 +17,17 @@ class MutantTests(SynchronousTestCase):
     def assert_caught(self, pairs):
         survivors = []
         for mutant, catcher in pairs:
-            began = time.process_time()
+            started_at = time.process_time()
             try:
                 if not catcher.catch(mutant.alive):
                     survivors.append(f"{mutant.name}: {catcher}")
             except InvalidCatch as error:
                 survivors.append(f"{mutant.name}: {error}")
-            print(f"{time.process_time() - began:5.1f} s  {mutant.name}: {catcher}")
+            print(f"{time.process_time() - started_at:5.1f} s  {mutant.name}: {catcher}")
         self.assertFalse(survivors, "\n".join(survivors))
 
     def test_each_is_caught(self):
-        """If this failed, somebody could break a rule of the product by mistake, and nothing would notice."""
+        """If this failed, a user could break a rule of the product by mistake, and nothing would notice."""
         self.assert_caught((mutant, mutant.caught_by[0]) for mutant in MUTANTS)
 
     @in_tier("full")

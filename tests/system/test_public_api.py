@@ -65,19 +65,21 @@ class SurfaceTests(SynchronousTestCase):
 
     def test_declared_names_exist(self) -> None:
         """If this failed, the page would promise a name that cannot be imported."""
-        self.assertEqual([f"{each.module}.{each.name}" for each in exports() if each.value is MISSING], [])
+        self.assertEqual([f"{export.module}.{export.name}" for export in exports() if export.value is MISSING], [])
 
     def test_classes_report_a_public_module(self) -> None:
         """If this failed, pickles would name an internal module, whose file could then never move."""
-        declared = {(each.module, each.name) for each in exports()}
-        reported = {(each.value.__module__, each.value.__name__) for each in exports() if inspect.isclass(each.value)}
+        declared = {(export.module, export.name) for export in exports()}
+        reported = {
+            (export.value.__module__, export.value.__name__) for export in exports() if inspect.isclass(export.value)
+        }
         self.assertEqual(reported - declared, set(), "use `exported_from` of nebula/compat/exports.py")
 
 
 class OwnUseTests(SynchronousTestCase):
     def test_the_manual_imports_only_public_names(self) -> None:
         """If this failed, a reader would copy an import that the next release may break."""
-        declared = {(each.module, each.name) for each in exports()}
+        declared = {(export.module, export.name) for export in exports()}
         internal = [
             f"{path.relative_to(ROOT)}: {module}.{name}"
             for path in files("README.md", "docs/*.md", "examples/**/*.py", "examples/**/*.tac")
@@ -92,7 +94,7 @@ class OwnUseTests(SynchronousTestCase):
         """If this failed, users would get warnings that they cannot avoid, or copy a deprecated call."""
         # The benchmarks are exempt, because they also run under earlier releases.
         paths = files("README.md", "docs/**/*.md", "nebula/**/*.py", "examples/**/*.py")
-        used = [f"{path.relative_to(ROOT)}: {each}" for path in paths for each in DEPRECATED.findall(path.read_text())]
+        used = [f"{path.relative_to(ROOT)}: {name}" for path in paths for name in DEPRECATED.findall(path.read_text())]
         self.assertEqual(used, [], "docs/public-api.md lists the replacements")
 
     def test_one_helper_issues_the_warnings(self) -> None:

@@ -61,7 +61,7 @@ def parsed(path: Path) -> ast.Module:
 
 
 def definitions(path: Path, *kinds: type[Definition]) -> Iterator[tuple[str, int]]:
-    """Where each function or class is, and how many lines it has."""
+    """Find the location and the line count of each function and class."""
     for node in ast.walk(parsed(path)):
         if isinstance(node, kinds):
             lines = (node.end_lineno or node.lineno) - node.lineno + 1
@@ -79,7 +79,7 @@ def calls(folder: str, *methods: str) -> Iterator[tuple[Path, ast.Call]]:
 def types(path: Path) -> Iterator[str]:
     """The classes and type aliases of a module, those for the type checker alone among them."""
     body = parsed(path).body
-    for node in (*body, *(each for block in body if isinstance(block, ast.If) for each in block.body)):
+    for node in (*body, *(statement for block in body if isinstance(block, ast.If) for statement in block.body)):
         if isinstance(node, ast.ClassDef):
             yield node.name
         elif isinstance(node, ast.Assign) and isinstance(node.targets[0], ast.Name):
@@ -98,21 +98,21 @@ def annotations(path: Path) -> Iterator[tuple[str, ast.expr]]:
 
 
 class TidyTests(SynchronousTestCase):
-    """How long files and functions may be, and what none of them may contain."""
+    """The size limits of files and functions, and forbidden constructs."""
 
     def setUp(self) -> None:
         gc.disable()  # syntax trees have no cycles, and the collector would scan the cached ones again and again
         self.addCleanup(gc.enable)
 
     def test_files(self) -> None:
-        """If this failed, a file would have grown past what one reads at a sitting."""
+        """If this failed, a file would exceed the size limit."""
         self.assertEqual([f"{module}: {line_count(module)}" for module in MODULES if line_count(module) > LARGEST], [])
 
     def test_circles(self) -> None:
         """If this failed, modules would need each other, so that none of them could be read first;
         or CIRCLES could be shorter."""
         self.assertEqual(
-            circles(), {frozenset(f"nebula.{at}.{name}" for name in names) for at, names in CIRCLES.items()}
+            circles(), {frozenset(f"nebula.{package}.{name}" for name in names) for package, names in CIRCLES.items()}
         )
 
     def test_functions(self) -> None:
@@ -148,48 +148,50 @@ class TidyTests(SynchronousTestCase):
 
     def test_clients_feeds_and_nodes_have_types(self) -> None:
         """If this failed, mypy would check no call of such an object, and `test_circles` could miss a cycle."""
-        found = [
+        offenders = [
             f"{path.relative_to(ROOT)}:{annotation.lineno} {name}"
             for path in sources("nebula")
             for name, annotation in annotations(path)
             if NEVER_ANY.search(name) and ANY.search(ast.unparse(annotation))
         ]
-        self.assertEqual(found, [])
+        self.assertEqual(offenders, [])
 
     def test_a_replica_has_one_master(self) -> None:
         """If this failed, other parts of the broker would read and change a replica's Raft node behind its back."""
         broker = ROOT / "nebula" / "broker"
         others = [path for path in sources("nebula/broker") if path.parent != broker / "replicas"]
-        found = [str(path.relative_to(ROOT)) for path in others if re.search(r"replica\.raft\b", path.read_text())]
-        self.assertEqual(found, [])
+        offenders = [str(path.relative_to(ROOT)) for path in others if re.search(r"replica\.raft\b", path.read_text())]
+        self.assertEqual(offenders, [])
 
     def test_a_node_is_made_of_whole_parts(self) -> None:
         """If this failed, parts of a node would get what they need after they were made,
         and the order of lines would decide what works."""
         trees = map(parsed, (ROOT / "nebula/broker").glob("node*.py"))
-        stored = (each for tree in trees for each in ast.walk(tree) if isinstance(each, ast.Attribute))
+        stored = (node for tree in trees for node in ast.walk(tree) if isinstance(node, ast.Attribute))
         filled = [
-            ast.unparse(each)
-            for each in stored
-            if isinstance(each.ctx, ast.Store) and ast.unparse(each.value) != "self"
+            ast.unparse(node)
+            for node in stored
+            if isinstance(node.ctx, ast.Store) and ast.unparse(node.value) != "self"
         ]
         self.assertEqual(filled, [])
 
     def test_log_events_have_their_fields(self) -> None:
         """If this failed, a node would log "Unable to format event" in a branch that no test reaches."""
-        found = []
+        offenders = []
         for path, call in calls("nebula", "debug", "info", "warn", "error", "critical", "failure"):
-            given = {each.arg for each in call.keywords}
-            if "log" in ast.unparse(call.func) and isinstance(call.args[0], ast.Constant) and None not in given:
+            keywords = {keyword.arg for keyword in call.keywords}
+            if "log" in ast.unparse(call.func) and isinstance(call.args[0], ast.Constant) and None not in keywords:
                 fields = {re.match(r"\w*", part[1])[0] for part in Formatter().parse(call.args[0].value) if part[1]}
-                found += [f"{path}:{call.lineno}: {name}" for name in fields - given if not name.startswith("log_")]
-        self.assertEqual(found, [])
+                offenders += [
+                    f"{path}:{call.lineno}: {name}" for name in fields - keywords if not name.startswith("log_")
+                ]
+        self.assertEqual(offenders, [])
 
     def test_tests_name_apis(self) -> None:
         """If this failed, a test's reader would have to look up a number. `tests/support/apis.py` has the names."""
         requests = calls("tests", "call", "encode_request", "encode_response", "decode_response")
-        found = [f"{path}:{call.lineno}" for path, call in requests if ast.unparse(call.args[0]).isdigit()]
-        self.assertEqual(found, [])
+        offenders = [f"{path}:{call.lineno}" for path, call in requests if ast.unparse(call.args[0]).isdigit()]
+        self.assertEqual(offenders, [])
 
     def test_packages_list_their_modules(self) -> None:
         """If this failed, a package of the broker would have a module that its introduction does not mention."""
@@ -207,26 +209,26 @@ class TidyTests(SynchronousTestCase):
 
     def test_leftovers(self) -> None:
         """If this failed, something unfinished, switched off or true on one machine only would be shipped."""
-        found = [
+        offenders = [
             f"{path.relative_to(ROOT)}:{number}: {line.strip()}"
             for path in sources(*EVERYTHING)
             if path != ABSENT_TOOLS
             for number, line in enumerate(path.read_text().splitlines(), 1)
             if LEFTOVER.search(line) or MACHINE.search(line)
         ]
-        self.assertEqual(found, [])
+        self.assertEqual(offenders, [])
 
     def test_every_test_module_is_in_the_tree(self) -> None:
         """If this failed, nobody would run a test."""
         written = {path for path in sources(*EVERYTHING) if path.name.startswith("test_")}
-        found = {Path(module.filePath.path) for module in getModule("tests").walkModules()}
-        self.assertEqual(written - found, set(), "a folder lacks __init__.py, or is not below tests")
+        paths = {Path(module.filePath.path) for module in getModule("tests").walkModules()}
+        self.assertEqual(written - paths, set(), "a folder lacks __init__.py, or is not below tests")
 
     def test_every_test_is_in_a_class(self) -> None:
         """If this failed, nobody would run a test, because trial ignores functions."""
         modules = [path for path in sources("tests") if path.name.startswith("test_")]
         names = ((path.name, getattr(node, "name", "")) for path in modules for node in parsed(path).body)
-        self.assertEqual([each for each in names if each[1].startswith("test_")], [])
+        self.assertEqual([name for name in names if name[1].startswith("test_")], [])
 
     def test_references(self) -> None:
         """If this failed, a text would cite a rule, a scenario or a module that nobody can look up (see

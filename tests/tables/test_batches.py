@@ -62,35 +62,35 @@ def some_batches(rng: random.Random) -> bytearray:
 
 
 def rows_by(compiled: Any, data: Any) -> Any:
-    """What a kernel in C, or Python alone, makes of the offsets 2 to 30:
-    rows, where they end, and their values as lines."""
+    """Return the rows of the offsets 2 to 30, their end, and their values as lines,
+    from the C extension or from Python."""
     functions = {name: getattr(compiled, name, None) for name in ("columns", "json_lines")}
     with mock.patch.multiple(native, **functions):
         try:
-            found = list(raw_rows(data, PLACE, 2, 30))
+            result_rows = list(raw_rows(data, PLACE, 2, 30))
         except CorruptRecords:
             return "damaged"
-        for raw, _behind in found:
+        for raw, _behind in result_rows:
             raw.validate(full=True)
-        rows = [(raw.to_pylist(), behind, json_lines(raw["value"][1:])) for raw, behind in found]
-    for pair in (pair for some, *_rest in rows for row in some for pair in row["headers"]):
+        rows = [(raw.to_pylist(), behind, json_lines(raw["value"][1:])) for raw, behind in result_rows]
+    for pair in (pair for batch, *_rest in rows for row in batch for pair in row["headers"]):
         pair["name"] = pair["name"].decode(errors="replace")
     return rows
 
 
 def raw_of(values: list[Any], key: bytes | None = None, headers: Any = (), time: int = 1000) -> pa.RecordBatch:
-    """Records with these values: bytes, None, or what is written as JSON."""
+    """Return records with these values: bytes, None, or objects to encode as JSON."""
     rows = [
-        (key, each if each is None or isinstance(each, bytes) else json.dumps(each).encode(), headers, time)
-        for each in values
+        (key, value if value is None or isinstance(value, bytes) else json.dumps(value).encode(), headers, time)
+        for value in values
     ]
     ((raw, _behind),) = raw_rows(build_batch(rows), PLACE, 0, len(values))
     return raw
 
 
-def table_of(values: list[Any], /, **how: Any) -> pa.Table:
+def table_of(values: list[Any], /, **options: Any) -> pa.Table:
     """The fields of these values, with types that are found in all of them."""
-    shape, raw = Shape("t", **how), raw_of(values)
+    shape, raw = Shape("t", **options), raw_of(values)
     shape.find([raw])
     return shape.rows(raw).drop_columns(["_partition", "_offset", "_time", "_key", "_headers"])
 
@@ -107,9 +107,9 @@ class BatchTests(SynchronousTestCase):
             rng = random.Random(seed)
             data = some_batches(rng)
             data = data[: rng.randint(0, len(data))] if seed % 5 == 0 else data
-            found = rows_by(compiled_extension(), data)
-            self.assertEqual(found, rows_by(None, data), seed)
-            damaged += found == "damaged"
+            rows = rows_by(compiled_extension(), data)
+            self.assertEqual(rows, rows_by(None, data), seed)
+            damaged += rows == "damaged"
         self.assertTrue(100 < damaged < 700, damaged)
 
     @in_tier("gate")
@@ -117,7 +117,9 @@ class BatchTests(SynchronousTestCase):
         """If this failed, a byte that changed on its way would stand in a table."""
         batch = build_batch([(None, b"value", (), 0)] * 5)
         batch[-2] ^= 1
-        self.assertEqual([rows_by(each, batch) for each in (compiled_extension(), None)], ["damaged"] * 2)
+        self.assertEqual(
+            [rows_by(implementation, batch) for implementation in (compiled_extension(), None)], ["damaged"] * 2
+        )
 
     def test_much_in_few_bytes(self) -> None:
         """If this failed, one small answer would fill the memory."""
@@ -159,30 +161,32 @@ class ShapeTests(SynchronousTestCase):
     def test_stated_types(self) -> None:
         """If this failed, times and money would mean one thing to Arrow's reader and another to Python's."""
         columns = {"at": "timestamp", "day": "date", "sum": "decimal(12,2)", "n": "int8", "absent": float}
-        wanted = {
+        expected = {
             "at": datetime(2026, 11, 25, 10, tzinfo=UTC),
             "day": date(2026, 11, 25),
             "sum": Decimal("0.10"),
             "n": 7,
             "absent": None,
         }
-        for at in ("2026-11-25T10:00:00Z", "2026-11-25T11:00:00+01:00", "2026-11-25 10:00:00", 1795600800000):
-            for more in ([], [b"odd"]):
-                values = [{"at": at, "day": "2026-11-25", "sum": 0.1, "n": 7, "other": 1}, *more]
-                self.assertEqual(table_of(values, columns=columns, on_invalid="skip").to_pylist(), [wanted], at)
+        for timestamp in ("2026-11-25T10:00:00Z", "2026-11-25T11:00:00+01:00", "2026-11-25 10:00:00", 1795600800000):
+            for extra in ([], [b"odd"]):
+                values = [{"at": timestamp, "day": "2026-11-25", "sum": 0.1, "n": 7, "other": 1}, *extra]
+                self.assertEqual(
+                    table_of(values, columns=columns, on_invalid="skip").to_pylist(), [expected], timestamp
+                )
         self.assertEqual(table_of([{"a": 1, "b": 2}], types={"b": str}).to_pylist(), [{"a": 1, "b": "2"}])
-        for how in (
+        for options in (
             {"types": {"a": "number"}},
             {"types": ["a"]},
             {"on_invalid": "drop"},
             {"values": "avro"},
             {"types": {}, "columns": {}},
         ):
-            self.assertRaises(InvalidArgument, Shape, "t", **how)
+            self.assertRaises(InvalidArgument, Shape, "t", **options)
 
     @in_tier("gate")
     def test_odd_records(self) -> None:
-        """If this failed, one wrong record would shift the fields of others to wrong offsets, or go without a word."""
+        """If this failed, one wrong record would shift the fields of others to wrong offsets, or go silently."""
         for odd in (
             [b""],
             [b"[1]"],
@@ -199,18 +203,20 @@ class ShapeTests(SynchronousTestCase):
         ):
             values: list[Any] = [{"n": n % 100} for n in range(3000)]
             values[1234:1234] = odd
-            how: dict[str, Any] = {"columns": {"n": "int8", "s": "text"}}
-            self.assertIn("offset 1234 of t-3: ", str(self.assertRaises(RecordSchemaMismatch, table_of, values, **how)))
-            self.assertEqual(
-                table_of(values, **how, on_invalid="skip")["n"].to_pylist(), [n % 100 for n in range(3000)]
+            options: dict[str, Any] = {"columns": {"n": "int8", "s": "text"}}
+            self.assertIn(
+                "offset 1234 of t-3: ", str(self.assertRaises(RecordSchemaMismatch, table_of, values, **options))
             )
-            kept = table_of(values, **how, on_invalid="keep")
+            self.assertEqual(
+                table_of(values, **options, on_invalid="skip")["n"].to_pylist(), [n % 100 for n in range(3000)]
+            )
+            kept = table_of(values, **options, on_invalid="keep")
             self.assertEqual(kept["_value"].to_pylist(), [None] * 1234 + odd + [None] * 1766)
             self.assertEqual(kept["_error"].null_count, 3000)
 
-    def test_what_the_sample_did_not_show(self) -> None:
+    def test_fields_missing_from_the_sample(self) -> None:
         """If this failed, a field or a fraction that comes late would be lost silently."""
-        for late, why in (
+        for late, reason in (
             (raw_of([{"n": 1.5}]), "its field 'n' is '1.5'"),
             (raw_of([{"o": {"b": 1}}]), "it has a field 'o.b'"),
             (raw_of([{}], b"\xff"), "its key is not text"),
@@ -218,7 +224,7 @@ class ShapeTests(SynchronousTestCase):
         ):
             shape = Shape("t")
             shape.find([raw_of([{"n": 1, "o": {"a": 1}}], b"k")])
-            self.assertIn(why, str(self.assertRaises(RecordSchemaMismatch, shape.rows, late)))
+            self.assertIn(reason, str(self.assertRaises(RecordSchemaMismatch, shape.rows, late)))
             self.assertIsNone(shape.widened(late))
             self.assertEqual(len(shape.rows(late)), 1)
 
@@ -232,7 +238,7 @@ class ShapeTests(SynchronousTestCase):
         )
 
     @in_tier("gate")
-    def test_values_of_strangers(self) -> None:
+    def test_untrusted_values(self) -> None:
         """If this failed, a value could end the program that makes a table, or change the rows of others."""
         good = {"n": 1, "s": "é\n", "o": {"l": [1.5, None], "t": True}}
         seeds = [
@@ -262,13 +268,13 @@ class WritingTests(SynchronousTestCase):
         shape.find([raw])
         table = shape.rows(raw)
         for times in (0, 2):
-            wanted = table.to_pylist() * times
-            self.assertEqual(pa.ipc.open_stream(written("arrow", table, times)).read_all().to_pylist(), wanted)
-            self.assertEqual(parquet.read_table(io.BytesIO(written("parquet", table, times))).to_pylist(), wanted)
+            expected = table.to_pylist() * times
+            self.assertEqual(pa.ipc.open_stream(written("arrow", table, times)).read_all().to_pylist(), expected)
+            self.assertEqual(parquet.read_table(io.BytesIO(written("parquet", table, times))).to_pylist(), expected)
             back = csv.read_csv(
                 io.BytesIO(written("csv", table, times)), parse_options=csv.ParseOptions(newlines_in_values=True)
             )
-            self.assertEqual((back.column_names, len(back)), (table.column_names, len(wanted)))
+            self.assertEqual((back.column_names, len(back)), (table.column_names, len(expected)))
         self.assertEqual(
             [back[name][0].as_py() for name in ("_key", "s", "o")], ["base64:/w==", 'a,"b"\n', '{"x":"inf"}']
         )
@@ -287,9 +293,9 @@ class WritingTests(SynchronousTestCase):
 
     def test_odd_times(self) -> None:
         """If this failed, a record without a time, or with one in microseconds, would stop an export."""
-        for time, wanted in ((-1, None), (1795600800000000, "1795600800000000")):
+        for time, expected in ((-1, None), (1795600800000000, "1795600800000000")):
             table = Shape("t", values="text").rows(raw_of([b"v"], time=time))
-            self.assertEqual(json.loads(written("ndjson", table))["_time"], wanted)
+            self.assertEqual(json.loads(written("ndjson", table))["_time"], expected)
             self.assertEqual(len(written("csv", table).splitlines()), 2)
 
     def test_each_row_is_written_once(self) -> None:
@@ -309,11 +315,11 @@ class WritingTests(SynchronousTestCase):
 
     def test_one_unusual_cell_decides_for_its_column(self) -> None:
         """If this failed, ordinary cells would cause a far time, a null or a list beside them to be written wrongly."""
-        for cells, wanted in (
+        for cells, expected in (
             (pa.array([0, 10**15], pa.timestamp("ms")), '"1000000000000000"'),
             (pa.array([0, -(10**15)], pa.timestamp("ms")), '"-1000000000000000"'),
             (pa.array([[], [1]]), '"[1]"'),
             (pa.array([[], None]), ""),
             (pa.array([None, "=1"]).dictionary_encode(), '"\'=1"'),
         ):
-            self.assertEqual(written("csv", pa.table({"a": cells})).decode().splitlines()[2], wanted)
+            self.assertEqual(written("csv", pa.table({"a": cells})).decode().splitlines()[2], expected)

@@ -27,7 +27,7 @@ TIER = "quick"
 class InferenceTests(SynchronousTestCase):
     def test_the_common_type_holds_both(self):
         """If this failed, a column with values of two types would round or truncate one of them."""
-        for one, other, wanted in (
+        for first, other, expected in (
             (pa.int32(), pa.uint32(), WHOLE),
             (pa.uint32(), pa.uint64(), pa.uint64()),
             (WHOLE, pa.uint64(), TEXT),
@@ -48,8 +48,8 @@ class InferenceTests(SynchronousTestCase):
             ((TEXT, WHOLE), (WHOLE, WHOLE), TEXT),
             ({"a": WHOLE}, {"a": REAL, "b": WHOLE}, pa.struct({"a": REAL, "b": WHOLE})),
         ):
-            for pair in (one, other), (other, one):
-                self.assertEqual(arrow_type_of(wider_kind(*pair), 76), wanted, pair)
+            for pair in (first, other), (other, first):
+                self.assertEqual(arrow_type_of(wider_kind(*pair), 76), expected, pair)
 
     def test_a_late_value_is_never_rounded(self):
         """If this failed, a number that a double cannot hold would lose digits in a column of floats."""
@@ -76,7 +76,7 @@ class InferenceTests(SynchronousTestCase):
         """If this failed, a valid record would be refused, or names that are data would fill the memory."""
         self.patch(column_types, "MAX_FIELDS", 2)
         self.patch(shapes, "MAX_DEPTH", 2)
-        for *values, wanted in (
+        for *values, expected in (
             (-(1 << 63), (1 << 63) - 1, WHOLE),
             (1 << 63, TEXT),
             (1, [1], TEXT),
@@ -88,7 +88,7 @@ class InferenceTests(SynchronousTestCase):
             (Decimal(10**38), TEXT),
         ):
             table = table_of([*range(len(values))], values=lambda index: {"a": values[int(index)]})
-            self.assertEqual(table["a"].type, wanted, values)
+            self.assertEqual(table["a"].type, expected, values)
         self.assertEqual(
             [table_of([{"a": 1}, *[b"text"] * count], on_invalid="skip").column_names for count in (1, 2)],
             [["a"], ["_value"]],
@@ -104,10 +104,10 @@ class InferenceTests(SynchronousTestCase):
         ):
             shape = Shape("t", **options)
             shape.find([raw_of([value])])
-            (found,) = shape.notices()
-            self.assertIn(notice, found)
-        for types, wanted in (None, [0.12345678901234568]), ({"a": str}, "[0.12345678901234567891]"):
-            self.assertEqual(table_of([long], types=types, round_fractions=True)["a"][0].as_py(), wanted)
+            (actual,) = shape.notices()
+            self.assertIn(notice, actual)
+        for types, expected in (None, [0.12345678901234568]), ({"a": str}, "[0.12345678901234567891]"):
+            self.assertEqual(table_of([long], types=types, round_fractions=True)["a"][0].as_py(), expected)
 
     def test_names_that_differ_only_by_case(self):
         """If this failed, one column would hide another in SQL."""
@@ -153,7 +153,8 @@ class InvalidRecordTests(SynchronousTestCase):
         for invalid in b"[1]", b'{"n": 1.5}', b'{"n": 300}', b'{"n":1}{"n":2}', b'{"other": "\xff"}':
             raw = raw_of([{"n": 0}, None, {"n": 2}, invalid, {"n": 4}, invalid])
             strict, skipping, keeping = (
-                Shape("t", values="json", columns={"n": "int8"}, on_invalid=each) for each in ("error", "skip", "keep")
+                Shape("t", values="json", columns={"n": "int8"}, on_invalid=policy)
+                for policy in ("error", "skip", "keep")
             )
             self.assertIn("offset 3 of t-3", str(self.assertRaises(RecordSchemaMismatch, strict.rows, raw)))
             self.assertIsNone(strict.widened(raw))
@@ -166,7 +167,7 @@ class InvalidRecordTests(SynchronousTestCase):
 
     def test_a_stated_type_changes_no_value(self):
         """If this failed, a value would be truncated or reinterpreted to fit its column."""
-        for kind, valid, wanted, *invalid in (
+        for kind, valid, expected, *invalid in (
             ("int", "1e2", 100, "true", '"1_0"'),
             ("bool", '"false"', False, "1", '"yes"'),
             ("decimal(3,1)", '" 99.9"', Decimal("99.9"), "100", "0.25", "NaN"),
@@ -177,9 +178,9 @@ class InvalidRecordTests(SynchronousTestCase):
             (pa.map_(TEXT, WHOLE), '{"k": 1}', [("k", 1)], "[]"),
             (pa.struct({"x": WHOLE}), '{"x": 1, "y": 2}', {"x": 1}, "1"),
         ):
-            self.assertEqual(column(kind, valid).to_pylist(), [wanted], kind)
-            for each in invalid:
-                self.assertRaises(RecordSchemaMismatch, column, kind, each)
+            self.assertEqual(column(kind, valid).to_pylist(), [expected], kind)
+            for value in invalid:
+                self.assertRaises(RecordSchemaMismatch, column, kind, value)
 
     def test_other_refusals(self):
         """If this failed, a table would silently lack a value, or be written in no format."""
@@ -220,7 +221,7 @@ class SchemaTests(SynchronousTestCase):
 
     def test_declared_avro_types(self):
         """If this failed, a column's type would depend on the values, or an empty topic would have no columns."""
-        for kind, value, wanted in (
+        for kind, value, expected in (
             (["null", "int"], None, pa.int32()),
             ({"type": "array", "items": "float"}, [0.5], pa.list_(pa.float32())),
             ({"type": "map", "values": "long"}, {"k": 1}, pa.map_(TEXT, WHOLE)),
@@ -236,8 +237,10 @@ class SchemaTests(SynchronousTestCase):
                 pa.timestamp("ms", "UTC"),
             ),
         ):
-            found = self.table(self.avro(record(ID | {"type": kind}), {"id": value}))["id"]
-            self.assertEqual((found.combine_chunks(), self.table(None)["id"].type), (pa.array([value], wanted), wanted))
+            column_values = self.table(self.avro(record(ID | {"type": kind}), {"id": value}))["id"]
+            self.assertEqual(
+                (column_values.combine_chunks(), self.table(None)["id"].type), (pa.array([value], expected), expected)
+            )
         large = self.avro(record(ID | {"type": ["long", "double"]}), {"id": (1 << 53) + 1})
         self.assertEqual(self.table(large)["id"].to_pylist(), ["9007199254740993"])
 
@@ -254,7 +257,7 @@ class SchemaTests(SynchronousTestCase):
         )
         table = self.table(old, self.avro(record(renamed, times[1], added), {"n": 1 << 40, "at": 5, "note": "x"}))
         self.assertEqual(table.drop_columns("at").to_pydict(), {"n": [1, 1 << 40], "note": ["-", "x"]})
-        self.assertEqual([each.value for each in table["at"]], [10**18, 5])
+        self.assertEqual([value.value for value in table["at"]], [10**18, 5])
 
     def test_a_union_of_records_names_its_branch(self):
         """If this failed, two kinds of events with the same fields could not be told apart."""
@@ -264,7 +267,7 @@ class SchemaTests(SynchronousTestCase):
 
     def test_declared_protobuf_types(self):
         """If this failed, a Protobuf field would lose its sign, its scale or its nanoseconds."""
-        for kind, value, wanted in (
+        for kind, value, expected in (
             ("A", {}, TEXT),
             ("google.protobuf.Timestamp", None, pa.timestamp("us", "UTC")),
             ("uint64", 1 << 63, pa.uint64()),
@@ -277,7 +280,7 @@ class SchemaTests(SynchronousTestCase):
             ("google.protobuf.Timestamp", {"nanos": 1}, pa.timestamp("ns", "UTC")),
             ("repeated google.protobuf.Timestamp", [{"nanos": 1}, {"seconds": 10**11}], pa.list_(TEXT)),
         ):
-            self.assertEqual(self.table(self.protobuf(f"{kind} a = 1;", a=value))["a"].type, wanted, kind)
+            self.assertEqual(self.table(self.protobuf(f"{kind} a = 1;", a=value))["a"].type, expected, kind)
 
     def test_keys_headers_and_undecodable_records(self):
         """If this failed, a record that its schema cannot decode would become a row of nulls."""
@@ -287,7 +290,7 @@ class SchemaTests(SynchronousTestCase):
             raw_of([value[5:]], headers=[("__value_schema_id", value[:5])]),
         )
         samples = raw_of([value]), raw_of([{}], key), by_header, raw_of([None]), raw_of([{}, None])
-        self.assertEqual([shape.may_name_schemas([each]) for each in samples], [True] * 4 + [False])
+        self.assertEqual([shape.may_name_schemas([sample]) for sample in samples], [True] * 4 + [False])
         shape.find([raw_of([value], key)])
         self.assertEqual(shape.rows(raw_of([value], key))["_key"].to_pylist(), ["k"])
         self.assertEqual(shape.rows(by_header)["id"].to_pylist(), [7])

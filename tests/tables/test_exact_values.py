@@ -41,7 +41,7 @@ TYPES = [
 
 def column(kind: Any, *sources: str) -> pa.ChunkedArray:
     """The column of a field with these JSON texts."""
-    return table_of([f'{{"a": {each}}}'.encode() for each in sources], types=kind and {"a": kind})["a"]
+    return table_of([f'{{"a": {source}}}'.encode() for source in sources], types=kind and {"a": kind})["a"]
 
 
 class ReaderTests(SynchronousTestCase):
@@ -75,37 +75,37 @@ class ReaderTests(SynchronousTestCase):
             shape.find([raw_of([{"a": 0.5}])])
             raw = raw_of([b" " * rng.randrange(2) + b'{"a":' + b" " * rng.randrange(4) + source.encode() + b"}"])
             shape.widened(raw)
-            found = shape.rows(raw)["a"][0].as_py()
-            spellings = [found] if isinstance(found, str) else [repr(found), f"{found:.{len(digits) - 1}e}"]
+            finding = shape.rows(raw)["a"][0].as_py()
+            spellings = [finding] if isinstance(finding, str) else [repr(finding), f"{finding:.{len(digits) - 1}e}"]
             self.assertIn(Decimal(source), map(Decimal, spellings))
-            self.assertEqual(bool(shape.notices()), isinstance(found, str))
+            self.assertEqual(bool(shape.notices()), isinstance(finding, str))
 
     def test_ordinary_floats_take_the_shortcut(self) -> None:
         """If this failed, measurements with 17 digits would become text, or be read record by record."""
         rng = random.Random(2)
         numbers = [rng.random() * 10 ** rng.randint(-9, 9) for _ in range(300)] + [0.0]
-        values = pa.array([b'{"a":%r,"b":%.17g,"id":%d}' % (each, each, 1 << 62) for each in numbers])
+        values = pa.array([b'{"a":%r,"b":%.17g,"id":%d}' % (number, number, 1 << 62) for number in numbers])
         fields = pa.schema({"a": pa.float64(), "b": pa.float64(), "id": pa.int64()})
         table: Any = json_reading.read_batch(values, fields, (), False, False)
         self.assertEqual([table[name].to_pylist() for name in "ab"], [numbers] * 2)
 
     def test_large_integer_before_a_fraction(self) -> None:
         """If this failed, the types found in all records would not hold an integer from an earlier batch."""
-        raws = [raw_of([{"o": {"n": [each]}}]) for each in (1, (1 << 53) + 1, 1.5)]
+        raws = [raw_of([{"o": {"n": [value]}}]) for value in (1, (1 << 53) + 1, 1.5)]
         shape = Shape("t")
         shape.find(raws)
         self.assertEqual([shape.rows(raw)["o"][0].as_py()["n"] for raw in raws], [["1"], ["9007199254740993"], ["1.5"]])
 
     def test_stated_types_parse_text(self) -> None:
         """If this failed, the cells of a CSV file could not be summed, or would be rounded."""
-        for kind, source, wanted in (
+        for kind, source, expected in (
             ("int", '" 9007199254740993 "', 9007199254740993),
             ("int", "9007199254740993.0", 9007199254740993),
             ("float", '"1e2"', 100.0),
             ("bool", '"TRUE"', True),
             ("decimal(30,2)", '"12345678901234567.89"', Decimal("12345678901234567.89")),
         ):
-            self.assertEqual(column(kind, source, '""').to_pylist(), [wanted, None])
+            self.assertEqual(column(kind, source, '""').to_pylist(), [expected, None])
         for kind, source in (("int", '"1.5"'), ("float", '"1,5"'), ("float32", "1e40"), ("decimal(38,18)", "1e30")):
             self.assertIn("its field 'a'", str(self.assertRaises(RecordSchemaMismatch, column, kind, source)))
 
@@ -118,8 +118,8 @@ class ReaderTests(SynchronousTestCase):
             (datetime, "1700000000123", "us", 1700000000123000),
             ("timestamp[us]", "1700000000123456", "us", 1700000000123456),
         ):
-            found = column(kind, source)
-            self.assertEqual((found.type.unit, found[0].value), (unit, count))
+            finding = column(kind, source)
+            self.assertEqual((finding.type.unit, finding[0].value), (unit, count))
         for source in ('"2023-11-14T22:13:20.1234Z"', '"2026"', '"46351.5"', '"25.11.2026"'):
             self.assertRaises(RecordSchemaMismatch, column, "timestamp[ms]", source)
 
@@ -135,7 +135,7 @@ class WriterTests(SynchronousTestCase):
     def test_cells(self) -> None:
         """If this failed, a time or number would be written with other digits than it has, alone or inside a
         list, object or map."""
-        for kind, value, wanted in (
+        for kind, value, expected in (
             (pa.timestamp("ns", "UTC"), 1700000000123456789, "2023-11-14T22:13:20.123456789+00:00"),
             (pa.timestamp("us", "UTC"), 253402300800000_001, "253402300800000.001"),
             (pa.timestamp("ms"), (1 << 63) - 1, "9223372036854775807"),
@@ -150,10 +150,10 @@ class WriterTests(SynchronousTestCase):
             table = pa.table({"a": pa.array([None, None, value], kind), "o": pa.array(rows, nested)}).slice(1)
             self.assertEqual(
                 [json.loads(line) for line in written("ndjson", table).splitlines()],
-                [{"a": None, "o": None}, {"a": wanted, "o": {"l": [wanted], "m": {"k": wanted}}}],
+                [{"a": None, "o": None}, {"a": expected, "o": {"l": [expected], "m": {"k": expected}}}],
             )
             cell = list(csv.reader(io.StringIO(written("csv", table).decode())))[2][0]
-            self.assertEqual(cell.replace(" ", "T").replace("Z", "+00:00"), str(wanted))
+            self.assertEqual(cell.replace(" ", "T").replace("Z", "+00:00"), str(expected))
 
     def test_formulas(self) -> None:
         """If this failed, a spreadsheet would run a record, numbers would get a quote,
@@ -163,5 +163,5 @@ class WriterTests(SynchronousTestCase):
         for escape, marked in ((True, 6), (False, 0)):
             writer = TableWriter("csv", table.schema, escape_formulas=escape)
             rows = csv.reader(io.StringIO((writer.write(table) + writer.close()).decode()))
-            wanted = ["'" * (at < marked) + each for at, each in enumerate(["=name", *cells])]
-            self.assertEqual(([row[0] for row in rows], writer.escaped), (wanted, marked))
+            expected = ["'" * (index < marked) + cell for index, cell in enumerate(["=name", *cells])]
+            self.assertEqual(([row[0] for row in rows], writer.escaped), (expected, marked))

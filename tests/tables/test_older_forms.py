@@ -1,4 +1,4 @@
-"""Where tables of 0.2.0 and 0.3.0 differ, the older form is one option away, and a notice names that option."""
+"""An option restores each table format of 0.2.0 and 0.3.0 that has changed, and a notice names that option."""
 
 from __future__ import annotations
 
@@ -70,8 +70,9 @@ class OlderFormTests(SynchronousTestCase):
         """If this failed, `produce -J` would not say why a tombstone misses a key that 0.2.0 stored."""
         options = ((), ("--normalize-json",), ("--no-normalize-json",))
         errors = [
-            self.run_command("produce", "t", "-J", *each, text='{"key":{"id":1},"value":null}').err for each in options
+            self.run_command("produce", "t", "-J", *option, text='{"key":{"id":1},"value":null}').err
+            for option in options
         ]
-        self.assertEqual(["--normalize-json" in each for each in errors], [True, False, False])
-        keys = [each.key for each in self.client.consume("t", until_end=True)]
+        self.assertEqual(["--normalize-json" in error for error in errors], [True, False, False])
+        keys = [record.key for record in self.client.consume("t", until_end=True)]
         self.assertEqual(keys, [b'{"id":1}', b'{"id": 1}', b'{"id":1}'])

@@ -1,4 +1,4 @@
-"""Which records of a fetch response become rows, with the installed C extension and without it."""
+"""The records of a fetch response that become rows, with and without the C extension."""
 
 from __future__ import annotations
 
@@ -39,11 +39,11 @@ class RowTests(SynchronousTestCase):
             self.assertEqual(self.offsets(data, 1, 5), [([1, 4], 6)])
             self.assertEqual(self.offsets(data[:-1]), [([0, 1], 4)])
             self.assertEqual(self.offsets(data[:70]), [])
-            asked = []
+            offsets_read = []
             self.assertEqual(
-                self.offsets(data, hidden=lambda _data, at, _header: asked.append(at) or at == 0), [([4, 5], 6)]
+                self.offsets(data, hidden=lambda _data, at, _header: offsets_read.append(at) or at == 0), [([4, 5], 6)]
             )
-            self.assertEqual(len(asked), 3, "markers end aborted transactions")
+            self.assertEqual(len(offsets_read), 3, "markers end aborted transactions")
 
     def test_a_corrupt_batch_is_refused(self):
         """If this failed, a changed byte would end up in a table."""

@@ -58,13 +58,13 @@ class ReadingTests(SynchronousTestCase):
         self.client = self.broker.client()
         self.client.create_topic("orders", 3, configs={"retention.ms": -1})
         rows = [(f"c{n % 7}", {"id": n, "amount": n % 10}, [("from", "web")], BEGAN + n) for n in range(ORDERS)]
-        for at in range(0, ORDERS, 500):
-            self.client.publish_many("orders", rows[at : at + 500])
+        for index in range(0, ORDERS, 500):
+            self.client.publish_many("orders", rows[index : index + 500])
 
     def fill(self, topic: str, values: list[Any], client: NebulaClient | None = None) -> None:
         self.client.create_topic(topic, 1)
-        for at in range(0, len(values), 100):
-            (client or self.client).publish_many(topic, [(None, value) for value in values[at : at + 100]])
+        for index in range(0, len(values), 100):
+            (client or self.client).publish_many(topic, [(None, value) for value in values[index : index + 100]])
 
     def sql(self, *words: str, text: str = "") -> Ran:
         return nebula("sql", *words, "-b", self.broker.bootstrap, text=text)
@@ -73,25 +73,25 @@ class ReadingTests(SynchronousTestCase):
         """If this failed, a table would have other records, keys, times or headers than the topic,
         or than the range."""
         self.patch(table_reading, "FETCH_BYTES", 5000)
-        wanted = sorted(
+        expected = sorted(
             (
-                each.partition,
-                each.offset,
-                each.time,
-                each.key.decode(),
+                record.partition,
+                record.offset,
+                record.time,
+                record.key.decode(),
                 [{"name": "from", "value": "web"}],
-                *each.json().values(),
+                *record.json().values(),
             )
-            for each in self.client.consume("orders", until_end=True)
+            for record in self.client.consume("orders", until_end=True)
         )
-        self.assertEqual([tuple(row.values()) for row in self.client.table("orders").to_pylist()], wanted)
-        some = self.client.table("orders", datetime.fromtimestamp(BEGAN / 1000 + 1, UTC), f"@{BEGAN + 1234}")
-        self.assertEqual(sorted(some["id"].to_pylist()), list(range(1000, 1234)))
+        self.assertEqual([tuple(row.values()) for row in self.client.table("orders").to_pylist()], expected)
+        part = self.client.table("orders", datetime.fromtimestamp(BEGAN / 1000 + 1, UTC), f"@{BEGAN + 1234}")
+        self.assertEqual(sorted(part["id"].to_pylist()), list(range(1000, 1234)))
         self.assertEqual(self.client.table("orders", 5, 8, partitions=1)["_offset"].to_pylist(), [5, 6, 7])
         each = self.client.table("orders", "0:3,1:5", "0:4,1:7", partitions=[0, 1])
         self.assertEqual(sorted(each["_offset"].to_pylist()), [3, 5, 6])
         empty = self.client.table("orders", since="latest")
-        self.assertEqual((len(empty), empty.schema), (0, some.schema))
+        self.assertEqual((len(empty), empty.schema), (0, part.schema))
         self.assertRaises(InvalidArgument, self.client.table, "orders", partitions=[3])
         self.assertRaises(NoSuchTopic, self.broker.client(topic_wait=0.1).table, "order")
 
@@ -134,15 +134,17 @@ class ReadingTests(SynchronousTestCase):
         warned.assert_called_once_with("1 invalid record of rare skipped")
         self.fill("late", [{"n": 0.5 if n == 700 else 0} for n in range(1500)])
         self.assertEqual(self.sql("select sum(n) as n from late", "-o", "json").out, '[{"n":0.5}]\n')
-        ran = self.sql("select sum(n) from rare")
-        self.assertEqual((ran.code, "NEB-3502 RecordSchemaMismatch: offset 900 of rare-0" in ran.err), (1, True), ran)
+        result = self.sql("select sum(n) from rare")
+        self.assertEqual(
+            (result.code, "NEB-3502 RecordSchemaMismatch: offset 900 of rare-0" in result.err), (1, True), result
+        )
 
     def register(self, subject: str, kind: str, schema: str) -> bytes:
         """Give the cluster a schema. Returns what stands before values that name it."""
         self.schemas += 1
-        said = {"subject": subject, "version": self.schemas, "id": self.schemas, "schemaType": kind, "schema": schema}
+        body = {"subject": subject, "version": self.schemas, "id": self.schemas, "schemaType": kind, "schema": schema}
         key = {"keytype": "SCHEMA", "subject": subject, "version": self.schemas, "magic": 1}
-        self.client.publish("_schemas", json.dumps(key), said, partition=0)
+        self.client.publish("_schemas", json.dumps(key), body, partition=0)
         return self.schemas.to_bytes(5)
 
     def test_values_with_schemas(self) -> None:
@@ -155,23 +157,23 @@ class ReadingTests(SynchronousTestCase):
         ]
         row = {"sum": Decimal("12.50"), "at": datetime(2026, 11, 25, tzinfo=UTC), "raw": b"\xff"}
         key = self.register("paid-key", "AVRO", '"string"') + b"\x06ada"
-        for some in (fields, [*fields, {"name": "raw", "type": ["null", "bytes"], "default": None}]):
-            schema, value = {"type": "record", "name": "Paid", "fields": some}, io.BytesIO()
+        for variant in (fields, [*fields, {"name": "raw", "type": ["null", "bytes"], "default": None}]):
+            schema, value = {"type": "record", "name": "Paid", "fields": variant}, io.BytesIO()
             fastavro.schemaless_writer(value, schema, row)
             self.client.publish("paid", key, self.register("paid-value", "AVRO", json.dumps(schema)) + value.getvalue())
         table = self.client.table("paid").select(["_key", *row])
         self.assertEqual(table.to_pylist(), [{"_key": "ada", **row, "raw": None}, {"_key": "ada", **row}])
         self.assertEqual(self.sql("select sum(sum) as s from paid", "-o", "csv").out, '"s"\n25.00\n')
-        named = self.register(
+        header = self.register(
             "seen-value", "PROTOBUF", 'syntax = "proto3"; message Seen { int64 n = 1; repeated string tags = 2; }'
         )
         self.client.create_topic("seen", 1)
         self.client.publish_many(
-            "seen", [(bytes(8), each) for each in (named + b"\0\x08\x07\x12\x01a", named + b"\0", bytes(9))]
+            "seen", [(bytes(8), each) for each in (header + b"\0\x08\x07\x12\x01a", header + b"\0", bytes(9))]
         )
-        found = self.client.table("seen", odd="keep").select(["n", "tags", "_error"]).to_pydict()
+        actual = self.client.table("seen", odd="keep").select(["n", "tags", "_error"]).to_pydict()
         self.assertEqual(
-            found, {"n": [7, 0, None], "tags": [["a"], [], None], "_error": [None, None, "schema 0 is unknown"]}
+            actual, {"n": [7, 0, None], "tags": [["a"], [], None], "_error": [None, None, "schema 0 is unknown"]}
         )
 
     def test_json_schema(self) -> None:
@@ -179,11 +181,11 @@ class ReadingTests(SynchronousTestCase):
         its table would crash, or get columns that no record has."""
         item = {"type": "object", "properties": {"value": {"type": "integer"}}}
         for number, schema in enumerate((item, {"$defs": {"Item": item}, "$ref": "#/$defs/Item"}, {"anyOf": [item]})):
-            named = self.register(f"j{number}-value", "JSON", json.dumps(schema))
-            self.fill(f"j{number}", [named + b'{"value": 3, "x": 1.5, "sum": 12345678901234567.89}'])
+            header = self.register(f"j{number}-value", "JSON", json.dumps(schema))
+            self.fill(f"j{number}", [header + b'{"value": 3, "x": 1.5, "sum": 12345678901234567.89}'])
             table = self.client.table(f"j{number}", types={"sum": "decimal(20,2)"})
-            found = table.select(table.column_names[5:]).to_pylist()
-            self.assertEqual(found, [{"value": 3, "x": 1.5, "sum": Decimal("12345678901234567.89")}])
+            rows = table.select(table.column_names[5:]).to_pylist()
+            self.assertEqual(rows, [{"value": 3, "x": 1.5, "sum": Decimal("12345678901234567.89")}])
 
     def test_consume_into_a_pipe(self) -> None:
         """If this failed, a script from before Nebula had a registry would get JSON instead of
@@ -196,8 +198,8 @@ class ReadingTests(SynchronousTestCase):
     def both_ways(self, topic: str) -> pyarrow.Table:
         """A topic's fields, which are the same by the client, by HTTP and through Parquet."""
         table = self.client.table(topic)
-        with urlopen(f"{self.broker.registry_url}/topics/{topic}/records?format=arrow", timeout=60) as answer:
-            self.assertEqual(pyarrow.ipc.open_stream(answer.read()).read_all(), table)
+        with urlopen(f"{self.broker.registry_url}/topics/{topic}/records?format=arrow", timeout=60) as response:
+            self.assertEqual(pyarrow.ipc.open_stream(response.read()).read_all(), table)
         self.assertEqual(len(polars.read_parquet(written("parquet", table))), len(table))
         return table.select(table.column_names[5:])
 
@@ -205,30 +207,32 @@ class ReadingTests(SynchronousTestCase):
         """If this failed, a column's type would depend on which records there are,
         and the files of two days would not fit together."""
         money = {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}
-        place = {"type": "record", "name": "Place", "fields": [{"name": "x", "type": "float"}]}
-        at, x = datetime(2026, 11, 25, tzinfo=UTC), pyarrow.struct({"x": pyarrow.float32()})
+        place_schema = {"type": "record", "name": "Place", "fields": [{"name": "x", "type": "float"}]}
+        instant, x = datetime(2026, 11, 25, tzinfo=UTC), pyarrow.struct({"x": pyarrow.float32()})
         columns = {
             "n": ("int", 7, pyarrow.int32()), "sum": (money, Decimal("12.50"), pyarrow.decimal128(9, 2)),
-            "at": ({"type": "long", "logicalType": "timestamp-millis"}, at, pyarrow.timestamp("ms", "UTC")),
-            "local": ({"type": "long", "logicalType": "local-timestamp-micros"}, at.replace(tzinfo=None),
+            "at": ({"type": "long", "logicalType": "timestamp-millis"}, instant, pyarrow.timestamp("ms", "UTC")),
+            "local": ({"type": "long", "logicalType": "local-timestamp-micros"}, instant.replace(tzinfo=None),
                       pyarrow.timestamp("us")),
-            "day": ({"type": "int", "logicalType": "date"}, at.date(), pyarrow.date32()),
-            "hour": ({"type": "int", "logicalType": "time-millis"}, at.time(), pyarrow.time32("ms")),
+            "day": ({"type": "int", "logicalType": "date"}, instant.date(), pyarrow.date32()),
+            "hour": ({"type": "int", "logicalType": "time-millis"}, instant.time(), pyarrow.time32("ms")),
             "never": (["null", "long"], None, pyarrow.int64()), "number": (["int", "double"], 1, pyarrow.float64()),
             "counts": ({"type": "map", "values": "long"}, {"a": 1}, pyarrow.map_(pyarrow.string(), pyarrow.int64())),
-            "here": (place, {"x": 0.5}, x), "way": ({"type": "array", "items": "Place"}, [], pyarrow.list_(x)),
+            "here": (place_schema, {"x": 0.5}, x), "way": ({"type": "array", "items": "Place"}, [], pyarrow.list_(x)),
             "next": (["null", "Paid"], None, pyarrow.string()),
         }  # fmt: skip
-        row = {name: each[1] for name, each in columns.items()}
-        types = {name: each[2] for name, each in columns.items()}
+        row = {name: column[1] for name, column in columns.items()}
+        types = {name: column[2] for name, column in columns.items()}
         self.client.create_topic("paid", 1)
-        for count, whole in ((1, "int"), (2, "long")):
-            fields = [{"name": name, "type": whole if name == "n" else each[0]} for name, each in columns.items()]
+        for count, integer_type in ((1, "int"), (2, "long")):
+            fields = [
+                {"name": name, "type": integer_type if name == "n" else column[0]} for name, column in columns.items()
+            ]
             schema, value = {"type": "record", "name": "Paid", "namespace": "shop", "fields": fields}, io.BytesIO()
-            named = self.register("paid-value", "AVRO", json.dumps(schema))
+            header = self.register("paid-value", "AVRO", json.dumps(schema))
             self.assertEqual(self.both_ways("paid").schema, pyarrow.schema(types))
             fastavro.schemaless_writer(value, schema, row)
-            self.client.publish("paid", None, named + value.getvalue())
+            self.client.publish("paid", None, header + value.getvalue())
             self.assertEqual(self.both_ways("paid").to_pylist(maps_as_pydicts="strict"), [row] * count)
         self.assertEqual(self.both_ways("paid").schema, pyarrow.schema(types | {"n": pyarrow.int64()}))
         self.assertEqual(self.sql("select counts from paid limit 1", "-o", "ndjson").out, '{"counts":{"a":1}}\n')
@@ -238,20 +242,20 @@ class ReadingTests(SynchronousTestCase):
         files = ("google/protobuf/timestamp", "google/protobuf/wrappers", "confluent/type/decimal")
         text = (
             'syntax = "proto3"; '
-            + "".join(f'import "{each}.proto"; ' for each in files)
+            + "".join(f'import "{file}.proto"; ' for file in files)
             + (
                 "message Seen { uint64 n = 1; google.protobuf.Int32Value age = 2; confluent.type.Decimal sum = 3; "
                 "google.protobuf.Timestamp at = 4; map<int32, bool> flags = 5; repeated Seen more = 6; }"
             )
         )
         self.client.create_topic("seen", 1)
-        named = self.register("seen-value", "PROTOBUF", text)
+        header = self.register("seen-value", "PROTOBUF", text)
         self.assertEqual(self.both_ways("seen").column_names, ["n", "age", "sum", "at", "flags", "more"])
-        self.client.publish("seen", None, named + bytes.fromhex("00 08ffffffffffffffffff01 12020805 1a050a01fb1802"))
+        self.client.publish("seen", None, header + bytes.fromhex("00 08ffffffffffffffffff01 12020805 1a050a01fb1802"))
         table = self.both_ways("seen")
         self.assertEqual(list(table.to_pylist()[0].values()), [(1 << 64) - 1, 5, Decimal("-0.05"), None, [], []])
         self.assertEqual(
-            [str(each) for each in table.schema.types],
+            [str(column_type) for column_type in table.schema.types],
             ["uint64", "int32", "decimal128(38, 2)", "timestamp[us, tz=UTC]", "map<int32, bool>", "list<item: string>"],
         )
 
@@ -266,9 +270,9 @@ class ReadingTests(SynchronousTestCase):
             "span": {"type": "fixed", "name": "Span", "size": 12, "logicalType": "duration"},
             "event": events,
         }
-        fields = [{"name": name, "type": each} for name, each in types.items()]
-        named = self.register("paid-value", "AVRO", json.dumps({"type": "record", "name": "Paid", "fields": fields}))
-        self.client.publish("paid", None, named + b"\xfe" + b"\xff" * 8 + b"\1" + b"\1\0\0\0" * 3 + b"\2\2")
+        fields = [{"name": name, "type": column_type} for name, column_type in types.items()]
+        header = self.register("paid-value", "AVRO", json.dumps({"type": "record", "name": "Paid", "fields": fields}))
+        self.client.publish("paid", None, header + b"\xfe" + b"\xff" * 8 + b"\1" + b"\1\0\0\0" * 3 + b"\2\2")
         table = self.both_ways("paid")
         self.assertEqual(table["until"].cast("int64").to_pylist(), [(1 << 63) - 1])
         self.assertEqual(
@@ -301,10 +305,10 @@ class ReadingTests(SynchronousTestCase):
             ([{"name": "sum", "type": "int"}], b"\2"),
             ([{"name": "cents", "type": "int", "aliases": ["sum"]}, day], b"\4\2"),
         ):
-            named = self.register(
+            header = self.register(
                 "paid-value", "AVRO", json.dumps({"type": "record", "name": "Paid", "fields": fields})
             )
-            self.client.publish("paid", b"k", named + data)
+            self.client.publish("paid", b"k", header + data)
         self.assertEqual(
             self.both_ways("paid").to_pydict(), {"cents": [1, 2], "day": [datetime(1970, 1, 2).date(), None]}
         )
@@ -317,12 +321,12 @@ class ReadingTests(SynchronousTestCase):
             "extend Seen { optional int32 n = 3; }"
         )
         self.client.create_topic("seen", 1)
-        named = self.register("seen-value", "PROTOBUF", text)
-        self.client.publish("seen", None, named + bytes.fromhex("00 0a021001 12090a070a016b12022001 1807"))
+        header = self.register("seen-value", "PROTOBUF", text)
+        self.client.publish("seen", None, header + bytes.fromhex("00 0a021001 12090a070a016b12022001 1807"))
         table = self.both_ways("seen")
         self.assertEqual(table["at"].cast(pyarrow.list_(pyarrow.int64())).to_pylist(), [[1]])
         self.assertEqual(table.drop_columns("at").to_pylist(), [{"more": '{"k":true}', "[n]": 7}])
-        self.client.publish("seen", None, named + bytes.fromhex("00 0a0708808080808001"))
+        self.client.publish("seen", None, header + bytes.fromhex("00 0a0708808080808001"))
         self.assertEqual(
             self.both_ways("seen")["at"].to_pylist(),
             [["1970-01-01T00:00:00.000000001+00:00"], ["3058-10-26T03:46:08+00:00"]],
@@ -331,20 +335,20 @@ class ReadingTests(SynchronousTestCase):
     def test_keys_that_look_like_schema_ids(self) -> None:
         """If this failed, keys of Java's LongSerializer would be decoded by the schema of the values,
         or of another topic."""
-        named = self.register("paid-value", "AVRO", '{"type": "fixed", "name": "F", "size": 3}')
+        header = self.register("paid-value", "AVRO", '{"type": "fixed", "name": "F", "size": 3}')
         for topic in ("paid", "other"):
-            self.client.publish(topic, named + b"\xff\xff\xff", b"{}")
+            self.client.publish(topic, header + b"\xff\xff\xff", b"{}")
             self.both_ways(topic)
-            self.assertEqual(self.client.table(topic)["_key"].to_pylist(), [named + b"\xff\xff\xff"])
+            self.assertEqual(self.client.table(topic)["_key"].to_pylist(), [header + b"\xff\xff\xff"])
 
     def test_copy_of_a_topic(self) -> None:
-        """If this failed, a copy's values would stay bytes without a word,
+        """If this failed, a copy's values would stay bytes silently,
         or although the caller says that they have schemas."""
-        named = self.register("paid-value", "AVRO", '"int"')
-        self.client.publish("retry", None, named + b"\2")
+        header = self.register("paid-value", "AVRO", '"int"')
+        self.client.publish("retry", None, header + b"\2")
         self.both_ways("retry")
         self.assertEqual(self.client.table("retry")["value"].to_pylist(), [1])
-        self.client.publish("copy", None, named + b"\x80\x80\1")  # eight bytes may be a long
+        self.client.publish("copy", None, header + b"\x80\x80\1")  # eight bytes may be a long
         with self.assertLogs("nebula.client") as logs:
             self.assertEqual(self.client.table("copy").column_names[5:], ["_value"])
         self.assertIn("under the subject copy-value", "".join(logs.output))
@@ -358,7 +362,7 @@ class ReadingTests(SynchronousTestCase):
             kind = {
                 "type": "record",
                 "name": f"T{level}",
-                "fields": [{"name": f"f{n}", "type": each} for n, each in enumerate(uses)],
+                "fields": [{"name": f"f{n}", "type": column_type} for n, column_type in enumerate(uses)],
             }
         self.client.create_topic("deep", 1)
         self.register("deep-value", "AVRO", json.dumps(kind))
@@ -385,7 +389,7 @@ class ReadingTests(SynchronousTestCase):
         """If this failed, what the manual shows with pandas, polars and DuckDB would not work."""
         total, table, batches = 4.5 * ORDERS, self.client.table("orders"), self.client.table_batches("orders")
         self.assertEqual(table.to_pandas().groupby("_key")["amount"].sum().sum(), total)
-        self.assertEqual([polars.DataFrame(each)["amount"].sum() for each in (table, batches)], [total] * 2)
+        self.assertEqual([polars.DataFrame(source)["amount"].sum() for source in (table, batches)], [total] * 2)
         joined = "select sum(a.amount) from batches a join batches b using (id)"
         self.assertEqual(duckdb.sql(joined).fetchall(), [(total,)])
 
@@ -399,17 +403,17 @@ class ReadingTests(SynchronousTestCase):
                 return [len(await client.table("orders")), sum([len(batch) async for batch in batches])]
 
         self.assertEqual(asyncio.run(read()), [ORDERS] * 2)
-        done = subprocess.run(
+        result = subprocess.run(
             [sys.executable, "-c", TWISTED, self.broker.bootstrap], capture_output=True, text=True, timeout=120
         )
-        self.assertEqual((done.stdout, done.stderr), (f"{ORDERS} {ORDERS}\n", ""))
+        self.assertEqual((result.stdout, result.stderr), (f"{ORDERS} {ORDERS}\n", ""))
 
     def test_questions(self) -> None:
         """If this failed, `nebula sql` would give wrong answers, or not say what is wrong with a question."""
         self.fill("shop.names", [{"who": "c1", "name": "Zoë\x1b"}])
         query = 'select name, count(*) as n from Orders join "shop.names" on Orders._key = who group by name'
         self.assertEqual(self.sql(query).out, "name       n\nZoë\\x1b  429\n")
-        ran = self.sql(
+        result = self.sql(
             "-",
             "-s",
             f"@{BEGAN + 2998}",
@@ -417,12 +421,12 @@ class ReadingTests(SynchronousTestCase):
             "json",
             text="create view v as from orders; select id from v order by id;",
         )
-        self.assertEqual(json.loads(ran.out), [{"id": 2998}, {"id": 2999}])
+        self.assertEqual(json.loads(result.out), [{"id": 2998}, {"id": 2999}])
         self.assertEqual(
             self.sql("select id from orders where id = 7", "--type", "id=text", "-o", "csv").out, '"id"\n"7"\n'
         )
         self.assertIn("the first 1,000 rows", self.sql("from orders").err)
-        for words, code, said in (
+        for words, code, message in (
             (["selec 1"], 1, "syntax error"),
             (["from ordrs"], 1, 'Did you mean "orders"'),
             (["from shop.names"], 1, '"shop.names"'),
@@ -432,8 +436,8 @@ class ReadingTests(SynchronousTestCase):
             (["from orders", "-o", "no/folder.csv"], 1, "no/folder.csv"),
             (["from orders", "--type", "id=big"], 1, "decimal(12,2)"),
         ):
-            ran = self.sql(*words)
-            self.assertEqual((ran.code, said in ran.err), (code, True), ran)
+            result = self.sql(*words)
+            self.assertEqual((result.code, message in result.err), (code, True), result)
 
     def test_files(self) -> None:
         """If this failed, other programs could not read an export, or a failed one would destroy the last."""
@@ -452,8 +456,8 @@ class ReadingTests(SynchronousTestCase):
     def test_a_limit_ends_the_command(self) -> None:
         """If this failed, the command would hang or crash at its end, because a thread of DuckDB still reads."""
         words = [sys.executable, "-c", SCRIPT, "sql", "select id from orders limit 1", "-b", self.broker.bootstrap]
-        done = subprocess.run(words, capture_output=True, text=True, timeout=120)
-        self.assertEqual((done.returncode, len(done.stdout.split()), done.stderr), (0, 2, ""))
+        result = subprocess.run(words, capture_output=True, text=True, timeout=120)
+        self.assertEqual((result.returncode, len(result.stdout.split()), result.stderr), (0, 2, ""))
 
     def test_without_the_extra(self) -> None:
         """If this failed, a plain installation would end with an ImportError, and not say what to install."""

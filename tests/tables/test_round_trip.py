@@ -103,8 +103,8 @@ def header_list(record: Sent) -> str:
 
 def lines_of(records: list[Sent]) -> str:
     return "".join(
-        f'{{"key":{source(each.key)},"value":{source(each.value)},"headers":{header_list(each)},"timestamp":{each.timestamp}}}\n'
-        for each in records
+        f'{{"key":{source(record.key)},"value":{source(record.value)},"headers":{header_list(record)},"timestamp":{record.timestamp}}}\n'
+        for record in records
     )
 
 
@@ -133,7 +133,7 @@ def from_rows(rows: Iterable[dict[str, Any]]) -> list[Sent]:
         Sent(
             stored(row["_key"]),
             stored(row["_value"]),
-            [(each["name"], stored(each["value"])) for each in row["_headers"]],
+            [(header["name"], stored(header["value"])) for header in row["_headers"]],
             milliseconds(row["_time"]),
         )
         for row in rows
@@ -166,9 +166,9 @@ class RoundTripTests(SynchronousTestCase):
         self.client.create_topic(self.topic, 1, configs={"retention.ms": -1, "message.timestamp.after.max.ms": 1 << 62})
 
     def command(self, *words: str, text: str = "") -> str:
-        ran = nebula(*words, "-b", self.cluster.bootstrap, text=text)
-        self.assertEqual(ran.code, 0, ran.err)
-        return ran.out
+        result = nebula(*words, "-b", self.cluster.bootstrap, text=text)
+        self.assertEqual(result.code, 0, result.err)
+        return result.out
 
     def get(self, query: str) -> bytes:
         response = self.port("GET", f"{self.path}?{query}")
@@ -180,24 +180,32 @@ class RoundTripTests(SynchronousTestCase):
         with contextlib.closing(consumer):
             consumer.assign([confluent_kafka.TopicPartition(self.topic, 0, 0)])
             messages: Any = consumer.consume(count, 60)
-            return [Sent(each.key(), each.value(), each.headers() or [], each.timestamp()[1]) for each in messages]
+            return [
+                Sent(message.key(), message.value(), message.headers() or [], message.timestamp()[1])
+                for message in messages
+            ]
 
     def publish_everywhere(self, records: list[Sent]) -> list[Sent]:
         """Publish the records through each entrance that takes all their parts.
         Returns what the topic should then hold."""
         producer = confluent_kafka.Producer({"bootstrap.servers": self.cluster.bootstrap, "enable.idempotence": True})
-        for each in records:
-            producer.produce(self.topic, each.value, each.key, headers=list(each.headers), timestamp=each.timestamp)
+        for record in records:
+            producer.produce(
+                self.topic, record.value, record.key, headers=list(record.headers), timestamp=record.timestamp
+            )
         self.assertEqual(producer.flush(60), 0)
-        self.client.publish_many(self.topic, [tuple(each) for each in records])
+        self.client.publish_many(self.topic, [tuple(stored_record) for stored_record in records])
         lines = lines_of(records)
         self.command("produce", self.topic, "-J", text=lines)
         table = io.StringIO()
-        rows = [(cell(each.key), cell(each.value), header_list(each), each.timestamp) for each in records]
+        rows = [
+            (cell(stored_record.key), cell(stored_record.value), header_list(stored_record), stored_record.timestamp)
+            for stored_record in records
+        ]
         csv.writer(table).writerows([("key", "value", "headers", "timestamp"), *rows])
         self.command("produce", self.topic, "--csv", "--null", text=table.getvalue())
-        for body, more in ((lines.encode(), {}), (gzip.compress(lines.encode()), {"content-encoding": "gzip"})):
-            self.assertEqual(self.port("POST", self.path, body, LINES | more).status, 200)
+        for body, extra in ((lines.encode(), {}), (gzip.compress(lines.encode()), {"content-encoding": "gzip"})):
+            self.assertEqual(self.port("POST", self.path, body, LINES | extra).status, 200)
         return records * 6
 
     def publish_as_bodies(self, records: list[Sent]) -> list[Sent]:
@@ -209,10 +217,10 @@ class RoundTripTests(SynchronousTestCase):
         sent = [
             Sent(key or b"", value or b"", [(k, v or b"") for k, v in pairs], 0) for key, value, pairs, _ in records
         ]
-        for each in sent:
-            headers = "".join(f"&header={quote(name)}={parameter(value or b'')}" for name, value in each.headers)
+        for record in sent:
+            headers = "".join(f"&header={quote(name)}={parameter(value or b'')}" for name, value in record.headers)
             self.assertEqual(
-                self.port("POST", f"{self.path}?key={parameter(each.key or b'')}{headers}", each.value).status, 200
+                self.port("POST", f"{self.path}?key={parameter(record.key or b'')}{headers}", record.value).status, 200
             )
         return sent
 
@@ -226,11 +234,13 @@ class RoundTripTests(SynchronousTestCase):
         download.sort(key=lambda line: json.loads(line)["offset"])  # the console orders by time
         consumed = self.client.consume(self.topic, until_end=True)
         return {
-            "client": [Sent(each.key, each.value, list(each.headers), each.timestamp) for each in consumed],
+            "client": [Sent(record.key, record.value, list(record.headers), record.timestamp) for record in consumed],
             "client.table": from_table(self.client.table(self.topic, values="bytes")),
             "consume -J": from_lines(map(json.loads, self.command("consume", self.topic, "-eJ").encode().splitlines())),
             "HTTP lines": from_lines(map(json.loads, self.get("").splitlines())),
-            "console download": [Sent(*each[:3], each.timestamp_ms or 0) for each in map(parse_line, download) if each],
+            "console download": [
+                Sent(*parsed[:3], parsed.timestamp_ms or 0) for parsed in map(parse_line, download) if parsed
+            ],
             "HTTP events": from_lines(streamed),
             "HTTP arrow": from_table(pa.ipc.open_stream(self.get("format=arrow&values=bytes")).read_all()),
             "HTTP parquet": from_table(parquet.read_table(io.BytesIO(self.get("format=parquet&values=bytes")))),
@@ -250,14 +260,18 @@ class RoundTripTests(SynchronousTestCase):
             untimed = self.publish_as_bodies(records)
             reference = self.by_librdkafka(len(timed) + len(untimed))
             self.assertEqual(reference[: len(timed)], timed, seed)
-            self.assertEqual([each._replace(timestamp=0) for each in reference[len(timed) :]], untimed, seed)
-            for name, found in self.exits(len(reference)).items():
-                self.assertEqual(found, reference, (seed, name))
+            self.assertEqual([record._replace(timestamp=0) for record in reference[len(timed) :]], untimed, seed)
+            for name, actual in self.exits(len(reference)).items():
+                self.assertEqual(actual, reference, (seed, name))
 
     def test_numbers_as_fields(self) -> None:
         """If this failed, a table would have other digits than the record, with an inferred type or a stated one."""
-        self.command("produce", self.topic, "-J", text="".join(f'{{"value": {{"n": {each}}}}}\n' for each in NUMBERS))
-        wanted = [json.loads(each.value or b"", parse_float=Decimal)["n"] for each in self.by_librdkafka(len(NUMBERS))]
+        self.command(
+            "produce", self.topic, "-J", text="".join(f'{{"value": {{"n": {number}}}}}\n' for number in NUMBERS)
+        )
+        expected = [
+            json.loads(record.value or b"", parse_float=Decimal)["n"] for record in self.by_librdkafka(len(NUMBERS))
+        ]
         for kind in (None, "decimal(38,18)"):
             with self.assertNoLogs("nebula.client") if kind else self.assertLogs("nebula.client"):
                 table = self.client.table(self.topic, types=kind and {"n": kind})
@@ -266,7 +280,7 @@ class RoundTripTests(SynchronousTestCase):
                 "sql", f'from "{self.topic}"', "-o", "json", *(["--type", f"n={kind}"] if kind else [])
             )
             for rows in (table.to_pylist(), response.rows, json.loads(printed)):
-                self.assertEqual([Decimal(row["n"]) for row in rows], wanted)
+                self.assertEqual([Decimal(row["n"]) for row in rows], expected)
             self.assertEqual("would lose digits" in response.headers.get("nebula-notice", ""), kind is None)
         self.assertEqual(
             self.get("format=csv&from=latest").splitlines()[0][-4:], b',"n"', "an empty range has the fields"
@@ -286,9 +300,9 @@ class RoundTripTests(SynchronousTestCase):
         self.client.delete_records(self.topic, 0, 2)
         for text in POSITIONS:
             for name, since, until in (("from", text, "latest"), ("until", "earliest", text)):
-                wanted = self.client.table(self.topic, since, until)["_offset"].to_pylist()
-                found = [json.loads(line)["offset"] for line in self.get(f"{name}={text}").splitlines()]
-                self.assertEqual(found, wanted, (name, text))
+                expected = self.client.table(self.topic, since, until)["_offset"].to_pylist()
+                actual = [json.loads(line)["offset"] for line in self.get(f"{name}={text}").splitlines()]
+                self.assertEqual(actual, expected, (name, text))
         for text in ("1700000003000", "soon", "9" * 5000):
             self.assertRaises(InvalidArgument, self.client.table, self.topic, text)
             self.assertEqual(self.port("GET", f"{self.path}?from={text}").status, 400)

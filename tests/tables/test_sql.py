@@ -34,9 +34,9 @@ class SqlTests(SynchronousTestCase):
         return nebula("sql", *words, "-b", self.broker.bootstrap)
 
     def rows(self, *words: str) -> Any:
-        ran = self.sql(*words, "-o", "json")
-        self.assertEqual(ran.code, 0, ran)
-        return json.loads(ran.out)
+        result = self.sql(*words, "-o", "json")
+        self.assertEqual(result.code, 0, result)
+        return json.loads(result.out)
 
     def test_any_topic_name(self) -> None:
         """If this failed, a Python variable, a system view or a file would stand in for a topic."""
@@ -63,8 +63,8 @@ class SqlTests(SynchronousTestCase):
         self.fill("orders", {"broken": 1})
         self.fill("broken", b"no JSON")
         for query, hint in (('from "other.csv"', "no topic"), ("from other.csv", "ambiguous"), ("from os", "no topic")):
-            ran = self.sql(query)
-            self.assertEqual((ran.code, hint in ran.err), (1, True), ran)
+            result = self.sql(query)
+            self.assertEqual((result.code, hint in result.err), (1, True), result)
         self.patch(type(self.client), "table_batches", self.refusing("broken"))
         self.assertEqual(self.rows("select broken from orders where _key is distinct from 'broken'"), [{"broken": 1}])
         settings = "select current_setting('autoinstall_known_extensions') as a, current_setting('TimeZone') as z"
@@ -82,18 +82,20 @@ class SqlTests(SynchronousTestCase):
     def test_repeated_columns(self) -> None:
         """If this failed, a join would lose one table's values, or write a file that cannot be read."""
         query = "select 1 as id, 2 as id, 3 as ID, 4 as id_1, interval 90 minute as id"
-        wanted = [{"id": 1, "id_2": 2, "ID_3": 3, "id_1": 4, "id_4": "01:30:00"}]
-        self.assertEqual(self.rows(query), wanted)
+        expected = [{"id": 1, "id_2": 2, "ID_3": 3, "id_1": 4, "id_4": "01:30:00"}]
+        self.assertEqual(self.rows(query), expected)
         self.assertIn("id is id_2, ID is ID_3", self.sql(query, "-o", "out.parquet").err)
-        self.assertEqual(parquet.read_table("out.parquet").to_pylist(), wanted)
+        self.assertEqual(parquet.read_table("out.parquet").to_pylist(), expected)
 
     def test_fields_that_differ_by_case(self) -> None:
         """If this failed, a query for one field would silently read another."""
         self.fill("t", {"userID": 1, "_KEY": "k"}, {"userId": 2, "n": [{"x": 1, "X": 2}], "at": 1700000000123})
-        found = self.rows("select userID_1 a, userId_2 b, n[1].X_2 c, _KEY_1 d, _key e from t order by _offset")
-        self.assertEqual([list(row.values()) for row in found], [[1, None, None, "k", None], [None, 2, 2, None, None]])
-        ran = self.sql('select "userId" from t')
-        self.assertEqual((ran.code, "userId is userId_2" in ran.err, "n.X is n.X_2" in ran.err), (1, True, True), ran)
+        rows = self.rows("select userID_1 a, userId_2 b, n[1].X_2 c, _KEY_1 d, _key e from t order by _offset")
+        self.assertEqual([list(row.values()) for row in rows], [[1, None, None, "k", None], [None, 2, 2, None, None]])
+        result = self.sql('select "userId" from t')
+        self.assertEqual(
+            (result.code, "userId is userId_2" in result.err, "n.X is n.X_2" in result.err), (1, True, True), result
+        )
         self.assertEqual(self.rows('select max(year("at")) as y from t', "--type", "AT=timestamp"), [{"y": 2023}])
 
     def test_types_of_results(self) -> None:
@@ -124,8 +126,8 @@ class SqlTests(SynchronousTestCase):
         table = "sensor,value,unit\na,9,°C\nb,100,°C\nc,,°C\n"
         nebula("produce", "t", "--csv", "--whole-rows", "-b", self.broker.bootstrap, text=table)
         for kind in ("int", "float", "decimal(9,0)"):
-            found = self.rows("select sum(value) s, max(value) m, max(unit) u from t", "--type", f"value={kind}")
-            self.assertEqual(found, [{"s": 109, "m": 100, "u": "°C"}])
+            rows = self.rows("select sum(value) s, max(value) m, max(unit) u from t", "--type", f"value={kind}")
+            self.assertEqual(rows, [{"s": 109, "m": 100, "u": "°C"}])
         self.assertIn("Did you mean value?", self.sql("select max(value) from t", "--type", "valeu=int").err)
 
     def test_values_beyond_duckdb(self) -> None:
@@ -141,8 +143,10 @@ class SqlTests(SynchronousTestCase):
             fastavro.schemaless_writer(value, "bytes", cents.to_bytes(24))
             self.client.publish("items", "k", (1).to_bytes(5) + value.getvalue(), timestamp_ms=1 << 61)
         self.assertIn("its field 'price'", self.sql("from items").err)
-        ran = self.sql("select price, _time from items", "--on-invalid", "skip", "-o", "ndjson")
-        self.assertEqual((ran.out, "infinity" in ran.err), ('{"price":"19.99","_time":"infinity"}\n', True), ran)
+        result = self.sql("select price, _time from items", "--on-invalid", "skip", "-o", "ndjson")
+        self.assertEqual(
+            (result.out, "infinity" in result.err), ('{"price":"19.99","_time":"infinity"}\n', True), result
+        )
         self.assertEqual(self.rows("select price from items", "--type", "price=text")[1], {"price": f"{10**48}.00"})
 
     def test_text_stays_text(self) -> None:
@@ -151,5 +155,5 @@ class SqlTests(SynchronousTestCase):
         self.assertIn("\\x1b]0;title\\x07", self.sql("select a::int from t").err)
         query = ("select a[:2] as a from t", "-o", "csv")
         self.assertEqual(self.sql(*query, "--no-escape-formulas")[1:], ('"a"\n"=1"\n', ""))
-        ran = self.sql(*query)
-        self.assertEqual((ran.out, "--no-escape-formulas" in ran.err), ('"a"\n"\'=1"\n', True))
+        result = self.sql(*query)
+        self.assertEqual((result.out, "--no-escape-formulas" in result.err), ('"a"\n"\'=1"\n', True))

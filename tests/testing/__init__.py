@@ -1,1 +1,1 @@
-"""Tests of what Nebula offers to other people's tests."""
+"""Tests of `nebula.testing`, the support for applications' tests."""

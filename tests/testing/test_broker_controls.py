@@ -74,11 +74,11 @@ class BrokerTests(SynchronousTestCase):
         client.publish("u", None, "a")
         node = broker.cluster.node
         replicas = [node.replicas.by_name[topic, 0] for topic in "tu"]
-        before = [each.term for each in replicas]
+        before = [replica.term for replica in replicas]
         self.assertRaises(ValueError, broker.move_leader, "missing")
         for topic in "t*":
             broker.move_leader(topic)
-        self.assertEqual([each.serving and each.term for each in replicas], [before[0] + 2, before[1] + 1])
+        self.assertEqual([replica.serving and replica.term for replica in replicas], [before[0] + 2, before[1] + 1])
         broker.fail_publish("t")
         broker.restart()
         self.assertIsNot(broker.cluster.node, node)
@@ -93,7 +93,7 @@ class BrokerTests(SynchronousTestCase):
 
         def leaders():
             replicas = (node.replicas.by_name.get(("t", 0)) for node in broker.cluster.nodes.values())
-            return [each for each in replicas if each is not None and each.serving]
+            return [replica for replica in replicas if replica is not None and replica.serving]
 
         client.publish("t", None, "a")
         before = leaders()
@@ -157,8 +157,8 @@ class BrokerTests(SynchronousTestCase):
         second.clean_up()
         client.delete_topic("_schemas")  # it raises if the run has deleted the registry
         self.assertEqual([len(run.injected) for run in (first, second)], [1, 1])
-        self.assertEqual([each.api for each in first.traffic.requests].count("Produce"), 1)
-        self.assertEqual((client.topics(), [each.name for each in client.groups()]), (["t"], ["kept"]))
+        self.assertEqual([request.api for request in first.traffic.requests].count("Produce"), 1)
+        self.assertEqual((client.topics(), [group.name for group in client.groups()]), (["t"], ["kept"]))
         self.assertEqual((kept.stop.called, kept.failures, added.stop.called), (False, 0, True))
         self.assertEqual(client.publish("t", None, "a")["offset"], 0)
         self.assertRaises(NotConsumed, broker.wait_until_consumed, "kept", timeout=0)
@@ -169,7 +169,7 @@ class BrokerTests(SynchronousTestCase):
 
         def after(days):
             broker.advance(days=days)
-            return [each.text() for each in client.consume("t", until_end=True)]
+            return [record.text() for record in client.consume("t", until_end=True)]
 
         client.publish("t", None, "old")
         self.assertEqual(after(8), [])

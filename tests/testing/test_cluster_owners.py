@@ -27,12 +27,12 @@ sys.stdin.read()
 
 class ProcessClusterTests(SynchronousTestCase):
     def test_nodes_end_with_their_owner(self):
-        """Broken: a test run that is killed would leave its nodes running,
+        """If this failed, a test run that is killed would leave its nodes running,
         or they would end with the thread that started them."""
         self.check_nodes_end(signal.SIGKILL, forked=False)
 
     def test_forked_nodes_end_with_their_owner(self):
-        """Broken: the fork server would keep the nodes of a terminated test run."""
+        """If this failed, the fork server would keep the nodes of a terminated test run."""
         self.check_nodes_end(signal.SIGTERM, forked=True)
 
     def check_nodes_end(self, signum, forked):

@@ -1,4 +1,4 @@
-"""When a cluster of processes is ready, when it has failed, and what it removes. The processes are scripted."""
+"""Readiness, failure and cleanup of a cluster of scripted processes."""
 
 import os
 import signal
@@ -71,7 +71,7 @@ class ClusterTests(SynchronousTestCase):
         for cluster in (own, self.cluster):
             cluster.close()
         self.assertEqual((os.path.exists(own.directory), os.listdir(self.directory)), (False, ["data_n2"]))
-        self.assertEqual({each.poll() for each in own.processes.values()}, {-signal.SIGKILL})
+        self.assertEqual({process.poll() for process in own.processes.values()}, {-signal.SIGKILL})
 
     def test_credentials_are_required_and_private(self):
         """If this failed, a cluster with a password would be open, or other users could read its secrets."""
@@ -114,7 +114,9 @@ class ClusterTests(SynchronousTestCase):
             cluster = ScriptedCluster(self.directory)
             cluster.spawn, cluster.processes[name].returncode = cluster.spawned.append, 1
             self.assertRaisesRegex(ClusterFailed, f"{name} exited", cluster.__enter__)
-            self.assertEqual([each for each in cluster.spawned if cluster.processes[each].poll()], cluster.names)
+            self.assertEqual(
+                [node_name for node_name in cluster.spawned if cluster.processes[node_name].poll()], cluster.names
+            )
 
     def test_a_watched_node_must_stop_cleanly(self):
         """If this failed, a node that fails during its shutdown would go unnoticed."""

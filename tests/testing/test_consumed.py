@@ -1,4 +1,4 @@
-"""When a group has consumed its topics, and what `ExternalBroker` deletes."""
+"""The wait for a group to consume its topics, and the cleanup by `ExternalBroker`."""
 
 from contextlib import nullcontext
 from types import SimpleNamespace
@@ -70,9 +70,9 @@ class WaitTests(SynchronousTestCase):
     def test_stalls_extend_the_timeout(self):
         """If this failed, an injected pause would fail a correct test."""
         for timeout, expected in ((0, 0), (3, 10)):
-            began = self.time.now
+            started_at = self.time.now
             self.missing(GroupClient(4), timeout=timeout, stalls_s=7)
-            self.assertApproximates(self.time.now - began, expected, 0.25)
+            self.assertApproximates(self.time.now - started_at, expected, 0.25)
 
     def test_invalid_arguments(self):
         """If this failed, a timeout would be taken for a topic."""
@@ -81,21 +81,21 @@ class WaitTests(SynchronousTestCase):
 
     def test_named_committed_and_abandoned_topics_all_count(self):
         """If this failed, naming a topic would end the wait while the group lags on another."""
-        found = self.missing(GroupClient(4), "u", abandoned={"g": {("v", 0): 4}}.get)
-        self.assertEqual([line.split()[0] for line in found.splitlines()[2:]], ["t-0:", "u-0:", "v-0:"])
+        gaps = self.missing(GroupClient(4), "u", abandoned={"g": {("v", 0): 4}}.get)
+        self.assertEqual([line.split()[0] for line in gaps.splitlines()[2:]], ["t-0:", "u-0:", "v-0:"])
 
     def test_a_finished_partition_hides_no_other(self):
         """If this failed, the wait would end after the first partition that is consumed."""
         for client in (GroupClient(5), GroupClient(2, lag=0), GroupClient(4, last=3)):
             client.offsets = lambda _topic: {0: (0, 5), 1: (0, 5), 2: (0, 0)}
-            found = self.missing(client, timeout=0.1, abandoned={"g": {("t", 0): 1}}.get)
-            self.assertEqual([line.split()[0] for line in found.splitlines()[2:]], ["t-1:"])
+            gaps = self.missing(client, timeout=0.1, abandoned={"g": {("t", 0): 1}}.get)
+            self.assertEqual([line.split()[0] for line in gaps.splitlines()[2:]], ["t-1:"])
 
     def test_the_wait_lasts_until_every_transaction_has_ended(self):
         """If this failed, a test would read its output before the last transaction marker is written."""
         client, states = GroupClient(5), ["PrepareAbort", "PrepareCommit", "Ongoing"]
         client.open_transactions = lambda: [
-            SimpleNamespace(name="w", state=each) for each in ("Ongoing", states.pop(0))
+            SimpleNamespace(name="w", state=state) for state in ("Ongoing", states.pop(0))
         ]
         self.assertEqual((self.missing(client, timeout=1), states), ("", []))
 

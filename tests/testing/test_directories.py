@@ -45,30 +45,30 @@ class DirectoryTests(SynchronousTestCase):
         return run, Path(run.stdout.readline().strip())
 
     def test_removed(self) -> None:
-        """Broken: a cluster's folders would stay, or files elsewhere go to which a link in them leads."""
+        """If this failed, a cluster's folders would stay, or files elsewhere go to which a link in them leads."""
         elsewhere = Path(self.mktemp()).absolute()
         elsewhere.mkdir()
         (elsewhere / "kept").touch()
-        made = Path(new_directory())
+        directory = Path(new_directory())
         for name in ("t-0", "t-1"):
-            (made / "data_n1" / "partitions" / name).mkdir(parents=True)
-            (made / "data_n1" / "partitions" / name / "start").touch()
-        (made / "data_n1" / "link").symlink_to(elsewhere)
-        remove_directory(str(made))
-        self.assertEqual((made.exists(), (elsewhere / "kept").exists()), (False, True))
+            (directory / "data_n1" / "partitions" / name).mkdir(parents=True)
+            (directory / "data_n1" / "partitions" / name / "start").touch()
+        (directory / "data_n1" / "link").symlink_to(elsewhere)
+        remove_directory(str(directory))
+        self.assertEqual((directory.exists(), (elsewhere / "kept").exists()), (False, True))
 
     @in_tier("gate")
     def test_removed_at_the_end(self) -> None:
-        """Broken: the last cluster of each test run stays, with a traceback."""
+        """If this fails, the last cluster of each test run stays, with a traceback."""
         temporary = Path(self.mktemp()).absolute()
         temporary.mkdir()
         environ = {**os.environ, "TMPDIR": str(temporary)}
-        ran = subprocess.run([sys.executable, "-c", LAST], env=environ, capture_output=True, text=True)
-        self.assertEqual((ran.stderr, list(temporary.iterdir())), ("", []))
+        result = subprocess.run([sys.executable, "-c", LAST], env=environ, capture_output=True, text=True)
+        self.assertEqual((result.stderr, list(temporary.iterdir())), ("", []))
 
     @in_tier("gate")
     def test_killed(self) -> None:
-        """Broken: each test run that is killed would leave some megabytes for ever,
+        """If this failed, each test run that is killed would leave some megabytes indefinitely,
         or lose the data of one that runs beside it."""
         temporary = Path(self.mktemp()).absolute()
         temporary.mkdir()
@@ -95,7 +95,7 @@ class DirectoryTests(SynchronousTestCase):
         for user, removed in ((os.getuid() + 1, set()), (os.getuid(), {temporary / "nebula-abandoned"})):
             self.patch(os, "getuid", lambda user=user: user)
             directories._remove_abandoned.cache_clear()
-            made = new_directory()
-            self.addCleanup(remove_directory, made)
-            expected.add(Path(made))
-            self.assertEqual((set(temporary.iterdir()), len(directories.owner_of(made))), (expected - removed, 1))
+            directory = new_directory()
+            self.addCleanup(remove_directory, directory)
+            expected.add(Path(directory))
+            self.assertEqual((set(temporary.iterdir()), len(directories.owner_of(directory))), (expected - removed, 1))

@@ -72,12 +72,12 @@ class DueJobTests(SynchronousTestCase):
 
         self.client.publish("mails", None, "a")
         for attempt in (1, 2, 3):
-            found = self.attempts(handle, raise_errors=attempt > 1, on_dead_letter=lambda *given: letters.append(given))
+            found = self.attempts(handle, raise_errors=attempt > 1, on_dead_letter=lambda *args: letters.append(args))
             self.assertEqual((found, len(letters)), ([("a", attempt), ("slow", 1)], attempt == 3))
             self.broker.advance(minutes=1)
 
     def test_jobs_that_another_worker_holds(self):
-        """If this failed, a test would go on although a due job has not run, or wait for ever."""
+        """If this failed, a test would continue although a due job has not run, or wait indefinitely."""
         self.client.publish("mails", None, "a")
         with self.client.consume("mails", group="g", protocol="share") as jobs:
             next(jobs)

@@ -44,7 +44,8 @@ class BrokerTests(SynchronousTestCase):
     """Real brokers in this process, whose reactors run in threads."""
 
     def test_one_after_the_other_and_at_once(self) -> None:
-        """Broken: tests of a blocking program could not use a real broker, or would see each other's records."""
+        """If this failed, tests of a blocking program could not use a real broker,
+        or would see each other's records."""
         with Broker() as first, Broker() as second:
             for broker in (first, second):
                 self.assertEqual(broker.client().publish("alerts", "key", "Hello")["offset"], 0)
@@ -53,7 +54,7 @@ class BrokerTests(SynchronousTestCase):
         self.assertRaises(ClientClosed, client.topics)
 
     def test_nothing_is_left(self) -> None:
-        """Broken: a long test suite would run out of threads, files or room in /tmp."""
+        """If this failed, a long test suite would run out of threads, files or room in /tmp."""
         with Broker():  # what is loaded or reserved once for all
             pass
         before = left()
@@ -66,7 +67,7 @@ class BrokerTests(SynchronousTestCase):
         self.assertFalse(os.path.exists(broker.cluster.directory))
 
     def test_a_reactor_that_ends_early(self) -> None:
-        """Broken: now and then a suite would fail at the end of a test,
+        """If this failed, now and then a suite would fail at the end of a test,
         when the reactor ended before its last wake-up was written."""
         broker = Broker().start()
         reactor = broker._reactor
@@ -83,7 +84,7 @@ class BrokerTests(SynchronousTestCase):
         self.assertFalse(broker._thread.is_alive())
 
     def test_a_start_that_fails(self) -> None:
-        """Broken: a broker that cannot start would hang the test, or leave its thread."""
+        """If this failed, a broker that cannot start would hang the test, or leave its thread."""
         with Broker() as running:
             broken = Broker(base=running.cluster.base)
             self.assertRaises(StartRefused, broken.start)
@@ -91,12 +92,12 @@ class BrokerTests(SynchronousTestCase):
             self.assertFalse(os.path.exists(broken.cluster.directory), "each try would leave 4 MB")
 
     def test_unittest(self) -> None:
-        """Broken: the standard library's way to use a context manager for one test would not work."""
+        """If this failed, the standard library's way to use a context manager for one test would not work."""
         broker = self.enterContext(Broker())
         self.assertEqual(NebulaClient(broker.bootstrap).topics(), [])
 
     def test_pytest(self) -> None:
-        """Broken: `pip install` would not bring the fixture `nebula`, or tests would share its topics."""
+        """If this failed, `pip install` would not bring the fixture `nebula`, or tests would share its topics."""
         project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
         plugin = project["entry-points"]["pytest11"]["nebula"]
         with TemporaryDirectory() as folder:
@@ -104,7 +105,7 @@ class BrokerTests(SynchronousTestCase):
                 "import pytest\npytest.register_assert_rewrite('nebula.broker')"
             )  # as if installed
             Path(folder, "test_orders.py").write_text(SUITE)
-            ran = subprocess.run(
+            result = subprocess.run(
                 [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-p", plugin],
                 cwd=folder,
                 capture_output=True,
@@ -113,4 +114,4 @@ class BrokerTests(SynchronousTestCase):
                 check=False,
                 env={**os.environ, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTHONPATH": str(ROOT)},
             )
-        self.assertIn("2 passed", ran.stdout, ran.stdout + ran.stderr)
+        self.assertIn("2 passed", result.stdout, result.stdout + result.stderr)

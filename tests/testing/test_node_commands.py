@@ -29,16 +29,16 @@ class ProcessClusterTests(ProcessClusterCase):
         or clusters of programs that use this class would be broken."""
         self.live(forked=False)
 
-    def test_what_a_fork_cannot_obey(self) -> None:
+    def test_settings_that_a_fork_cannot_apply(self) -> None:
         """If this failed, a cluster that is to run the kernel in Python would run the one in C,
         and a test of it would show nothing."""
         with ProcessCluster(1, forked=True, settings={"KERNEL": "py"}) as cluster:
             self.assertIsInstance(cluster.processes["n1"], subprocess.Popen)
 
-    def test_nobody_is_left_behind(self) -> None:
+    def test_no_node_is_left_running(self) -> None:
         """If this failed, a test that is killed would leave nodes that take the processor from all others."""
         folder = self.mktemp()
         os.mkdir(folder)
-        done = subprocess.run([sys.executable, "-c", ABANDONED], cwd=folder, capture_output=True, text=True)
-        self.assertEqual(done.returncode, -signal.SIGKILL, done.stderr)
-        eventually("the node's end", lambda: not os.path.exists(f"/proc/{int(done.stdout)}"))
+        result = subprocess.run([sys.executable, "-c", ABANDONED], cwd=folder, capture_output=True, text=True)
+        self.assertEqual(result.returncode, -signal.SIGKILL, result.stderr)
+        eventually("the node's end", lambda: not os.path.exists(f"/proc/{int(result.stdout)}"))

@@ -15,17 +15,17 @@ TIER = "full"
 
 class ProcessClusterTests(SynchronousTestCase):
     def test_client_and_registry(self):
-        """Broken: a test could not move from `Broker` to real processes without building its own client."""
+        """If this failed, a test could not move from `Broker` to real processes without building its own client."""
         for options in ({"password": "p@ss/word"}, {"secured": True}):
             with ProcessCluster(1, forked=True, **options) as cluster:
                 client = cluster.client(client_id="mine")
                 client.create_topic("t", 1)
                 client.publish("t", None, client.serializer("t-value", '"string"')("a"))
-                self.assertEqual([client.decode(each) for each in client.consume("t", until_end=True)], ["a"])
+                self.assertEqual([client.decode(record) for record in client.consume("t", until_end=True)], ["a"])
 
     def test_chaos_enables_only_the_consoles_faults(self):
-        """Broken: NEBULA_CHAOS would lose its faults of links and disks,
-        or give an ordinary node a test broker's faults or clock."""
+        """If this failed, NEBULA_CHAOS would lose its faults of links and disks, or give an ordinary node a test
+        broker's faults or clock."""
         settings = {"CHAOS": os.path.abspath(self.mktemp()), "CONSOLE": "write"}
         self.patch(os, "environ", {**os.environ, "PYTHONPROFILEIMPORTTIME": "1"})  # the node logs its imports
         cluster = self.enterContext(ProcessCluster(1, settings=settings, forked=False))
@@ -44,7 +44,7 @@ class ProcessClusterTests(SynchronousTestCase):
         call("actions/chaos", do="cut", node="n1")
         status = call("chaos")
         self.assertEqual(status["deeds"], ["cut", "slow", "fill", "heal"])
-        self.assertEqual([each["do"] for each in status["mishaps"]], ["cut"])
+        self.assertEqual([fault["do"] for fault in status["mishaps"]], ["cut"])
         with open(os.path.join(cluster.directory, "n1.log")) as file:
             imports = file.read()
         self.assertIn("nebula.broker.http.console.injected_faults", imports)

@@ -1,4 +1,4 @@
-"""Clusters of real processes, for programs of other people too: nodes as forks, and nodes as `twistd` starts them."""
+"""Clusters of real processes, which applications use too: forked nodes, and nodes that `twistd` starts."""
 
 from __future__ import annotations
 

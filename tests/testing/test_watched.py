@@ -11,7 +11,8 @@ TIER = "gate"
 
 class WatchedTests(SynchronousTestCase):
     def test_only_unexpected_exits_fail(self) -> None:
-        """Broken: a benchmark that lost a node would print good figures, or one that stops a node itself would fail."""
+        """If this failed, a benchmark that lost a node would print good figures,
+        or one that stops a node itself would fail."""
         cluster = self.enterContext(WatchedCluster(1))
         cluster.stop("n1")
         cluster.spawn("n1")

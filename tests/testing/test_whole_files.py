@@ -21,7 +21,7 @@ TIER = "quick"
 
 NAMES = st.sampled_from(["a", "b", "d/a", "d/b", "e/a"])
 FLAGS = st.sampled_from(
-    [os.O_RDWR | each for each in (0, os.O_CREAT, os.O_CREAT, os.O_CREAT | os.O_EXCL, os.O_CREAT | os.O_TRUNC)]
+    [os.O_RDWR | flags for flags in (0, os.O_CREAT, os.O_CREAT, os.O_CREAT | os.O_EXCL, os.O_CREAT | os.O_TRUNC)]
 )
 WHICH = st.integers(0, 3)
 SIZES = st.integers(0, 2000)
@@ -47,23 +47,23 @@ class Caller:
         self._fds: list[int] = []
 
     def make(self, name: str, *args: Any) -> Any:
-        """What the call returned, or the number of its error."""
+        """Make a call, and return its result or its error number."""
         call: Callable[..., Any] = getattr(self._system, name)
         try:
             if name in ("open", "replace", "unlink", "listdir", "makedirs"):
-                paths = [f"{self._root}/{each}" if isinstance(each, str) else each for each in args]
-                found = call(*paths)
+                paths = [f"{self._root}/{argument}" if isinstance(argument, str) else argument for argument in args]
+                result = call(*paths)
             elif args[0] >= len(self._fds):
                 return None
             else:
                 fd = self._fds[args[0]]
-                found = call(fd, [b"x" * args[1]], args[2]) if name == "pwritev" else call(fd, *args[1:])
+                result = call(fd, [b"x" * args[1]], args[2]) if name == "pwritev" else call(fd, *args[1:])
         except OSError as error:
             return errno.errorcode[error.errno or 0]
         if name in ("open", "dup"):
-            self._fds.append(found)
+            self._fds.append(result)
             return "a descriptor"
-        return sorted(found) if name == "listdir" else found
+        return sorted(result) if name == "listdir" else result
 
     def end(self) -> None:
         """Close what is open. A number may have been given out twice."""
@@ -76,7 +76,7 @@ class Caller:
 
 @in_tier("gate")
 class LinuxTests(SynchronousTestCase):
-    """The same calls, here and there."""
+    """Identical calls on Linux and on the simulated file system."""
 
     @settings(max_examples=150, deadline=None)
     @given(st.lists(CALLS, max_size=25))
@@ -85,17 +85,17 @@ class LinuxTests(SynchronousTestCase):
         root = tempfile.mkdtemp()
         simulated = SimulatedFiles(random.Random(1))
         simulated.makedirs(root)
-        here, there = Caller(os, root), Caller(simulated, root)
+        local, remote = Caller(os, root), Caller(simulated, root)
         try:
             for call in calls:
-                self.assertEqual(here.make(*call), there.make(*call), call)
+                self.assertEqual(local.make(*call), remote.make(*call), call)
         finally:
-            here.end()
+            local.end()
             shutil.rmtree(root)
 
 
 class PowerTests(SynchronousTestCase):
-    """What a power cut leaves."""
+    """The state after a power cut."""
 
     def setUp(self) -> None:
         self.files = SimulatedFiles(random.Random(1))
@@ -109,8 +109,8 @@ class PowerTests(SynchronousTestCase):
             self.files.fsync(fd)
 
     def left(self, path: str) -> set[bytes | None]:
-        """What some power cuts leave of a file."""
-        found: set[bytes | None] = set()
+        """Return a file's contents after each of several power cuts."""
+        values: set[bytes | None] = set()
         for seed in range(20):
             self.setUp()
             self.files._rng = random.Random(seed)
@@ -120,11 +120,11 @@ class PowerTests(SynchronousTestCase):
             self.write("/d/other", b"more", True)
             self.files.cut_power()
             fd = self.files.open(path, 0)
-            found.add(self.files.pread(fd, 100, 0))
-            found.add(None if not self.files.exists("/d/other") else b"other")
-        return found
+            values.add(self.files.pread(fd, 100, 0))
+            values.add(None if not self.files.exists("/d/other") else b"other")
+        return values
 
-    def test_what_was_not_synced_may_go(self) -> None:
+    def test_unsynced_data_may_be_lost(self) -> None:
         """If this failed, the simulator would keep what a power cut takes, or lose what a sync has kept."""
         self.assertEqual(self.left("/d/a"), {b"old", b"new", b"other", None})
 

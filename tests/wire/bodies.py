@@ -36,8 +36,8 @@ def random_body(rng: random.Random, message: Message) -> dict[str, Any]:
 
 def struct_of(rng: random.Random, fields: list[Field], version: int) -> dict[str, Any]:
     """A random struct. A tagged value that equals its default is left out, for it is not sent."""
-    made = {f.name: (f, value(rng, f, version)) for f in fields if f.present(version) and (f.tag or 0) < OWN_TAGS}
-    return {name: v for name, (f, v) in made.items() if f.tag is None or (v is not None and v != _default(f))}
+    values = {f.name: (f, value(rng, f, version)) for f in fields if f.present(version) and (f.tag or 0) < OWN_TAGS}
+    return {name: v for name, (f, v) in values.items() if f.tag is None or (v is not None and v != _default(f))}
 
 
 def value(rng: random.Random, field: Field, version: int) -> Any:
@@ -51,7 +51,7 @@ def value(rng: random.Random, field: Field, version: int) -> Any:
         return [value(rng, inner, version) for _ in range(rng.randrange(3))]
     if field.type in BITS:
         return number(rng, field)
-    made = {
+    factories = {
         "bool": lambda: rng.random() < 0.5,
         "float64": rng.random,
         "string": lambda: "ab\N{LATIN SMALL LETTER E WITH ACUTE}" * rng.choice([0, 1, 60]),
@@ -59,7 +59,7 @@ def value(rng: random.Random, field: Field, version: int) -> Any:
         "bytes": lambda: rng.randbytes(rng.choice([0, 3, 2000])),
         "records": lambda: rng.randbytes(rng.choice([0, 3, 2000])),
     }
-    return made[field.type]()
+    return factories[field.type]()
 
 
 def number(rng: random.Random, field: Field) -> int:
@@ -77,6 +77,6 @@ def encoded(message: Message, body: dict[str, Any]) -> bytes:
 
 
 def decoded(message: Message, raw: bytes) -> tuple[dict[str, Any], int]:
-    """What we make of the bytes, and how many they were."""
+    """Return the decoded message and its length in bytes."""
     body, end = wire._codec(*message).decode(memoryview(raw), 0, [10_000])
     return body, end

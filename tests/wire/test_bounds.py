@@ -92,13 +92,13 @@ class BoundsTests(SynchronousTestCase):
 
 class SourceTests(SynchronousTestCase):
     def test_numbers_left_out_or_none_are_their_defaults(self) -> None:
-        """Broken: an answer that leaves a number out, or has None there, would not be sent at all."""
+        """If this fails, an answer that leaves a number out, or has None there, would not be sent at all."""
         full = wire.encode_response(Api.Produce, 9, 1, answer(base_offset=-1, error_code=0))
         self.assertEqual(wire.encode_response(Api.Produce, 9, 1, answer(base_offset=None)), full)
         self.assertEqual(wire.encode_response(Api.Produce, 9, 1, answer()), full)
 
     def test_a_struct_that_may_be_null(self) -> None:
-        """Broken: the byte before a nullable struct would be taken for its first field."""
+        """If this failed, the byte before a nullable struct would be taken for its first field."""
         field = Field("cursor", "{}", nullable=(0, 1), fields=[Field("place", "int32")])
         encode, decode = struct_encoder([field], 0, True), struct_decoder([field], 0, True)
         for body, raw in (({"cursor": None}, b"\xff\0"), ({"cursor": {"place": 7}}, b"\x01\0\0\0\x07\0\0")):

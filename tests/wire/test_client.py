@@ -30,7 +30,7 @@ class ClientConnectionTests(SynchronousTestCase):
         for broker, highest, lowest in (((0, 7), 7, 3), ((5, 99), wire.SERVED[PRODUCE][1], 5)):
             self.setUp()
             self.agree(*broker)
-            self.assertEqual([self.connection.version(PRODUCE, each) for each in (99, lowest)], [highest, lowest])
+            self.assertEqual([self.connection.version(PRODUCE, version) for version in (99, lowest)], [highest, lowest])
             self.assertRaises(client.NotServed, self.connection.version, PRODUCE, lowest - 1)
 
     def test_negotiation_falls_back_once(self):

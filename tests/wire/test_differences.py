@@ -12,7 +12,7 @@ PAGE = ROOT / "docs" / "differences.md"
 
 
 class TableTests(SynchronousTestCase):
-    """Its rows, and the page that shows them."""
+    """The table of differences, and the page that shows it."""
 
     def test_calls(self) -> None:
         """If this failed, a row would name a call that does not exist,
@@ -24,7 +24,7 @@ class TableTests(SynchronousTestCase):
         self.assertEqual(len({row.name for row in DIFFERENCES}), len(DIFFERENCES))
 
     def test_page(self) -> None:
-        """If this failed, the manual would tell of other differences than the judge lets pass.
+        """If this failed, the manual would report other differences than the judge lets pass.
         `make reference` writes it."""
         page = PAGE.read_text()
         self.assertEqual(page, with_table(page))

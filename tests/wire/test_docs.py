@@ -30,8 +30,8 @@ class DocsTests(SynchronousTestCase):
         self.assertEqual({key: versions for key, _, versions in self.rows}, wire.SERVED)
         self.assertEqual([key for key, *_ in self.rows], sorted(wire.SERVED))
 
-    def test_it_is_the_code_s(self) -> None:
-        """If this failed, the table would tell of other calls or differences than there are:
+    def test_the_page_matches_the_code(self) -> None:
+        """If this failed, the table would report other calls or differences than there are:
         `make reference` writes it."""
         self.assertEqual(DOCS.read_text(), with_calls(DOCS.read_text()))
 
@@ -40,9 +40,9 @@ class DocsTests(SynchronousTestCase):
         kafka = KAFKA_4_4
         self.assertEqual({key: served for key, served in wire.SERVED.items() if served != kafka.get(key, served)}, {})
 
-    def test_what_is_missing(self) -> None:
+    def test_unsupported_apis(self) -> None:
         """If this failed, a client's author would not learn that a call of Kafka's is not there."""
-        (said,) = re.findall(r"The unsupported API keys (.*?)\.$", DOCS.read_text(), re.M | re.S)
-        numbers = re.findall(r"\b(\d+)(?:-(\d+))?(?=[,)])", re.sub(r"KIP-\d+", "", said))
+        (listed,) = re.findall(r"The unsupported API keys (.*?)\.$", DOCS.read_text(), re.M | re.S)
+        numbers = re.findall(r"\b(\d+)(?:-(\d+))?(?=[,)])", re.sub(r"KIP-\d+", "", listed))
         missing = {key for first, last in numbers for key in range(int(first), int(last or first) + 1)}
         self.assertEqual(missing, {*KAFKA_4_4, *TELEMETRY} - set(wire.SERVED))

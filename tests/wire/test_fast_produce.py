@@ -22,7 +22,7 @@ VERSIONS = st.integers(LOWEST, HIGHEST)
 
 
 def id_of(topic: str) -> bytes:
-    """What stands for the topic from version 13 on."""
+    """Return the topic ID, which replaces the name from version 13 on."""
     return topic.encode()[:16].ljust(16, b"-")
 
 
@@ -38,7 +38,7 @@ def body(topic: str, partition: int, records: Any, acks: int = -1) -> dict[str, 
 
 
 def frame(version: int, correlation_id: int, client_id: str, request: dict[str, Any]) -> memoryview:
-    """Its bytes, without their length."""
+    """Encode a request without its length prefix."""
     return memoryview(
         bytearray(b"".join(map(bytes, wire.encode_request(Api.Produce, version, correlation_id, client_id, request))))[
             4:
@@ -47,7 +47,7 @@ def frame(version: int, correlation_id: int, client_id: str, request: dict[str, 
 
 
 class SingleTests(SynchronousTestCase):
-    """What the reader takes is what the generic codec reads; all else it leaves alone."""
+    """The fast reader agrees with the generic codec on what it accepts, and declines everything else."""
 
     @in_tier("gate")
     @given(
@@ -133,21 +133,21 @@ class SingleTests(SynchronousTestCase):
         for _ in range(data.draw(st.integers(1, 4))):
             bad[data.draw(st.integers(0, len(bad) - 1))] = data.draw(st.integers(0, 255))
         del bad[data.draw(st.integers(0, len(bad))) :]
-        found = reader.read(memoryview(bad))
-        if found is not None:
-            self.same(found, memoryview(bad))
+        parsed = reader.read(memoryview(bad))
+        if parsed is not None:
+            self.same(parsed, memoryview(bad))
 
-    def same(self, found: SingleBatch, bad: memoryview) -> None:
+    def same(self, parsed: SingleBatch, bad: memoryview) -> None:
         """Does the generic codec read the same?"""
         request = wire.decode_request(bad)
         topic = request.body["topic_data"][0]
         part = topic["partition_data"][0]
-        asked = topic["name"] if "name" in topic else topic["topic_id"].hex()
+        name = topic["name"] if "name" in topic else topic["topic_id"].hex()
         self.assertEqual(
-            (found.layout.topic or found.layout.topic_id, found.partition, found.records),
-            (asked, part["index"], part["records"]),
+            (parsed.layout.topic or parsed.layout.topic_id, parsed.partition, parsed.records),
+            (name, part["index"], part["records"]),
         )
-        self.assertEqual(found.correlation_id, request.correlation_id)
+        self.assertEqual(parsed.correlation_id, request.correlation_id)
 
     def test_each_version_agrees_with_the_generic_codec(self) -> None:
         """If this failed, a batch would be stored in the wrong place, or be acknowledged with the wrong offset."""

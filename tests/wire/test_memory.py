@@ -15,16 +15,16 @@ TIER = "full"
 
 
 class MemoryTests(SynchronousTestCase):
-    """In a process of its own, which the kernel holds to its limit."""
+    """Decoding in a separate process with a memory limit."""
 
     def test_hostile_frames(self) -> None:
-        """Broken: one megabyte from anybody costs the node hundreds of megabytes,
+        """If this fails, one megabyte from anybody costs the node hundreds of megabytes,
         or raises something other than DecodeError."""
         environ = {**os.environ, "PYTHONPATH": str(ROOT)}
-        done = subprocess.run(
+        result = subprocess.run(
             [sys.executable, "-m", "tests.wire.hostile"], capture_output=True, env=environ, cwd=ROOT, timeout=500
         )
-        self.assertEqual(done.returncode, 0, done.stdout[-500:] + done.stderr[-1500:])
-        tried, refused = map(int, done.stdout.split()[-2:])
+        self.assertEqual(result.returncode, 0, result.stdout[-500:] + result.stderr[-1500:])
+        tried, refused = map(int, result.stdout.split()[-2:])
         self.assertGreater(tried, 30 * len(wire.SERVED))
         self.assertGreater(refused, tried // 2)

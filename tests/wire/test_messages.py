@@ -83,8 +83,8 @@ class FrameTests(SynchronousTestCase):
         """If this failed, a frame split by TCP would be lost or mixed up."""
         reader, out = FrameReader(1 << 20), []
         data = b"".join(struct.pack(">i", len(b)) + b for b in bodies)
-        for at in range(0, len(data), step):
-            out += reader.feed(data[at : at + step])
+        for index in range(0, len(data), step):
+            out += reader.feed(data[index : index + step])
         self.assertEqual([bytes(f) for f in out], bodies)
         for frame in out:
             self.assertFalse(frame.readonly)
@@ -97,9 +97,9 @@ class FrameTests(SynchronousTestCase):
         readers = [FrameReader(1 << 20, block) for _ in range(3)]
         out: list[list[memoryview]] = [[], [], []]
         streams = [b"".join(struct.pack(">i", len(b) + n) + b + b"-" * n for b in bodies) for n in range(3)]
-        for at in range(0, max(map(len, streams)), step):
+        for index in range(0, max(map(len, streams)), step):
             for reader, frames, data in zip(readers, out, streams, strict=True):
-                frames += reader.feed(data[at : at + step])
+                frames += reader.feed(data[index : index + step])
         self.assertEqual(
             [[bytes(f) for f in frames] for frames in out], [[b + b"-" * n for b in bodies] for n in range(3)]
         )
@@ -110,13 +110,13 @@ class FrameTests(SynchronousTestCase):
         reader, size = FrameReader(100 << 20), 40 << 20
         self.assertEqual(reader.feed(struct.pack(">i", size)), [])
         self.assertLessEqual(len(reader.buffer()), INITIAL_BUFFER_BYTES)
-        piece, came, whole = bytes(range(256)) * 4096, 0, list[memoryview]()
-        while came < size:
-            self.assertEqual(reader.missing, size - came)
-            self.assertLessEqual(came + len(reader.buffer()), max(INITIAL_BUFFER_BYTES, GROWTH * came))
-            whole = reader.feed(piece)
-            came += len(piece)
-        self.assertEqual([bytes(frame) for frame in whole] == [piece * 40], True)
+        piece, fed_bytes, complete = bytes(range(256)) * 4096, 0, list[memoryview]()
+        while fed_bytes < size:
+            self.assertEqual(reader.missing, size - fed_bytes)
+            self.assertLessEqual(fed_bytes + len(reader.buffer()), max(INITIAL_BUFFER_BYTES, GROWTH * fed_bytes))
+            complete = reader.feed(piece)
+            fed_bytes += len(piece)
+        self.assertEqual([bytes(frame) for frame in complete] == [piece * 40], True)
         reader.feed(struct.pack(">i", size))
         self.assertEqual(len(reader.buffer()), MAX_INITIAL_BUFFER_BYTES, "who has sent much is trusted with as much")
 
@@ -129,7 +129,7 @@ class FrameTests(SynchronousTestCase):
     def test_frames_up_to_the_limit_survive_splits_and_handovers(self) -> None:
         """If this failed, a request that arrives in pieces would be changed, or the size limit would be wrong."""
         bodies = [b"a", random.Random(1).randbytes(2 * INITIAL_BUFFER_BYTES), b"bc"]
-        data = b"".join(len(each).to_bytes(4) + each for each in bodies)
+        data = b"".join(len(body).to_bytes(4) + body for body in bodies)
         for cut in (*range(11), INITIAL_BUFFER_BYTES + 9, *range(-8, 0)):
             first, second = FrameReader(2 * INITIAL_BUFFER_BYTES), FrameReader(2 * INITIAL_BUFFER_BYTES)
             frames = first.feed(data[:cut])

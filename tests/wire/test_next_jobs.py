@@ -19,8 +19,8 @@ EDITS = st.lists(st.tuples(st.integers(0, 60), st.integers(0, 2), st.binary(max_
 
 def edited(frame, edits):
     data = bytearray(frame[4:])
-    for at, size, replacement in edits:
-        data[at : at + size] = replacement
+    for position, size, replacement in edits:
+        data[position : position + size] = replacement
     return memoryview(data)
 
 

@@ -72,7 +72,7 @@ def simple(value: Any) -> Any:
 
 
 def differences(ours: Any, theirs: Any, where: str = "") -> list[str]:
-    """Where what kafka-python read is not what we wrote. Fields that we left out are defaults and not compared."""
+    """Return the fields that kafka-python read differently. Omitted fields have defaults and are not compared."""
     if isinstance(ours, dict):
         found = []
         for name, value in ours.items():
@@ -81,7 +81,7 @@ def differences(ours: Any, theirs: Any, where: str = "") -> list[str]:
         return found
     if isinstance(ours, list) and theirs is not None and len(ours) == len(theirs):
         rows = enumerate(zip(ours, theirs, strict=True))
-        return [text for i, (mine, other) in rows for text in differences(mine, other, f"{where}[{i}]")]
+        return [text for i, (own, other) in rows for text in differences(own, other, f"{where}[{i}]")]
     mine, other = simple(ours), simple(theirs)
     same = mine == other or (
         isinstance(mine, bytes) and isinstance(other, str) and bytes.fromhex(other.replace("-", "")) == mine
@@ -115,10 +115,10 @@ class OracleTests(SynchronousTestCase):
                 if message[:2] == ("response", 18):
                     body["error_code"] = 0  # with an error it reads version 0, whatever was asked (gotcha 2)
                 raw = encoded(message, body)
-                theirs = kind.decode(raw, version=message[2])
-                theirs._header = None  # decoding without a header leaves it out, encoding looks for it
-                self.assertEqual(bytes(theirs.encode(version=message[2])), raw, message)
-                self.assertEqual(differences(body, theirs), [], message)
+                reference = kind.decode(raw, version=message[2])
+                reference._header = None  # decoding without a header leaves it out, encoding looks for it
+                self.assertEqual(bytes(reference.encode(version=message[2])), raw, message)
+                self.assertEqual(differences(body, reference), [], message)
 
     def test_both_know_what_is_served(self) -> None:
         """If this failed, a call would be served whose bytes nobody has judged twice."""

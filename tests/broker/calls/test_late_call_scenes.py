@@ -44,8 +44,8 @@ class CallScene(Scene):
     def leader(self, topic, partition=0):
         if topic != CONTROLLER_TOPIC:
             return super().leader(topic, partition)
-        replicas = [each.node.view.controller.replica for each in self.members.values() if each.node is not None]
-        return max((each for each in replicas if each.leads), key=lambda each: each.term, default=None)
+        replicas = [member.node.view.controller.replica for member in self.members.values() if member.node is not None]
+        return max((replica for replica in replicas if replica.leads), key=lambda replica: replica.term, default=None)
 
     def leader_named(self, topic):
         self.wait(f"{topic} has a leader", lambda: self.leader(topic) is not None and self.leader(topic).serving)
@@ -54,11 +54,11 @@ class CallScene(Scene):
     def voters(self, topic):
         return [self.members[voter.node] for voter in self.leader(topic).raft.voters]
 
-    def transfer(self, topic, heir):
+    def transfer(self, topic, successor):
         leader, replica = self.leader_named(topic), self.leader(topic)
-        if leader is not heir:
-            leader.machine.process.later(0.0, lambda: replica.members.transfer(heir.node.identity.me))
-            self.wait(f"{heir.name} leads {topic}", lambda: self.leader_named(topic) is heir, 5.0)
+        if leader is not successor:
+            leader.machine.process.later(0.0, lambda: replica.members.transfer(successor.node.identity.me))
+            self.wait(f"{successor.name} leads {topic}", lambda: self.leader_named(topic) is successor, 5.0)
         self.run_for(0.3)
 
     @contextmanager
@@ -110,8 +110,8 @@ class Bank(User):
         scene.do(self.commit("first"))
         self.coordinator, replicas = scene.leader_named(TRANSACTIONS), scene.voters(TRANSACTIONS)
         (self.leader,) = others(scene, *replicas)
-        self.followers = [each for each in replicas if each is not self.coordinator]
-        scene.create("ledger", on=[each.name for each in (self.leader, *self.followers)])
+        self.followers = [replica for replica in replicas if replica is not self.coordinator]
+        scene.create("ledger", on=[member.name for member in (self.leader, *self.followers)])
         scene.transfer("ledger", self.leader)
 
     async def commit(self, topic="ledger", before_end=lambda: None):
@@ -285,10 +285,10 @@ class ShareStateTests(SynchronousTestCase):
         scene, reset = self.scene, ShareStates.reset
         scene.do(self.starter.consume("workers"))
 
-        async def slow_deletion(states, what, *more):
+        async def slow_deletion(states, what, *extra):
             if what == "end":
                 await self.starter.pause(0.8)
-            return await reset(states, what, *more)
+            return await reset(states, what, *extra)
 
         self.patch(ShareStates, "reset", slow_deletion)
         scene.do(self.starter.client.delete_group("workers"), self.starter.consume("workers"))
@@ -308,7 +308,7 @@ class RelayTests(SynchronousTestCase):
         would be executed when its relay resumes."""
         with CallScene(5) as scene:
             *_, caller, receiver = sorted(
-                scene.members.values(), key=lambda each: each.node.view.controller.replica.leads, reverse=True
+                scene.members.values(), key=lambda member: member.node.view.controller.replica.leads, reverse=True
             )
             executed, peers = [], caller.node.peers
             delete.serve(receiver.node.calls, executed.append)
@@ -379,8 +379,8 @@ class HelloTests(SynchronousTestCase):
     """Peers learn every change of a node's hello."""
 
     def test_a_node_that_opens_its_replicas_before_a_peer_responds_catches_up(self):
-        """If this failed, a node that restarts on a busy machine would get no records from one of its
-        peers, for good."""
+        """If this failed, a node that restarts on a busy machine would get no records from one of its peers,
+        permanently."""
         with CallScene(3) as scene:
             topic = scene.create("t")
             leader = scene.leader_of(topic)
@@ -425,7 +425,7 @@ class HelloTests(SynchronousTestCase):
             self.patch(peers, "hello", lambda hello=peers.hello: {**hello(), "tier": "s3://changed"})
             scene.run_for(1.5)
             self.assertEqual(
-                [each.node.peers.hellos()[node.name]["tier"] for each in (peer, third)], ["s3://changed"] * 2
+                [member.node.peers.hellos()[node.name]["tier"] for member in (peer, third)], ["s3://changed"] * 2
             )
 
     def test_an_unchanged_hello_is_not_repeated(self):

@@ -66,7 +66,7 @@ class PeerCallsTests(SynchronousTestCase):
         return read_failure(through_json(describe_failure(error)))
 
     def refusals(self, error):
-        """What n1 gets from each node if the handlers raise `error`."""
+        """Return the error that n1 gets from each node if the handlers raise `error`."""
         self.handler = lambda *_: fail(error)
         return [self.failureResultOf(self.calls.ask(name, list_voters, ROWS, 1)).value for name in self.nodes]
 
@@ -79,8 +79,8 @@ class PeerCallsTests(SynchronousTestCase):
     def test_a_declared_refusal_is_the_same_from_each_node(self) -> None:
         """If this failed, the code of an error would depend on the node that the client has asked."""
         for error in (RecordsRefused("invalid_record", "no schema", []), TimedOut("the source", kafka_code=7)):
-            here, there = self.refusals(error)
-            self.assertEqual((type(there), str(there), vars(there)), (type(here), str(here), vars(here)))
+            local, remote = self.refusals(error)
+            self.assertEqual((type(remote), str(remote), vars(remote)), (type(local), str(local), vars(local)))
 
     def test_a_relay_passes_a_refusal_on(self) -> None:
         """If this failed, the code of an error would change while a link is cut."""
@@ -90,8 +90,8 @@ class PeerCallsTests(SynchronousTestCase):
     def test_other_errors_of_a_peer_keep_only_their_text(self) -> None:
         """If this failed, a caller could take a peer's failure, such as a corrupt log, for its own."""
         for error in (NotLeading("not here"), KeyError("not here")):
-            there = self.refusals(error)[1]
-            self.assertEqual((type(there), str(there)), (PeerGone, str(error)))
+            remote = self.refusals(error)[1]
+            self.assertEqual((type(remote), str(remote)), (PeerGone, str(error)))
 
     def test_a_timeout_does_not_cancel_the_handler(self) -> None:
         """If this failed, a call would wait for a hung node, or its timeout would interrupt a write on this node."""
@@ -109,8 +109,8 @@ class PeerCallsTests(SynchronousTestCase):
         voter = ["n3", "disk"]
         for params in ([[[voter, 9]], 1], [[[voter, "1"]], 1], [[[["n3"], 1]], 1], [[], "1"], [[]], ["a", 1], None):
             self.failureResultOf(self.calls.answer("voters", params), DecodeError)
-        said = self.failureResultOf(self.calls.answer("voters", {}), DecodeError).getErrorMessage()
-        self.assertEqual(said, "the peer request 'voters' takes [[[[str, str], 0..8], …], int or null], not {}")
+        message = self.failureResultOf(self.calls.answer("voters", {}), DecodeError).getErrorMessage()
+        self.assertEqual(message, "the peer request 'voters' takes [[[[str, str], 0..8], …], int or null], not {}")
 
     def test_a_malformed_result_fails_the_call(self) -> None:
         """If this failed, a peer of another version could raise a TypeError in its caller."""
@@ -119,8 +119,8 @@ class PeerCallsTests(SynchronousTestCase):
 
     def test_an_unknown_call_is_refused(self) -> None:
         """If this failed, a call that an older node does not know would cost the caller its connection."""
-        said = self.failureResultOf(self.calls.answer("new", None), UnknownPeerCall).getErrorMessage()
-        self.assertEqual(said, "this node does not support the peer request 'new'")
+        message = self.failureResultOf(self.calls.answer("new", None), UnknownPeerCall).getErrorMessage()
+        self.assertEqual(message, "this node does not support the peer request 'new'")
 
     def test_a_term_is_named_to_the_releases_that_know_it(self) -> None:
         """If this failed, a node of 0.4.0 would refuse all calls to leaders, or a new one would execute a late call."""

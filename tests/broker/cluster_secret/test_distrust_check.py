@@ -14,11 +14,11 @@ TIER = "quick"
 
 
 class DistrustCheckTests(SynchronousTestCase):
-    """One node, and what the others think of it."""
+    """One node, and its peers' trust in it."""
 
     def test_no_clients(self) -> None:
-        """If this failed, clients would stay with an expelled node and hear old news,
-        or a node would refuse them for a short break."""
+        """If this failed, clients would stay with an expelled node and get stale data,
+        or a node would refuse them after a short break."""
         now, distrusted, ended = [0.0], [False], list[int]()
         server: Any = SimpleNamespace(connections=ConnectionLimits(10), close_all=lambda: ended.append(1))
         check = DistrustCheck(server, lambda: distrusted[0], lambda: now[0])

@@ -35,18 +35,18 @@ class ExpellingTests(SynchronousTestCase):
         self.good("login", self.shared, "-b", cluster.bootstrap)
 
     def good(self, *words: str) -> str:
-        """What a command prints that succeeds."""
-        ran = nebula(*words)
-        self.assertEqual(ran.code, 0, ran)
-        return ran.out
+        """Run a command that must succeed, and return its output."""
+        result = nebula(*words)
+        self.assertEqual(result.code, 0, result)
+        return result.out
 
     def secrets(self, *names: str) -> set[str]:
-        """What is in the files of these nodes."""
-        found = set()
+        """Return the contents of these nodes' secret files."""
+        contents = set()
         for name in names:
             with open(self.files[name]) as file:
-                found.add(file.read())
-        return found
+                contents.add(file.read())
+        return contents
 
     def test_replaced_and_expelled(self) -> None:
         """If this failed, a stolen node would read on, publishes would fail,

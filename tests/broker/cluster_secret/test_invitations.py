@@ -1,4 +1,4 @@
-"""Which tokens a node honours."""
+"""The invitation tokens that a node accepts."""
 
 from __future__ import annotations
 
@@ -36,12 +36,12 @@ class TokensTests(SynchronousTestCase):
         return Invitations(self.node.cluster, lambda: self.now_ms, lambda: self.secret)
 
     def do(self, change: Coroutine[Any, Any, None]) -> None:
-        done = Deferred.fromCoroutine(change)
+        deferred = Deferred.fromCoroutine(change)
         self.node.run()
-        self.successResultOf(done)
+        self.successResultOf(deferred)
 
-    def test_who_is_invited(self) -> None:
-        """If this failed, somebody could join with an expired, revoked or guessed token,
+    def test_valid_and_invalid_invitations(self) -> None:
+        """If this failed, a user could join with an expired, revoked or guessed token,
         or with one for a replaced secret."""
         tokens, token = self.tokens, self.token
         for level in (FOURTH, FIFTH):
@@ -70,11 +70,11 @@ class TokensTests(SynchronousTestCase):
         view.caught_up = False
         self.assertFalse(self.start().admits(token.id, token.digest))
 
-    def test_what_strangers_show(self) -> None:
+    def test_malformed_tokens(self) -> None:
         """If this failed, whoever reaches the port for nodes could write a traceback into the log
         with every attempt."""
-        shown = json.loads('"\\ud800"')
-        self.assertFalse(self.tokens.admits(shown, digest_of(shown)))
+        unusable = json.loads('"\\ud800"')
+        self.assertFalse(self.tokens.admits(unusable, digest_of(unusable)))
 
     def test_its_text(self) -> None:
         """If this failed, a token that was copied in part would be taken, or a whole one would not."""

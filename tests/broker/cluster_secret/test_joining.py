@@ -43,8 +43,8 @@ class JoiningTests(SynchronousTestCase):
         cluster.spawn("n2")
         cluster.wait_ready("n2")
         self.assertIn(number, nebula("token", "list").out)
-        with open(os.path.join(cluster.data_dir("n2"), "secret")) as mine, open(self.secret) as theirs:
-            self.assertEqual(mine.read().strip(), theirs.read().strip())
+        with open(os.path.join(cluster.data_dir("n2"), "secret")) as actual_file, open(self.secret) as expected_file:
+            self.assertEqual(actual_file.read().strip(), expected_file.read().strip())
         self.assertEqual(nebula("token", "revoke", token).code, 0)
         cluster.stop("n2")
         cluster.restart("n2")  # the old token stays on its command line

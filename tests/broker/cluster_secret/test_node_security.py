@@ -13,7 +13,7 @@ TIER = "quick"
 
 
 class LookTests(SynchronousTestCase):
-    """A node with a secret, and with `client_tls = "off"`: it shows clients no certificate."""
+    """A node with a secret and `client_tls = "off"`, which presents no certificate to clients."""
 
     def test_the_first_login_is_looked_after(self) -> None:
         """If this failed, the password of `admin` could stay the one of the old secret after a rotation."""

@@ -59,16 +59,16 @@ class OpenToSecuredTests(SynchronousTestCase):
         with open(os.open(self.secret, os.O_CREAT | os.O_WRONLY, 0o600), "w") as file:
             file.write(secrets.token_hex(32))
 
-    def told(self, *more: str) -> str:
-        """What `nebula doctor` says."""
-        return nebula("doctor", "-b", self.cluster.bootstrap, *more).out
+    def told(self, *extra: str) -> str:
+        """Return the results of `nebula doctor`."""
+        return nebula("doctor", "-b", self.cluster.bootstrap, *extra).out
 
     def says(self, text: str) -> bool:
         """Does it say that?"""
         return text in self.told()
 
     def restart_all(self, flags: list[str], next_step: str) -> None:
-        """One node after the other. `next_step`: what doctor says meanwhile, of the next node."""
+        """Restart the nodes one at a time. `next_step` is doctor's expected advice for the next node."""
         for name, following in zip(self.cluster.names, [*self.cluster.names[1:], ""], strict=True):
             self.cluster.flags[name] = flags
             self.cluster.stop(name)
@@ -87,11 +87,11 @@ class OpenToSecuredTests(SynchronousTestCase):
         self.restart_all(["--secret-file", self.secret], "Restart {} with --secret-file")
         eventually("only the clients are missing", lambda: "client connections from 127.0.0.1 are not" in self.told())
 
-        found = read_secrets(self.secret)
+        secrets = read_secrets(self.secret)
         cluster.trusted = os.path.join(cluster.directory, "ca.pem")
         with open(cluster.trusted, "wb") as pem:
-            pem.write(client_authorities(found))
-        cluster.login = ("admin", admin_password(found[0]))
+            pem.write(client_authorities(secrets))
+        cluster.login = ("admin", admin_password(secrets[0]))
         new = Publishing(
             {
                 "bootstrap.servers": cluster.bootstrap,

@@ -33,14 +33,14 @@ class RevocationTests(SynchronousTestCase):
         self.tls = ssl.create_default_context(cafile=self.cluster.trusted)
 
     def statuses(self, user: str, password: str) -> set[int]:
-        found = set()
+        statuses = set()
         for route in ROUTES:
             connection = HTTPSConnection("127.0.0.1", self.cluster.port("n1") + 3000, context=self.tls, timeout=60)
             self.addCleanup(connection.close)
             basic = b64encode(f"{user}:{password}".encode()).decode()
             connection.request("GET", route, headers={"authorization": f"Basic {basic}"})
-            found.add(connection.getresponse().status)
-        return found
+            statuses.add(connection.getresponse().status)
+        return statuses
 
     def test_secret_rotation(self) -> None:
         """If this failed, whoever knew the old secret would keep access with a token or the `admin` password
@@ -53,9 +53,9 @@ class RevocationTests(SynchronousTestCase):
         connected = self.enterContext(cluster.client("n1"))
         token = connected.call(Api.CreateDelegationToken, 2, {"renewers": [], "max_lifetime_ms": -1})
         credentials = cluster.login, (token["token_id"], b64encode(token["hmac"]).decode())
-        self.assertEqual([self.statuses(*each) for each in credentials], [{200}, {200}])
+        self.assertEqual([self.statuses(*credential) for credential in credentials], [{200}, {200}])
         self.assertEqual(nebula("secret", "rotate", "--yes").code, 0)
-        self.assertEqual([self.statuses(*each) for each in credentials], [{401}, {401}])
+        self.assertEqual([self.statuses(*credential) for credential in credentials], [{401}, {401}])
         self.assertRaises(OSError, connected.metadata, None)
 
     def test_client_ca_removed(self) -> None:

@@ -72,15 +72,16 @@ class RotationOrderTests(SynchronousTestCase):
         self.assertIn("n1 cannot write", str(self.failureResultOf(self.order(), ConfigRefused).value))
         self.assertEqual(read_secrets(self.path), (OLD,))
 
-    def test_it_is_expelled_itself(self) -> None:
-        """If this failed, a node that was told twice to leave would fail on its way out, and hand nothing over."""
+    def test_the_node_itself_is_expelled(self) -> None:
+        """If this failed, a node that is ordered twice to leave would fail during its shutdown,
+        and hand nothing over."""
         self.replacing.serve_peers()
         for _ in range(2):
             self.calls.answer("expelled", None)
             self.clock.advance(1)
         self.assertEqual(len(self.stops), 1)
 
-    def test_whom_it_tells(self) -> None:
+    def test_the_peers_that_are_notified(self) -> None:
         """If this failed, an expelled node could not hand over what it leads, or would hold the others up for long."""
         self.failureResultOf(self.order("n2", "n3"), ConfigRefused)  # n1 alone could decide nothing
         self.told.clear()
@@ -94,8 +95,8 @@ class RotationOrderTests(SynchronousTestCase):
         self.assertEqual(len(read_secrets(self.path)), 2)
 
     def test_ordered_again(self) -> None:
-        """If this failed, who orders a second secret while a node is being expelled would be locked out:
-        a third one would count."""
+        """If this failed, an operator who orders a second secret during an expulsion would be locked out, because a
+        third secret would count."""
         self.up.clear()
         self.successResultOf(self.order("n3"))
         second = generate_next_secret([1])

@@ -60,7 +60,7 @@ class RotationStepTests(SynchronousTestCase):
             self.assertEqual((self.folder / ROTATION).exists(), bool(waits))
 
     def test_responses_count_as_steps(self):
-        """If this failed, a failed call would count as progress, or a rotation would not go on by itself."""
+        """If this failed, a failed call would count as progress, or a rotation would not continue by itself."""
         self.others = ["n2"]
         self.rotation.begin(NEW)
         for _ in range(2):

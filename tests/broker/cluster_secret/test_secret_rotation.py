@@ -26,7 +26,7 @@ class Nodes:
     Their messages are delivered, late or lost as the test's random numbers say."""
 
     def __init__(self, directory: str, names: str, seed: int = 0, sharing: str = "") -> None:
-        """Those named by `sharing` have one file, as workers of one machine do."""
+        """The nodes named by `sharing` use one file, like the worker nodes of one machine."""
         self.sharing = sharing
         self.rng = random.Random(seed)
         self.names = list(names)
@@ -46,12 +46,12 @@ class Nodes:
         return Secret(f"1-{self.rng.getrandbits(256):064x}".encode())
 
     def path(self, name: str) -> str:
-        """Where a node has its secrets."""
+        """Return the path of a node's secret file."""
         return os.path.join(self.directory, self.sharing[0] if name in self.sharing else name, "secret")
 
     def start(self, name: str) -> None:
-        """Start a node, perhaps again. Nobody hears the answers to what it asked before."""
-        self.under_way = [each for each in self.under_way if each[0] != name]
+        """Start or restart a node. The responses to its earlier requests are discarded."""
+        self.under_way = [message for message in self.under_way if message[0] != name]
         self.read(name)
         self.nodes[name] = Rotation(
             name,
@@ -59,17 +59,17 @@ class Nodes:
             os.path.join(self.directory, name),
             lambda: self.secrets[name],
             lambda: self.read(name),
-            lambda: [each for each in self.names if each != name],
+            lambda: [other for other in self.names if other != name],
             calls_through(lambda to, _call, what: self.ask(name, to, what), name),
         )
 
     def read(self, name: str) -> None:
-        """What a node does when its file has changed. No two that are not expelled may ever lose each other."""
+        """Reload a node's changed file. Two nodes that are not expelled must always trust each other."""
         self.secrets[name] = read_secrets(self.path(name))
         gone = frozenset[str]().union(*(node.expelled for node in self.nodes.values()))
-        for other, theirs in self.secrets.items():
+        for other, other_secrets in self.secrets.items():
             if not gone & {name, other}:
-                assert self.secrets[name][0] in theirs and theirs[0] in self.secrets[name], (name, other)
+                assert self.secrets[name][0] in other_secrets and other_secrets[0] in self.secrets[name], (name, other)
 
     def ask(self, sender: str, to: str, what: Any) -> Deferred[Any]:
         """A call from one node to another."""
@@ -83,15 +83,15 @@ class Nodes:
     def one(self) -> None:
         """Something happens: a message comes or is lost, a second is over, or a node starts again."""
         if self.under_way and self.rng.random() < 0.8:
-            sender, to, what, answer = self.under_way.pop(self.rng.randrange(len(self.under_way)))
+            sender, to, message, answer = self.under_way.pop(self.rng.randrange(len(self.under_way)))
             lost = self.rng.random()
             if to in self.away or sender in self.away or lost < 0.1:
                 return answer.errback(NebulaError("the link broke"))
             try:
-                said = self.nodes[to]._on_peer_step(*what)
+                response = self.nodes[to]._on_peer_step(*message)
             except NebulaError:
                 return answer.errback(Failure())
-            return answer.errback(NebulaError("the link broke")) if lost < 0.2 else answer.callback(said)
+            return answer.errback(NebulaError("the link broke")) if lost < 0.2 else answer.callback(response)
         name = self.rng.choice(self.names)
         if name not in self.away:
             if self.rng.random() < 0.05:
@@ -119,7 +119,7 @@ class RotationTests(SynchronousTestCase):
 
     def test_all_orders(self) -> None:
         """If this failed, nodes would lose each other while the secret is replaced,
-        or the old one would open the cluster for ever."""
+        or the old one would open the cluster indefinitely."""
         for seed in range(40):
             nodes = self.nodes("abcd", seed)
             new = nodes.new()
@@ -145,7 +145,7 @@ class RotationTests(SynchronousTestCase):
         both = [Secret(letters * 4) for letters in (b"0123456789abcdef", b"fedcba9876543210")]
         with ThreadPoolExecutor(4) as threads:
             written = [threads.submit(write_secrets, path, both[number % 2 :]) for number in range(40)]
-        self.assertEqual([each.exception() for each in written], [None] * 40)
+        self.assertEqual([future.exception() for future in written], [None] * 40)
         self.assertEqual(read_secrets(path)[-1], both[1])
 
     def test_two_at_once(self) -> None:
@@ -161,8 +161,7 @@ class RotationTests(SynchronousTestCase):
             self.assertEqual(len(secrets), 1)
 
     def test_an_expelled_node(self) -> None:
-        """If this failed, an expelled node would be told the new secret,
-        also by somebody who replaces it at the same time."""
+        """If this failed, an expelled node would receive the new secret, also from a concurrent rotation."""
         for seed in range(40):
             nodes = self.nodes("abcd", seed)
             nodes.nodes["a"].begin(nodes.new())
@@ -172,10 +171,10 @@ class RotationTests(SynchronousTestCase):
             nodes.settle("d")
             (secrets,) = {nodes.secrets[name] for name in "abc"}
             self.assertEqual(len(secrets), 1)
-            self.assertNotIn(secrets[0].reveal(), [what[1] for to, what in nodes.told if to == "d"], seed)
+            self.assertNotIn(secrets[0].reveal(), [message[1] for to, message in nodes.told if to == "d"], seed)
             self.assertNotIn(secrets[0], nodes.secrets["d"])
 
-    def test_a_node_that_is_away(self) -> None:
+    def test_a_node_that_is_down(self) -> None:
         """If this failed, a node that was down for an hour would come back locked out of its cluster."""
         nodes = self.nodes("abc")
         nodes.away.add("c")
@@ -186,7 +185,7 @@ class RotationTests(SynchronousTestCase):
         self.assertEqual(nodes.nodes["b"].waits()["c"], "c is not known")
         nodes.away.clear()
         nodes.settle()
-        self.assertEqual({len(each) for each in nodes.secrets.values()}, {1})
+        self.assertEqual({len(secrets) for secrets in nodes.secrets.values()}, {1})
         self.assertNotIn(OLD, nodes.secrets["c"])
 
     def test_by_hand(self) -> None:

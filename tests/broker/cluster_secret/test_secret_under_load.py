@@ -21,7 +21,8 @@ class SecuredTests(SecuredCase):
     """A cluster as an orchestrator starts it."""
 
     def test_the_secret_is_replaced_under_load(self) -> None:
-        """Broken: a secret cannot be replaced without failed publishes, or the old one opens something afterwards."""
+        """If this fails, a secret cannot be replaced without failed publishes,
+        or the old one opens something afterwards."""
         cluster = the_cluster()
         path = os.path.join(cluster.directory, "secret")
         with open(path, "rb") as file:
@@ -30,17 +31,17 @@ class SecuredTests(SecuredCase):
         with open(cluster.trusted, "wb") as pem:
             pem.write(client_authorities((Secret(old), Secret(new))))
         admin = AdminClient(self.config())
-        (made,) = admin.create_topics([NewTopic("rotated", 3, 3)]).values()
-        made.result(20)
+        (future,) = admin.create_topics([NewTopic("rotated", 3, 3)]).values()
+        future.result(20)
         producer, errors = Producer(self.config()), list[Any]()
         for lines in ((old, new), (new, old), (new,)):
             written = "accepts " + Secret(lines[1]).name if len(lines) > 1 else "no other"
             replace(path, b"\n".join(lines))
 
-            def taken_up(said: str = f"now uses the secret {Secret(lines[0]).name}, and {written}") -> bool:
+            def taken_up(expected_line: str = f"now uses the secret {Secret(lines[0]).name}, and {written}") -> bool:
                 producer.produce("rotated", b"x", on_delivery=lambda error, _: errors.append(error))
                 producer.poll(0.01)
-                return all(said in cluster.log(name) for name in cluster.names)
+                return all(expected_line in cluster.log(name) for name in cluster.names)
 
             eventually("all nodes use it", taken_up)
         producer.flush(20)

@@ -95,7 +95,7 @@ class SecuredCase(SynchronousTestCase):
         return self.responses.pop() if self.responses else Deferred()
 
     def order(self, name, argument, value="", certificate="TLS"):
-        order = next(each for each in self.security.operations() if each.name == f"{name}/")
+        order = next(operation for operation in self.security.operations() if operation.name == f"{name}/")
         request = order.parse(OrderRequest(argument, value, Mock(connection=Mock(certificate=certificate))))
         self.assertEqual(order.subjects(request), [argument], "the audit log must not get the value")
         return order.run(request)
@@ -108,8 +108,8 @@ class SecuredCase(SynchronousTestCase):
         self.security.tick()
 
     def report(self, *keys):
-        found = self.security.security_report(SimpleNamespace(client_id="doctor"))
-        return [found[key] for key in keys]
+        report = self.security.security_report(SimpleNamespace(client_id="doctor"))
+        return [report[key] for key in keys]
 
 
 class StartTests(SecuredCase):
@@ -136,7 +136,7 @@ class StartTests(SecuredCase):
         self.assertEqual(list(self.security.invited({})), ["error"])
 
     def test_the_changeover_waits_for_all_nodes(self):
-        """If this failed, a node would reject a peer that has no secret yet, or stay open for ever."""
+        """If this failed, a node would reject a peer that has no secret yet, or stay open indefinitely."""
         self.start(cluster="c")
         for self.view.caught_up, self.stages["n3"], expected in (
             (False, CLOSED, READY),
@@ -177,7 +177,7 @@ class StartTests(SecuredCase):
         ):
             with capturedLogs() as events:
                 self.start(**changes)
-            self.assertEqual([text in formatEvent(each) for each in events], [True] * bool(text), changes)
+            self.assertEqual([text in formatEvent(event) for event in events], [True] * bool(text), changes)
 
     def test_peers_are_served(self):
         """If this failed, a node would take no part in a rotation that another one has begun."""
@@ -290,8 +290,8 @@ class NewSecretTests(SecuredCase):
         self.authenticator.client_ca_removed.assert_called_once_with()
 
     def test_only_a_majority_distrusts(self):
-        """If this failed, one expelled node could make the others refuse their clients, or would go on serving its
-        own."""
+        """If this failed, one expelled node could make the others refuse their clients,
+        or would keep serving its own."""
         for lost, linked, expected in (
             ({"n2", "n3"}, {}, True),
             ({"n2", "n9"}, {}, False),

@@ -21,10 +21,10 @@ class HousekeepingTests(SynchronousTestCase):
         self.clock.advance(1)
         self.services.append(Mock())
         self.clock.advance(1)
-        self.assertEqual([each.tick.call_count for each in self.services], [2, 1])
+        self.assertEqual([service.tick.call_count for service in self.services], [2, 1])
 
     def test_a_failed_disk_ends_the_ticks(self):
-        """If this failed, retention and checkpoints would go on writing to a disk whose sync has failed."""
+        """If this failed, retention and checkpoints would keep writing to a disk whose sync has failed."""
         self.housekeeping.disk_failed()
         self.assertEqual(self.clock.getDelayedCalls(), [])
 

@@ -218,9 +218,9 @@ class AssignmentTests(Beside):
         self.assignment.restored(self.state)
         self.assertEqual((len(self.opened), self.waited), (MAX_OPENS_AT_ONCE + 1, []))
 
-    def test_who_is_wanted(self) -> None:
+    def test_the_wanted_replicas(self) -> None:
         """If this failed, a group would be moved to where it does not belong,
-        or all would be gathered anew after each command."""
+        or all would be gathered again after each command."""
         self.create("t", 3)
         self.create("u", 1)
         looked_up: list[int] = []
@@ -234,10 +234,10 @@ class AssignmentTests(Beside):
             topics = self.state.topics
             topics.by_group = Counted(topics.by_group)
             looked_up.clear()
-            told = dict(self.assignment.wanted.of(self.state))
+            wanted_now = dict(self.assignment.wanted.of(self.state))
             self.assertEqual(sorted(looked_up), [*groups])
             fresh = WantedVoters()
-            self.assertEqual(told, fresh.of(self.state))
+            self.assertEqual(wanted_now, fresh.of(self.state))
             self.assertEqual(self.assignment.wanted.unsettled, fresh.unsettled)
 
         check(1, 2, 3, 4)
@@ -262,7 +262,7 @@ class AssignmentTests(Beside):
         self.assertEqual(self.node.replicas.groups[2].raft.term, 8)
 
     def test_no_ballots_of_deleted_groups(self) -> None:
-        """If this failed, each partition there ever was would cost memory and a part of every start, for good."""
+        """If this failed, each partition there ever was would cost memory and a part of every start, permanently."""
         for name in ("t", "u"):
             self.create(name, 1)
         self.node.settle()
@@ -309,14 +309,14 @@ class AssignmentTests(Beside):
         or not count on two."""
         self.create("t", 1)
         replica = self.node.replicas.groups[1]
-        for command, wanted in (
+        for command, expected in (
             (EditConfigs("cluster", "", (("min.insync.replicas", "set", "2"),)), 1),
             (Reassign("t", 0, ("n1", "n2")), 1),
             (FinishReassign(1, ("n1", "n2")), 2),
             (Reassign("t", 0, ("n1",)), 1),
         ):
             self.apply(command)
-            self.assertEqual(replica.min_durable, wanted, command)
+            self.assertEqual(replica.min_durable, expected, command)
 
     def test_a_replica_that_moves_in_has_no_vote(self) -> None:
         """If this failed, an empty disk could vote for what it never had, and acknowledged records would be lost."""
@@ -334,8 +334,8 @@ class AssignmentTests(Beside):
         self.state.apply(encode(CreateTopic("t", "other", ((0, ("n1",)),))))
         self.assignment.restored(self.state)
         self.assertEqual(list(self.node.replicas.groups), [0, 2])
-        named = self.node.replicas.by_name
-        self.assertEqual({place: replica.group for place, replica in named.items()}, {TopicPartition("t", 0): 2})
+        by_name = self.node.replicas.by_name
+        self.assertEqual({tp: replica.group for tp, replica in by_name.items()}, {TopicPartition("t", 0): 2})
 
     def test_what_was_made_after_the_snapshot(self) -> None:
         """If this failed, a node that starts from a snapshot would delete the replicas of newer topics,
@@ -372,7 +372,7 @@ class AssignmentTests(Beside):
         self.assignment.caught_up()
         self.assertEqual(list(self.node.replicas.groups), [0, 2])
 
-    def test_who_has_departed(self) -> None:
+    def test_departed_replicas(self) -> None:
         """If this failed, files would be deleted that are needed, or kept that nobody needs."""
         self.create("t", 1, "n2")
         self.apply(Reassign("t", 0, ("n1",)))
@@ -420,8 +420,8 @@ class AssignmentTests(Beside):
         self.test_a_power_cut_while_replicas_are_made(3)
 
     def test_new_replicas_that_cannot_be_made_durable(self) -> None:
-        """If this failed, a node whose disk failed under new replicas would go on with them:
-        in a turn of its own nobody hears it."""
+        """If this failed, a node whose disk failed under new replicas would keep using them, because the error is
+        raised in a separate turn."""
         ended: list[BaseException] = []
         self.node.drain._failed = ended.append
         self.create("t", MAX_OPENS_AT_ONCE + 1)
@@ -455,7 +455,7 @@ class AssignmentTests(Beside):
         """If this failed, the controller would depend on a node that is about to be removed."""
         self.apply(RegisterNode("n3", "disk-1", "127.0.0.1", 5001))
         self.apply(SetDrained("n1", True))
-        self.assertEqual([each.node for each in self.assignment.goals(self.state)[CONTROLLER]], ["n2", "n3"])
+        self.assertEqual([voter.node for voter in self.assignment.goals(self.state)[CONTROLLER]], ["n2", "n3"])
 
     def test_which_topics_cache_writes(self):
         """If this failed, internal or tiered topics would acknowledge records before they are on disk."""
@@ -464,7 +464,7 @@ class AssignmentTests(Beside):
             ("t", on, True),
             ("t", {}, False),
             ("t", on | {"remote.storage.enable": "true"}, False),
-            *((each, on, False) for each in INTERNAL),
+            *((topic, on, False) for topic in INTERNAL),
         ):
             self.assertEqual(caches(SimpleNamespace(name=name, configs=configs)), expected, (name, configs))
 
@@ -472,9 +472,9 @@ class AssignmentTests(Beside):
         """If this failed, a replica would keep acknowledging writes under its earlier configs."""
         self.apply(CreateTopic("t", "t", ((0, ("n1", "n2")),) * 2, {"write.caching": "true"}))
         replicas = self.node.replicas.by_name.values()
-        self.assertEqual([(each.caching, each.min_durable) for each in replicas], [(True, 1)] * 2)
+        self.assertEqual([(replica.caching, replica.min_durable) for replica in replicas], [(True, 1)] * 2)
         self.apply(SetConfigs("t", {"write.caching": "false", "min.insync.replicas": "2"}))
-        self.assertEqual([(each.caching, each.min_durable) for each in replicas], [(False, 2)] * 2)
+        self.assertEqual([(replica.caching, replica.min_durable) for replica in replicas], [(False, 2)] * 2)
 
 
 class NoRoomTests(Beside):
@@ -487,14 +487,14 @@ class NoRoomTests(Beside):
         super().setUp()
 
     def fill(self) -> None:
-        """Somebody else takes all there is, but for some ballots."""
+        """Fill the disk, except for the space of a few ballots."""
         self.disk.capacity = self.disk.used() + 500
 
     def told(self, level: Any) -> list[str]:
         return [event["name"] for event in self.events if event["log_level"] == level]
 
     def tick(self) -> None:
-        """What a node does every second."""
+        """Run the work that a node does every second."""
         if self.space.tick():
             self.node.replicas.resume()
             self.assignment.resume()
@@ -503,7 +503,7 @@ class NoRoomTests(Beside):
         self.node.settle()
 
     def test_made_while_the_disk_is_full(self) -> None:
-        """If this failed, replicas that met a full disk would stay away until somebody started the node again."""
+        """If this failed, replicas that met a full disk would stay offline until the node is restarted."""
         self.space.hold()
         self.fill()
         self.create("t", 20)
@@ -521,8 +521,8 @@ class NoRoomTests(Beside):
         self.assertEqual(self.node.replicas.count_corrupt(), 0)
 
     def test_a_start_on_a_full_disk(self) -> None:
-        """If this failed, what a full disk kept from being opened at a start would stay away;
-        or what is damaged would raise its alarm with every look at the disk."""
+        """If this failed, replicas that a full disk kept from opening would stay offline, or a corrupt one would raise
+        its alarm at every check."""
         self.create("t", 3)
         folders = [f"/d/partitions/{group:08d}-t-{group - 1}" for group in (1, 2, 3)]
         self.disk._seen[f"{folders[0]}/start"].flip(20, 1)
@@ -549,7 +549,7 @@ class NoRoomTests(Beside):
 
 
 class ConfigCostTests(Beside):
-    """What a change of configs costs where there are many topics."""
+    """The cost of a config change in a cluster with many topics."""
 
     def create_topics(self, count: int) -> None:
         for number in range(len(self.state.topics.topics), count):
@@ -558,7 +558,7 @@ class ConfigCostTests(Beside):
             self.turns.pop()()
 
     def test_one_topic(self) -> None:
-        """If this failed, setting the configs of 10,000 topics would take each node for minutes."""
+        """If this failed, setting the configs of 10,000 topics would occupy each node for minutes."""
 
         def prepare(count):
             self.create_topics(count)

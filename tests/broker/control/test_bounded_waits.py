@@ -24,7 +24,7 @@ class BoundedWaitsTests(SynchronousTestCase):
         self.true = False
 
     def test_fires_on_the_change_that_makes_it_true(self) -> None:
-        """Broken: an answer waits its whole time although the leader is known."""
+        """If this fails, an answer waits its whole time although the leader is known."""
         done = self.waits.wait(lambda: self.true, 5)
         self.waits.changed()
         self.clock.advance(0)
@@ -36,7 +36,7 @@ class BoundedWaitsTests(SynchronousTestCase):
         self.assertEqual(self.clock.getDelayedCalls(), [])
 
     def test_fires_when_time_is_over(self) -> None:
-        """Broken: a client that asks about a group without leader never gets an answer."""
+        """If this fails, a client that asks about a group without leader never gets an answer."""
         done = self.waits.wait(lambda: False, 5)
         self.clock.advance(4.9)
         self.assertNoResult(done)
@@ -50,7 +50,7 @@ class BoundedWaitsTests(SynchronousTestCase):
         self.patch(view, "at_turn_end", lambda _clock, call: turns.append(call))
         waits = BoundedWaits(self.clock)
         waiting = [waits.wait(lambda: checks.append(1) or self.true, 5) for _ in range(8 * WAITS_PER_TURN)]
-        self.assertFalse(any(each.called for each in waiting))
+        self.assertFalse(any(pending.called for pending in waiting))
         self.patch(self.clock, "callLater", lambda _seconds, call: turns.append(call))
         waits.changed()
         while turns:
@@ -60,7 +60,7 @@ class BoundedWaitsTests(SynchronousTestCase):
             if not self.true:  # a change during a pass concerns the waits that it has already checked
                 self.true = True
                 waits.changed()
-        self.assertTrue(all(each.called for each in waiting))
+        self.assertTrue(all(pending.called for pending in waiting))
 
 
 class PeerCheckTests(SynchronousTestCase):
@@ -80,7 +80,7 @@ class PeerCheckTests(SynchronousTestCase):
         return self.calls[-1]
 
     def test_all_live(self) -> None:
-        """Broken: every client that starts waits for a death that nobody died."""
+        """If this fails, every client that starts waits for a death that nobody died."""
         done = self.peer_check.wait()
         self.calls[0].callback(None)
         self.assertNoResult(done)
@@ -88,8 +88,8 @@ class PeerCheckTests(SynchronousTestCase):
         self.successResultOf(done)
         self.assertEqual(self.clock.getDelayedCalls(), [])
 
-    def test_who_comes_later_waits_for_an_answer_to_its_own_question(self) -> None:
-        """Broken: a client is sent back to a node that died after another client had asked."""
+    def test_a_later_request_gets_its_own_response(self) -> None:
+        """If this fails, a client is sent back to a node that died after another client had asked."""
         first, second, third = (self.peer_check.wait() for _ in range(3))
         for call in self.calls[:]:
             call.callback(None)
@@ -102,7 +102,7 @@ class PeerCheckTests(SynchronousTestCase):
         self.successResultOf(third)
 
     def test_one_hangs(self) -> None:
-        """Broken: one frozen node keeps every client from hearing who leads."""
+        """If this fails, one frozen node keeps every client from hearing who leads."""
         done = self.peer_check.wait()
         self.calls[1].callback(7)
         self.clock.advance(NOTICE_S)
@@ -111,8 +111,8 @@ class PeerCheckTests(SynchronousTestCase):
         self.assertEqual((self.peer_check.decided, self.clock.getDelayedCalls()), (7, []))
 
     def test_the_controller_is_slow(self) -> None:
-        """Broken: on a busy machine clients hear of fewer partitions than before;
-        or never anything while the controller hangs."""
+        """If this failed, clients on a busy machine would see fewer partitions than before,
+        or get no response while the controller hangs."""
         done = self.peer_check.wait()
         self.calls[0].callback(5)
         self.clock.advance(NOTICE_S)

@@ -1,4 +1,4 @@
-"""The formation of a cluster: who may found one, who joins, what one that waits says."""
+"""Cluster formation: the conditions for founding and joining, and the messages of a waiting node."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ THREE = frozenset({"n1", "n2", "n3"})
 def hello(
     node: str = "n1", members: frozenset[str] = THREE, cluster: str = "", voters: Any = (), level: Level = SECOND
 ) -> Hello:
-    """What a peer says of itself."""
+    """Return a peer's hello."""
     return {
         "node": node, "incarnation": f"disk-{node}", "cluster": cluster, "voters": voters, "members": sorted(members),
         "host": node, "port": 5000, "level": level, "founded": level if cluster else 0,
@@ -46,50 +46,50 @@ class DecisionTests(SynchronousTestCase):
         return decide_formation(Voter(node, f"disk-{node}"), members, hellos)
 
     def test_alone(self) -> None:
-        """Broken: a single node waits for ever."""
-        me = Voter("n1", "disk-n1")
+        """If this fails, a single node waits indefinitely."""
+        local_voter = Voter("n1", "disk-n1")
         self.assertEqual(
             self.choice("n1", {}, frozenset({"n1"})),
-            FormationDecision(FormationStep.CREATE, voters=(me,), founded=NEWEST),
+            FormationDecision(FormationStep.CREATE, voters=(local_voter,), founded=NEWEST),
         )
 
     def test_one_of_them_founds_it_when_all_are_there(self) -> None:
-        """Broken: two nodes found two clusters, or a majority founds one without the third's data."""
+        """If this fails, two nodes found two clusters, or a majority founds one without the third's data."""
         alone = self.choice("n1", {"n2": hello("n2")})
         self.assertIs(alone.step, FormationStep.WAIT)
         self.assertRegex(alone.why, "n3 cannot be reached yet")
         everybody = {name: hello(name) for name in THREE}
-        found = {name: self.choice(name, {n: h for n, h in everybody.items() if n != name}) for name in THREE}
+        choices = {name: self.choice(name, {n: h for n, h in everybody.items() if n != name}) for name in THREE}
         wait = FormationDecision(FormationStep.WAIT, why="waiting for n1 to create the cluster")
         voters = tuple(Voter(name, f"disk-{name}") for name in sorted(THREE))
         create = FormationDecision(FormationStep.CREATE, voters=voters, founded=SECOND)
-        self.assertEqual(found, {"n1": create, "n2": wait, "n3": wait})
+        self.assertEqual(choices, {"n1": create, "n2": wait, "n3": wait})
 
     def test_an_older_release_among_them(self) -> None:
-        """Broken: the new cluster uses from its first moment what one of its nodes does not know."""
+        """If this fails, the new cluster uses from its first moment what one of its nodes does not know."""
         old = hello("n3")
         del old["level"]
         self.assertEqual(self.choice("n1", {"n2": hello("n2", level=NEWEST), "n3": old}).founded, FIRST)
 
     def test_other_lists_of_peers(self) -> None:
-        """Broken: with a mistyped --peers two clusters are born;
-        or a node waits for ever and nobody is told for what."""
-        said = self.choice("n1", {"n2": hello("n2"), "n3": hello("n3", frozenset({"n1", "n3"}))})
+        """If this failed, a mistyped --peers would create two clusters,
+        or a node would wait indefinitely without giving the reason."""
+        chosen = self.choice("n1", {"n2": hello("n2"), "n3": hello("n3", frozenset({"n1", "n3"}))})
         self.assertEqual(
-            said.why, "n3 is configured with the nodes n1, n3, but this node with n1, n2, n3: correct --peers"
+            chosen.why, "n3 is configured with the nodes n1, n3, but this node with n1, n2, n3: correct --peers"
         )
 
-    def test_there_is_a_cluster(self) -> None:
-        """Broken: two wiped nodes of three found a new cluster over the third's data."""
+    def test_a_cluster_already_exists(self) -> None:
+        """If this fails, two wiped nodes of three found a new cluster over the third's data."""
         old = [["n1", "an-older-disk"], ["n3", "disk-n3"]]
-        there = hello("n3", cluster="c", voters=old)
+        other_hello = hello("n3", cluster="c", voters=old)
         self.assertEqual(
-            self.choice("n1", {"n2": hello("n2"), "n3": there}), FormationDecision(FormationStep.JOIN, "c")
+            self.choice("n1", {"n2": hello("n2"), "n3": other_hello}), FormationDecision(FormationStep.JOIN, "c")
         )
-        self.assertEqual(self.choice("n1", {"n3": there}), FormationDecision(FormationStep.JOIN, "c"))
+        self.assertEqual(self.choice("n1", {"n3": other_hello}), FormationDecision(FormationStep.JOIN, "c"))
         founders = Voter("n1", "an-older-disk"), Voter("n3", "disk-n3")
         self.assertEqual(
-            self.choice("n3", {"n1": there}), FormationDecision(FormationStep.TAKE_UP, "c", founders, SECOND)
+            self.choice("n3", {"n1": other_hello}), FormationDecision(FormationStep.TAKE_UP, "c", founders, SECOND)
         )
 
 
@@ -103,8 +103,8 @@ class ClusterFormationTests(SynchronousTestCase):
         self.identity = Identity(self.disk, "/d/identity.json", "n1", "disk-n1")
         self.formation = ClusterFormation(self.identity, THREE, lambda: self.hellos, random.Random(1))
 
-    def test_it_says_what_it_waits_for(self) -> None:
-        """Broken: a node that serves nobody does not say why."""
+    def test_a_waiting_node_gives_the_reason(self) -> None:
+        """If this fails, a node that serves nobody does not say why."""
         self.assertFalse(self.formation.tick())
         self.assertEqual(
             self.formation.awaited, "its first start requires all of --peers, and n2, n3 cannot be reached yet"
@@ -112,7 +112,7 @@ class ClusterFormationTests(SynchronousTestCase):
         self.assertEqual(self.identity.cluster, "")
 
     def test_founds_once(self) -> None:
-        """Broken: a hello that comes after the birth makes the node forget its cluster."""
+        """If this fails, a hello that comes after the birth makes the node forget its cluster."""
         self.hellos = {name: hello(name) for name in ("n2", "n3")}
         self.assertTrue(self.formation.tick())
         cluster = self.identity.cluster
@@ -122,7 +122,8 @@ class ClusterFormationTests(SynchronousTestCase):
         self.assertEqual(self.identity.cluster, cluster)
 
     def test_joins(self) -> None:
-        """Broken: a new node of an old cluster counts itself among its founders, and votes before it knows anything."""
+        """If this fails, a new node of an old cluster counts itself among its founders,
+        and votes before it knows anything."""
         self.hellos = {"n2": hello("n2", cluster="c", voters=[["n2", "disk-n2"]])}
         self.assertTrue(self.formation.tick())
         self.assertEqual((self.identity.cluster, self.identity.voters), ("c", ()))
@@ -133,9 +134,9 @@ class ClusterFormationTests(SynchronousTestCase):
         self.identity.reach(THIRD)
         self.identity.reach(FIRST)
         addresses = SimpleNamespace(raft_address=("h", 6), gossip=("h", 5))
-        said = build_hello(self.identity, THREE, addresses, Mock(stage=SecurityStage.READY), Mock(full=True))
+        hello_sent = build_hello(self.identity, THREE, addresses, Mock(stage=SecurityStage.READY), Mock(full=True))
         expected = {"level": NEWEST, "founded": SECOND, "finalized": THIRD, "full": True, "port": 5, "raft": 6}
-        self.assertEqual(said, said | expected | {"secured": SecurityStage.READY, "run": self.identity.run})
+        self.assertEqual(hello_sent, hello_sent | expected | {"secured": SecurityStage.READY, "run": self.identity.run})
         self.assertEqual(build_hello(self.identity, THREE, addresses)["secured"], SecurityStage.OPEN)
 
     def test_a_peer_with_more_peers_prevents_founding(self):
@@ -157,23 +158,23 @@ class WithoutPeersTests(SynchronousTestCase):
         )
         self.formation.is_listening = True
 
-    def test_it_joins_the_cluster_that_names_it(self):
-        """Broken: the first node of a cluster founds a second one after it has lost its disk."""
+    def test_a_node_joins_the_cluster_that_names_it(self):
+        """If this fails, the first node of a cluster founds a second one after it has lost its disk."""
         self.assertFalse(self.formation.tick())
         self.hellos = {"n2": hello("n2", cluster="c")}
         self.assertTrue(self.formation.tick())
         self.assertEqual((self.identity.cluster, self.identity.voters), ("c", ()))
 
-    def test_it_founds_alone_whoever_else_connects(self):
-        """Broken: a new node joins a cluster that dials a former user of its address,
+    def test_a_single_node_founds_alone_despite_other_connections(self):
+        """If this fails, a new node joins a cluster that dials a former user of its address,
         or founds with a node that does not expect it."""
         self.hellos = {"n2": hello("n2"), "x": hello("x", cluster="c") | {"members": ["x", "y"]}}
         self.formation.is_listening = False
         self.assertTrue(self.formation.tick())
         self.assertEqual([voter.node for voter in self.identity.voters], ["n1"])
 
-    def test_it_waits_if_a_secured_cluster_dials_it(self):
-        """Broken: a node that has lost the secret together with its disk founds a second cluster."""
+    def test_a_node_waits_if_a_secured_cluster_dials_it(self):
+        """If this fails, a node that has lost the secret together with its disk founds a second cluster."""
         self.dialled, self.formation.is_listening = True, False
         self.assertFalse(self.formation.tick())
         self.assertIn("--join", self.formation.awaited)

@@ -83,7 +83,7 @@ class Alone(ManualHost):
         self.turns.pop(0)()
 
     def do(self, *commands: Any) -> list[Any]:
-        """Submit commands; what came of them."""
+        """Submit commands, and return their outcomes."""
         results: list[Any] = []
         for command in commands:
             self.controller.submit(command).addCallback(results.append)
@@ -135,10 +135,10 @@ class ManyCommandsTests(SynchronousTestCase):
         state.carry_out(RegisterNode("n1", "i", "h", 1, founded=NEWEST))
         for command in (create("a", 25), create("b"), create("c", 14), SetConfigs("a", {"retention.ms": "5"})):
             state.carry_out(command)
-        (whole,) = state.encoded_parts()
+        (complete,) = state.encoded_parts()
         self.patch(cluster_state, "PARTITIONS_PER_PART", 10)
         parts = list(state.encoded_parts())
-        self.assertEqual((len(parts), b"".join(parts)), (8, whole))
+        self.assertEqual((len(parts), b"".join(parts)), (8, complete))
 
     def test_a_snapshot_of_many_acls(self) -> None:
         """If this failed, one part of a snapshot would sort or hold all ACLs,
@@ -156,7 +156,7 @@ class ManyCommandsTests(SynchronousTestCase):
         self.assertEqual(b"".join(parts), expected)
         self.assertEqual([part.count(b"User:u") for part in parts[2:-2]], [0, 0, 0, 10, 10, 5])
 
-    def test_who_leads_how_many(self) -> None:
+    def test_leader_counts(self) -> None:
         """If this failed, each new topic would look at all others, or be led by a node that has most to do."""
         state = ClusterState()
         for command in (
@@ -194,7 +194,7 @@ class SnapshotTests(SynchronousTestCase):
     """Snapshots of group 0."""
 
     def test_a_restart_from_a_snapshot(self) -> None:
-        """Broken: a restarted node has another cluster state than the others, or lacks topics."""
+        """If this fails, a restarted node has another cluster state than the others, or lacks topics."""
         disk = StoppableDisk()
         node = Alone(disk)
         history(node)
@@ -210,8 +210,8 @@ class SnapshotTests(SynchronousTestCase):
             {str(tp) for tp in again.replicas.by_name}, {"a0-0", "a0-1", "a1-0", "a1-1", "a2-0", "a2-1", "behind-0"}
         )
 
-    def test_what_is_no_command(self) -> None:
-        """If this failed, one unreadable command from a peer would stop every node's controller for good."""
+    def test_an_invalid_command(self) -> None:
+        """If this failed, one unreadable command from a peer would stop every node's controller permanently."""
         node = Alone(StoppableDisk())
         for junk in ("x", "{}", '{"kind": "CreateTopic"}', "[]"):
             self.failureResultOf(node.controller.submit_here(junk.encode()), DecodeError)
@@ -219,15 +219,15 @@ class SnapshotTests(SynchronousTestCase):
         self.assertEqual(len(node.do(RegisterNode("n1", "disk-1", "h", 1), create("a"))), 2)
         self.assertIn("a", node.state.topics.topics)
 
-    def test_what_older_nodes_do_not_know(self) -> None:
+    def test_commands_unknown_to_older_nodes(self) -> None:
         """If this failed, one new user would stop every node that still runs the first release,
         and one new config would give each half of the cluster other defaults."""
         node = Alone(StoppableDisk())
         node.do(RegisterNode("n1", "disk-1", "h", 1))
         user = DropCredential("ann", "SCRAM-SHA-256")
         newer = EditConfigs("cluster", "", (("log.preallocate", "set", "true"),))
-        told = [outcome.get("kind") for outcome in node.do(user, newer, create("a"))]
-        self.assertEqual((told, node.state.level), (["OlderNodes", "OlderNodes", None], FIRST))
+        kinds = [outcome.get("kind") for outcome in node.do(user, newer, create("a"))]
+        self.assertEqual((kinds, node.state.level), (["OlderNodes", "OlderNodes", None], FIRST))
         self.assertEqual(node.do(FinalizeLevel(SECOND), newer, user)[1], {})
 
     def test_a_rotten_command(self) -> None:
@@ -244,7 +244,7 @@ class SnapshotTests(SynchronousTestCase):
         self.assertEqual(set(node.state.topics.topics), {"first"})
 
     def test_the_log_stays_small(self) -> None:
-        """Broken: group 0 grows for ever, and every start reads all of it."""
+        """If this fails, group 0 grows indefinitely, and every start reads all of it."""
         node = Alone(StoppableDisk())
         node.do(RegisterNode("n1", "disk-1", "h", 1))
         snapshots = 0
@@ -255,7 +255,7 @@ class SnapshotTests(SynchronousTestCase):
         self.assertLess(node.log_bytes(), 10_000)
 
     def test_many_topics_take_several_turns(self) -> None:
-        """Broken: a snapshot of 10,000 topics stops every node for a quarter of a second,
+        """If this fails, a snapshot of 10,000 topics stops every node for a quarter of a second,
         or has half of what came meanwhile."""
         disk = StoppableDisk()
         node = Alone(disk)
@@ -285,7 +285,7 @@ class SnapshotTests(SynchronousTestCase):
         self.assertEqual(Alone(disk).state.encode(), node.state.encode())
 
     def test_a_large_snapshot_is_not_written_again_and_again(self) -> None:
-        """Broken: a cluster of many topics spends its time writing snapshots."""
+        """If this fails, a cluster of many topics spends its time writing snapshots."""
         node = Alone(StoppableDisk())
         node.do(RegisterNode("n1", "disk-1", "h", 1), *(create(f"topic-{number}") for number in range(40)))
         self.assertTrue(node.controller.compact(1))
@@ -294,11 +294,11 @@ class SnapshotTests(SynchronousTestCase):
 
     @in_tier("gate")
     def test_a_power_cut_at_every_step(self, seeds=4) -> None:
-        """Broken: a crash while a snapshot is taken loses the cluster's topics (scenarios 18, 42, 48)."""
+        """If this fails, a crash while a snapshot is taken loses the cluster's topics (scenarios 18, 42, 48)."""
         disk = StoppableDisk()
         node = Alone(disk)
         history(node)
-        wanted = node.state.encode()
+        expected = node.state.encode()
         first = disk.count
         node.controller.compact(1)
         steps = disk.count - first
@@ -314,20 +314,20 @@ class SnapshotTests(SynchronousTestCase):
                 disk.stop_at = -1
                 disk.crash(random.Random(seed))
                 again = Alone(disk)
-                self.assertEqual(again.state.encode(), wanted, f"step {step}, seed {seed}")
+                self.assertEqual(again.state.encode(), expected, f"step {step}, seed {seed}")
                 self.assertEqual(again.do(AllocateProducerIds("n1", 1)), [{"first": 31, "count": 1}])
 
     def test_a_power_cut_at_every_step_with_one_seed(self) -> None:
-        """Broken: a crash while a snapshot is taken loses the cluster's topics (scenarios 18, 42, 48)."""
+        """If this fails, a crash while a snapshot is taken loses the cluster's topics (scenarios 18, 42, 48)."""
         self.test_a_power_cut_at_every_step(1)
 
     def test_a_power_cut_while_a_snapshot_is_installed(self) -> None:
-        """Broken: a crash between a follower's old log and the leader's snapshot leaves it with neither."""
+        """If this fails, a crash between a follower's old log and the leader's snapshot leaves it with neither."""
         leader = Alone(StoppableDisk())
         history(leader)
         leader.controller.compact(1)
         start = leader.controller.replica.log.start_record()
-        fresh, wanted = ClusterState().encode(), leader.state.encode()
+        fresh, expected = ClusterState().encode(), leader.state.encode()
         step, finished = 0, False
         while not finished:
             step += 1
@@ -341,11 +341,12 @@ class SnapshotTests(SynchronousTestCase):
                 disk.crash(random.Random(step))
             disk.stop_at = -1
             node = Alone(disk, Voter("n9", "disk-9"), (ME,))
-            self.assertIn(node.state.encode(), (wanted,) if finished else (fresh, wanted), f"step {step}")
+            self.assertIn(node.state.encode(), (expected,) if finished else (fresh, expected), f"step {step}")
         self.assertGreater(step, 1)
 
-    def test_a_deletion_that_was_not_heard(self) -> None:
-        """Broken: a node that slept through a topic's deletion keeps its files for ever, or deletes another's."""
+    def test_a_missed_deletion(self) -> None:
+        """If this fails, a node that slept through a topic's deletion keeps its files indefinitely,
+        or deletes another's."""
         disk = StoppableDisk()
         node = Alone(disk)
         node.do(RegisterNode("n1", "disk-1", "h", 1), create("gone"), create("kept"))
@@ -356,7 +357,7 @@ class SnapshotTests(SynchronousTestCase):
         self.assertEqual(sorted(disk.listdir("/d/partitions")), ["00000000-controller", "00000002-kept-0"])
 
     def test_replicas_made_behind_the_snapshot_are_kept(self) -> None:
-        """Broken: a restart deletes the replicas of topics whose creation it has not applied again yet."""
+        """If this fails, a restart deletes the replicas of topics whose creation it has not applied again yet."""
         disk = StoppableDisk()
         node = Alone(disk)
         node.do(RegisterNode("n1", "disk-1", "h", 1), create("old"), create("gone"))
@@ -365,7 +366,7 @@ class SnapshotTests(SynchronousTestCase):
         self.assertEqual({str(tp) for tp in Alone(disk).replicas.by_name}, {"old-0", "new-0"})
 
     def test_a_new_disk_founds_nothing(self) -> None:
-        """Broken: a wiped node opens its replicas as if it had been among their first voters,
+        """If this fails, a wiped node opens its replicas as if it had been among their first voters,
         and votes (durability rule 5)."""
         node = Alone(StoppableDisk())
         node.do(RegisterNode("n1", "disk-1", "h", 1), create("t"), RegisterNode("n1", "disk-2", "h", 1))
@@ -428,7 +429,7 @@ class FullDiskTests(SynchronousTestCase):
     """The controller's own log is small."""
 
     def test_a_command_on_a_full_disk(self) -> None:
-        """Broken: nobody can delete a topic to make room, or shorten its retention."""
+        """If this fails, nobody can delete a topic to make room, or shorten its retention."""
         node = Alone(SimulatedDisk())
         node.drain.space.full = True
         done = node.controller.submit(RegisterNode("n1", "disk-1", "h", 1))
@@ -454,7 +455,8 @@ class HungLeaderTests(SynchronousTestCase):
         self.patch(Controller, "leader", "n2")
 
     def test_another_leads(self) -> None:
-        """Broken: what was asked of a controller that hangs is waited for, although another could answer long since."""
+        """If this failed, a request to a hung controller would keep waiting,
+        although a new controller could respond."""
         result = self.controller.submit(AllocateProducerIds("n1", 10))
         for _ in range(3):
             self.controller.tick()
@@ -466,8 +468,9 @@ class HungLeaderTests(SynchronousTestCase):
         self.failureResultOf(result, ControllerUnreachable)
         self.asked.callback("too late")
 
-    def test_it_answers_after_all(self) -> None:
-        """Broken: a command that was carried out is told as failed because leadership was handed over behind it."""
+    def test_a_late_response(self) -> None:
+        """If this failed, an applied command would be reported as failed because leadership was handed over after
+        it."""
         result = self.controller.submit(AllocateProducerIds("n1", 10))
         self.patch(Controller, "leader", "n3")
         self.controller.tick()

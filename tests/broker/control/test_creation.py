@@ -27,7 +27,7 @@ TIER = "quick"
 class RefusedTests(SynchronousTestCase):
     """Outcomes of commands."""
 
-    def test_every_word_has_an_exception(self) -> None:
+    def test_every_refusal_has_an_exception(self) -> None:
         """If this failed, a client would be told "invalid request" where the cluster knows better."""
         folder = Path(nebula.cluster.__file__).parent
         text = "".join(path.read_text() for path in (folder / "state.py", *folder.glob("access/*.py")))
@@ -46,8 +46,8 @@ class RefusedTests(SynchronousTestCase):
 class GroupsTopicTests(SynchronousTestCase):
     """The topic that coordinators need."""
 
-    def test_why_there_is_none(self) -> None:
-        """If this failed, consumers would wait for a coordinator for ever, and no log would say why."""
+    def test_the_reason_for_a_missing_coordinator(self) -> None:
+        """If this failed, consumers would wait for a coordinator indefinitely, and no log would say why."""
         view: Any = SimpleNamespace(state=state.ClusterState(), formed=True, caught_up=True, topic=lambda _name: None)
         events: list[Any] = []
         self.patch(TopicCreation, "log", Logger(observer=cast(Any, events.append)))
@@ -61,26 +61,31 @@ class GroupsTopicTests(SynchronousTestCase):
 
 
 class ReplicaCountTests(SynchronousTestCase):
-    """How many replicas a topic has whose creator names no number."""
+    """The default replication factor of a topic."""
 
     def test_one_for_each_machine(self) -> None:
         """If this failed, a machine would write each record once for every worker, on the same disk."""
-        for names, wanted in ((["n1"], 1), (["n1", "n1.w2", "n1.w3"], 1), (["n1", "n2", "n2.w2"], 2), ([*"abcde"], 3)):
+        for names, expected in (
+            (["n1"], 1),
+            (["n1", "n1.w2", "n1.w3"], 1),
+            (["n1", "n2", "n2.w2"], 2),
+            ([*"abcde"], 3),
+        ):
             cluster = state.ClusterState()
             for name in names:
                 cluster.apply(encode(RegisterNode(name, name, "127.0.0.1", 5001)))
             self.assertEqual(
                 {len(replicas) for replicas in place_partitions(cluster, 4, -1, count_leaderships(cluster))},
-                {wanted},
+                {expected},
                 names,
             )
 
 
 class CapTests(SynchronousTestCase):
-    """How many partitions a cluster may have."""
+    """The maximum number of partitions in a cluster."""
 
     def test_no_more_than_the_cluster_may_have(self) -> None:
-        """Broken: one client fills every node's memory and disk with partitions,
+        """If this fails, one client fills every node's memory and disk with partitions,
         by one topic after the other or by many at once."""
         node = ManualBroker(max_partitions=5)
         rows = [

@@ -1,4 +1,4 @@
-"""When a node may rely on its copy of the cluster's state, and what it concludes about other nodes."""
+"""A node's checks that its copy of the cluster state is current, and its conclusions about other nodes."""
 
 from functools import partial
 from types import SimpleNamespace
@@ -53,12 +53,12 @@ class ConfirmationTests(ViewTestCase):
     """This node has applied four records."""
 
     def test_confirm_state(self):
-        """If this failed, a node that lags would take a topic for deleted."""
+        """If this failed, a node that lags would treat a topic as deleted."""
         for point, expected in ((succeed(4), True), (succeed(5), False), (fail(ControllerUnreachable()), False)):
             self.controller.read_point = lambda point=point: point
-            done = Deferred.fromCoroutine(self.view.confirm_state())
+            deferred = Deferred.fromCoroutine(self.view.confirm_state())
             self.clock.advance(CURRENT_S)
-            self.assertIs(self.successResultOf(done), expected)
+            self.assertIs(self.successResultOf(deferred), expected)
         self.view.controller = None
         self.assertFalse(self.successResultOf(Deferred.fromCoroutine(self.view.confirm_state())))
         self.failureResultOf(self.view.submit(DeleteTopic("a")), ControllerUnreachable)
@@ -233,11 +233,11 @@ class PeerCallTests(SynchronousTestCase):
 
     def test_a_config_change_waits_for_the_other_nodes(self):
         """If this failed, a change would be acknowledged before it is in force."""
-        clock, asked = Clock(), []
+        clock, requests = Clock(), []
 
         def ask(name, _call, offset):
-            asked.append((name, offset, Deferred()))
-            return asked[-1][2]
+            requests.append((name, offset, Deferred()))
+            return requests[-1][2]
 
         def change():
             done = self.controller.submit(SetConfigs("t", {"retention.ms": "5"}))
@@ -247,14 +247,14 @@ class PeerCallTests(SynchronousTestCase):
 
         self.controller.propagation = Propagation(clock, SimpleNamespace(ask=ask), lambda: ["n2", "n3"])
         first, second = change(), change()
-        asked[0][2].callback(None)
+        requests[0][2].callback(None)
         self.assertNoResult(first)
         clock.advance(PROPAGATION_TIMEOUT_S)
         self.successResultOf(first)
         self.assertNoResult(second)
         end = self.controller.applied
-        self.assertEqual([row[:2] for row in asked], [("n2", end - 1), ("n3", end - 1), ("n2", end)])
-        asked[2][2].callback(None)
+        self.assertEqual([row[:2] for row in requests], [("n2", end - 1), ("n3", end - 1), ("n2", end)])
+        requests[2][2].callback(None)
         self.successResultOf(second)
 
     def test_a_lost_announcement_is_repeated(self):
@@ -268,7 +268,7 @@ class PeerCallTests(SynchronousTestCase):
         announcements.tick()
         self.assertEqual(self.node.call.call_count, 2)
 
-    def test_removal_needs_the_leaders_word(self):
+    def test_removal_needs_the_leaders_confirmation(self):
         """If this failed, a node that replays old commands would delete a replica that has come back."""
         self.node.meet("n2")
         self.node.submit(Reassign("t", 0, ("n2",)), FinishReassign(1, ("n2",)))
@@ -288,8 +288,8 @@ class PeerCallTests(SynchronousTestCase):
         )
         state.carry_out(RegisterNode(*founders[0], "h", 1))
         self.assertEqual(assignment.goals(state)[CONTROLLER], ())
-        for each in founders[1:]:
-            state.carry_out(RegisterNode(*each, "h", 1))
+        for founder in founders[1:]:
+            state.carry_out(RegisterNode(*founder, "h", 1))
         self.assertEqual(assignment.goals(state)[CONTROLLER], founders)
 
     def test_a_leader_that_has_not_applied_its_log_releases_nothing(self):
@@ -321,7 +321,7 @@ class PeerCallTests(SynchronousTestCase):
         """If this failed, a change would be acknowledged before the nodes without a vote enforce it."""
         for name in ("n2", "n3", "n4"):
             self.node.meet(name)
-        voter, learner, dead = (Voter(*each) for each in self.node.others.items())
+        voter, learner, dead = (Voter(*item) for item in self.node.others.items())
         self.node.died("n4")
         replica = Mock(members=Mock(voters=(voter, dead), learners=(learner,)))
         self.assertEqual(self.node.membership._live_followers(replica), ["n2", "n3"])

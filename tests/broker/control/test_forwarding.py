@@ -38,7 +38,7 @@ TIER = "quick"
 
 
 class ForwardingTests(SynchronousTestCase):
-    """This node takes n2 for the leader of term 1."""
+    """A node that considers n2 the leader of term 1."""
 
     def setUp(self):
         self.replica = Mock(
@@ -58,7 +58,7 @@ class ForwardingTests(SynchronousTestCase):
         """If this failed, a change would fail after each election, or go to an old term."""
         self.assertEqual(self.successResultOf(self.submit(fail(OtherTerm()), succeed({"done": 1}))), {"done": 1})
         self.assertEqual(
-            [each.args[:3] for each in self.calls.ask_in_term.call_args_list],
+            [call.args[:3] for call in self.calls.ask_in_term.call_args_list],
             [("n2", CONTROLLER, 1), ("n3", CONTROLLER, 2)],
         )
         self.failureResultOf(self.submit(fail(OtherTerm()), fail(OtherTerm())), ControllerUnreachable)
@@ -105,7 +105,7 @@ class MemberTests(SynchronousTestCase):
         self.patch(ManualBroker, "step_on", self.fail)
         self.assertRaises(DecodeError, ManualBroker, disk)
 
-    def test_an_unregistered_node_is_told(self):
+    def test_an_unregistered_node_is_notified(self):
         """If this failed, a node that was removed while it was down would never register again."""
         node = ManualBroker()
         node.meet("n2")
@@ -115,7 +115,7 @@ class MemberTests(SynchronousTestCase):
         for name in ("n2", "n3"):
             node.membership.met(hello(name))
         self.assertEqual(
-            [each.args[0] for each in node.call.call_args_list if each.args[1] == report_unregistered.name], ["n3"]
+            [call.args[0] for call in node.call.call_args_list if call.args[1] == report_unregistered.name], ["n3"]
         )
         self.assertEqual(node.membership.known_members(), {"n1", "n2"})
 
@@ -146,12 +146,12 @@ class MemberTests(SynchronousTestCase):
         """If this failed, replicas would be moved or deleted according to an outdated state."""
         node = ManualBroker()
         parts = [
-            self.enterContext(mock.patch.object(each, "tick")) for each in (ReplicaMover, LoneReplicas, ReplicaRemoval)
+            self.enterContext(mock.patch.object(cls, "tick")) for cls in (ReplicaMover, LoneReplicas, ReplicaRemoval)
         ]
         node.membership.registration.stop()
         for node.cluster.caught_up in (False, True):
             node.membership.tick()
-            self.assertEqual([each.called for each in parts], [node.cluster.caught_up] * 3)
+            self.assertEqual([part.called for part in parts], [node.cluster.caught_up] * 3)
 
     def test_a_new_level_is_stored(self):
         """If this failed, an earlier release could start on data that it cannot read."""

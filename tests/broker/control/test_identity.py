@@ -37,7 +37,7 @@ class DirectoryTests(SynchronousTestCase):
         self.assertEqual((self.load().cluster, space.full), ("c", True))
 
     def test_the_name_that_earlier_releases_read(self) -> None:
-        """Broken: an older release starts with data that it misreads, once there is no way back."""
+        """If this fails, an older release starts with data that it misreads, once there is no way back."""
         self.load().adopt("c", ())
         self.assertEqual(json.loads(self.disk.read_file("/d/identity.json"))["node"], "n1")
         self.load().reach(THIRD)
@@ -53,24 +53,24 @@ class DirectoryTests(SynchronousTestCase):
         identity.adopt("c", ())
         identity.secure()
         inode, unstored = self.disk.inode("/d/identity.json"), {"run": "", "_space": None}
-        for at in range(len(inode)):
-            inode.flip(at, 0)
+        for index in range(len(inode)):
+            inode.flip(index, 0)
             with contextlib.suppress(StartRefused):
-                self.assertEqual(vars(self.load()) | unstored, vars(identity) | unstored, at)
-            inode.flip(at, 0)
+                self.assertEqual(vars(self.load()) | unstored, vars(identity) | unstored, index)
+            inode.flip(index, 0)
 
     def test_a_newer_release(self) -> None:
-        """Broken: this release goes on where a newer one has finished an upgrade."""
+        """If this fails, this release continues where a newer one has finished an upgrade."""
         self.load().reach(NEWEST + 1)
         with self.assertRaisesRegex(StartRefused, "NEB-1211"):
             self.load()
 
 
 class NameTests(SynchronousTestCase):
-    """From name to node id."""
+    """The mapping of node names to node IDs."""
 
     def test_the_number_it_ends_in(self) -> None:
-        """Broken: clients' tools say "node 1" of n2, and somebody stops the wrong one."""
+        """If this failed, clients' tools would call n2 "node 1", and an operator would stop the wrong node."""
         names = {
             "n1": 1,
             "broker-12": 12,

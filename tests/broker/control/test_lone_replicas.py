@@ -1,4 +1,4 @@
-"""Whether the one replica that is left of two may go on alone."""
+"""The conditions under which the last of two replicas may continue alone."""
 
 from __future__ import annotations
 
@@ -81,15 +81,16 @@ class LoneReplicasTests(SynchronousTestCase):
             (votes(replicas, 1, [2, 9]), votes(replicas, 2, [2, 9])), (False, True)
         )  # and one that is not open
 
-    def test_not_where_it_was_to_go_away(self) -> None:
-        """If this failed, what the other one had taken alone would be given up without anybody's word."""
+    def test_not_when_the_replica_was_to_be_removed(self) -> None:
+        """If this failed, records that only the other replica had stored would be discarded without an operator's
+        consent."""
         self.apply(Reassign("t", 0, ("n2",)))
         self.apply(RegisterNode("n2", "disk-2", "127.0.0.1", 5001))
         self.assertIsNone(self.lost())
 
     def test_a_move_that_is_given_up(self) -> None:
-        """If this failed, nobody could bring a partition back whose move ended with the new node's disk;
-        or it would go on by itself without what that node had taken alone."""
+        """If this failed, a partition whose move ended with the loss of the new node's disk could not be recovered, or
+        would silently continue without that node's records."""
         self.apply(CreateTopic("one", "one", ((0, ("n1",)),)))
         self.apply(Reassign("one", 0, ("n2",)))
         self.apply(RegisterNode("n2", "disk-2", "127.0.0.1", 5001))

@@ -28,11 +28,11 @@ class StartTests(SynchronousTestCase):
         while len(node.replicas.by_name) < count:
             node.step_on()
         turns: list[int] = []
-        whole = ClusterMembership._reopen
+        original = ClusterMembership._reopen
 
         def counted(member: ClusterMembership, files: Any) -> None:
             turns.append(len(member._host.replicas.groups))
-            whole(member, files)
+            original(member, files)
 
         self.patch(ClusterMembership, "_reopen", counted)
         again = ManualBroker(disk)
@@ -44,7 +44,7 @@ class StartTests(SynchronousTestCase):
 
 
 class NewPartitionsTests(SynchronousTestCase):
-    """How many replicas are made at a time."""
+    """The number of replicas that are created at a time."""
 
     def setUp(self) -> None:
         self.clock = Clock()
@@ -78,8 +78,8 @@ class NewPartitionsTests(SynchronousTestCase):
         self.clock.pump([BUSY_PAUSE_S] * (int(LED_WITHIN_S / BUSY_PAUSE_S) + 2))
         self.assertEqual(self.lots, 1)
 
-    def test_what_is_open_already(self) -> None:
-        """If this failed, a start would wait for nothing, again and again."""
+    def test_replicas_that_are_already_open(self) -> None:
+        """If this failed, a start would repeatedly wait for replicas that are already open."""
         self.awake(UNLED + 1, None)
         self.member._later(self.lot, False)
         self.clock.advance(0)

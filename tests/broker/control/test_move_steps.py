@@ -45,8 +45,8 @@ class MoveStepTests(SynchronousTestCase):
             "doubted": False,
         }
         self.groups = {
-            each: SimpleNamespace(group=each, members=self.members, wake=lambda: steps.append("wake"), **state)
-            for each in groups
+            group: SimpleNamespace(group=group, members=self.members, wake=lambda: steps.append("wake"), **state)
+            for group in groups
         }
         self.replicas = SimpleNamespace(me=Voter("a", "i"), groups=self.groups, crowded=False)
         self.mover = ReplicaMover(

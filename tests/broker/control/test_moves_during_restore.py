@@ -39,7 +39,8 @@ class MoveTests(SynchronousTestCase):
     """Each path that changes members."""
 
     def test_the_new_replica_dies_as_it_is_promoted(self) -> None:
-        """If this failed, the old replica would wait for ever for the commit of a marker that names a dead voter."""
+        """If this failed, the old replica would wait indefinitely for the commit of a marker that names a dead
+        voter."""
         with restoring("n1") as (scene, topic):
             old = scene.replica("n1", topic)
             assert old is not None

@@ -80,9 +80,9 @@ class MoveTests(SynchronousTestCase):
     def test_a_backup(self):
         """If this failed, a restore would shift the records of a partition that was moved."""
         self.write_both_forms()
-        place, copy = BackupDirectory(str(self.pair.folder / "backup")), self.pair.old.client
-        back_up(self.client, place)
-        restore(copy, place)
+        location, copy = BackupDirectory(str(self.pair.folder / "backup")), self.pair.old.client
+        back_up(self.client, location)
+        restore(copy, location)
         self.assertEqual(sorted(records(copy, "orders")), [(0, 0), (0, 3), (0, 4)])
         self.assertEqual(
             (records(copy, "orders"), copy.offsets("orders")), (records(self.client, "orders"), {0: (0, 5)})

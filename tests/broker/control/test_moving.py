@@ -32,7 +32,7 @@ class DyingTargetTests(SynchronousTestCase):
     """The new node's disk dies half-way, when both replicas vote and neither decides anything without the other."""
 
     def test_while_the_old_one_leads(self) -> None:
-        """If this failed, a partition that is moved would be lost for good with the disk it was to be moved to."""
+        """If this failed, a partition that is moved would be lost permanently with the disk it was to be moved to."""
         for seed in range(SEEDS):
             with on_the_way(seed, "n4") as (scene, topic):
                 scene.wait("two vote", lambda: scene.leads(topic, voters=2) == "n1")

@@ -25,13 +25,13 @@ TIER = "quick"
 
 
 def operation(service, name):
-    return next(each for each in service.operations() if each.name == name)
+    return next(operation for operation in service.operations() if operation.name == name)
 
 
 def order(node, service, name, subject):
-    done = ensureDeferred(operation(service, name).run(subject))
+    deferred = ensureDeferred(operation(service, name).run(subject))
     node.run()
-    return done
+    return deferred
 
 
 class MaintenanceTests(SynchronousTestCase):
@@ -101,7 +101,7 @@ class MaintenanceTests(SynchronousTestCase):
     def test_a_recreation_replaces_the_local_replica(self):
         """If this failed, the old files would stay, or another partition's would be deleted."""
         self.node.create("here", 2)
-        kept, old = (each.group for each in self.view.topic("here").partitions)
+        kept, old = (partition.group for partition in self.view.topic("here").partitions)
         self.node.submit(RecreatePartition(old, ("n1",), 50))
         self.assertEqual(self.node.replicas.held(), [CONTROLLER, kept, old + 1])
         self.assertNotIn(old, self.node.ballots.ballots)

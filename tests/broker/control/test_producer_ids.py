@@ -39,19 +39,19 @@ class ProducerIdsTests(SynchronousTestCase):
     def test_a_flood_is_a_command_per_thousand(self) -> None:
         """If this failed, clients that all start at once would fill the controller's log,
         and some of them hear an error."""
-        given: list[int] = []
+        producer_ids: list[int] = []
         for _ in range(BLOCK * 5 // 2):
-            self.producer_ids.take().addCallback(given.append)
+            self.producer_ids.take().addCallback(producer_ids.append)
         for count in (1, 2, 3):
             self.assertEqual(len(self.asked), count)
             self.grant()
-        self.assertEqual(given, list(range(1, 1 + BLOCK * 5 // 2)))
+        self.assertEqual(producer_ids, list(range(1, 1 + BLOCK * 5 // 2)))
         self.successResultOf(self.producer_ids.take())
         self.assertEqual(len(self.asked), 3)
 
     def test_no_controller(self) -> None:
-        """If this failed, idempotent producers that start during a cut would look for a transaction coordinator,
-        or would hear no answer. kafka-python's then never publishes anything, however healthy the cluster is again."""
+        """If this failed, idempotent producers that start during a cut would look for a transaction coordinator, or
+        would get no answer. kafka-python's then never publishes anything, however healthy the cluster is again."""
         body = {"transactional_id": None, "transaction_timeout_ms": 0, "producer_id": -1, "producer_epoch": -1}
         answers: list[Any] = [
             Deferred.fromCoroutine(TransactionApi.init_producer_id(self, body, 4, None)) for _ in range(2)
@@ -68,7 +68,7 @@ class ProducerIdsTests(SynchronousTestCase):
         taken = [self.producer_ids.take() for _ in range(BLOCK + 1)]
         for self.following in (1, 5001):
             self.grant()
-        self.assertEqual([self.successResultOf(each) for each in taken[-2:]], [BLOCK, 5001])
+        self.assertEqual([self.successResultOf(pending) for pending in taken[-2:]], [BLOCK, 5001])
 
 
 class FloorTests(SynchronousTestCase):

@@ -27,11 +27,11 @@ class ClusterTests(SynchronousTestCase):
             durations = []
             for limit in range(1000, 1009):
                 scene.run_for(0.33)
-                began = scene.clock.now
+                started_at = scene.clock.now
                 scene.do(scene.admin.alter_topic_configs("t", {"max.message.bytes": limit}))
-                durations.append(scene.clock.now - began)
-                found = {node.view.state.topics.topics["t"].configs.get("max.message.bytes") for node in nodes}
-                self.assertEqual(found, {str(limit)})
+                durations.append(scene.clock.now - started_at)
+                values = {node.view.state.topics.topics["t"].configs.get("max.message.bytes") for node in nodes}
+                self.assertEqual(values, {str(limit)})
             self.assertLess(sorted(durations)[len(durations) // 2], nodes[0].settings.heartbeat / 2)
 
 

@@ -18,7 +18,8 @@ class MemberTests(ThreeNodes):
     """Three nodes to begin with."""
 
     def test_a_wiped_node_is_promoted_by_itself(self) -> None:
-        """Broken: a replaced disk stays a learner for ever, or votes with an empty log; the next loss is then fatal."""
+        """If this fails, a replaced disk stays a learner indefinitely, or votes with an empty log;
+        the next loss is then fatal."""
         cluster = self.cluster
         self.create("kept", 1)
         load = self.load("kept")
@@ -33,10 +34,10 @@ class MemberTests(ThreeNodes):
         new = voter_of(cluster, victim)
         self.assertNotEqual(old, new)
         for suffix in ("-kept-0", "-controller"):
-            wanted = {voter_of(cluster, name) for name in cluster.names}
+            expected = {voter_of(cluster, name) for name in cluster.names}
             eventually(
                 f"{new} votes in {suffix}",
-                lambda: membership(cluster, leader, suffix) == (wanted, set()),
+                lambda: membership(cluster, leader, suffix) == (expected, set()),
             )
         self.replicas_agree("kept", 0, 300)
         cluster.kill(other)  # from here on nothing is acknowledged without the node that was wiped
@@ -90,7 +91,8 @@ class MemberTests(ThreeNodes):
         eventually("all moves end", lambda: not moving())
 
     def test_a_fourth_and_a_fifth_node_join(self) -> None:
-        """Broken: a cluster cannot grow, a newcomer forms one of its own, or group 0 gets an even number of voters."""
+        """If this fails, a cluster cannot grow, a newcomer forms one of its own,
+        or group 0 gets an even number of voters."""
         cluster = self.cluster
         self.create("grown", 3)
         load = self.load("grown", 3)
@@ -104,17 +106,17 @@ class MemberTests(ThreeNodes):
             self.create(f"with-{name}", 5)
             self.assertTrue({leader for leader, _epoch in self.leaders(name, f"with-{name}").values()})
             leader = cluster.controller()
-            wanted = voters if voters > 3 else 0  # nothing was changed, so nothing is in the log
+            expected = voters if voters > 3 else 0  # nothing was changed, so nothing is in the log
             eventually(
                 f"{voters} voters of group 0",
-                lambda: len(membership(cluster, leader, "-controller")[0]) in (wanted, voters),
+                lambda: len(membership(cluster, leader, "-controller")[0]) in (expected, voters),
             )
         load.send(100)
         load.finish()
         self.check("grown", load)
         self.assertIn("n5", {name for name, _epoch in self.leaders("n1", "with-n5").values()})
 
-    def test_nodes_that_others_were_not_told_of(self) -> None:
+    def test_nodes_missing_from_the_peer_lists(self) -> None:
         """If this failed, a node could not join by the address of one other, or come back on another address."""
         cluster = self.cluster
         self.create("found", 3)
@@ -142,7 +144,7 @@ class MemberTests(ThreeNodes):
         cluster.restart(name)
 
     def test_a_planned_stop_hands_over_first(self) -> None:
-        """Broken: a planned restart is as bad as a crash: an election, and a suspicion that has to run out."""
+        """If this fails, a planned restart is as bad as a crash: an election, and a suspicion that has to run out."""
         cluster = self.cluster
         self.create("planned", 3)
         load = self.load("planned", 3)
@@ -171,12 +173,12 @@ class MemberTests(ThreeNodes):
         self.check("planned", load)
 
     def all_leaders(self, name: str, topic: str, partitions: int) -> dict[int, tuple[str, int]] | None:
-        """What `leaders` answers, once every partition has one."""
-        found = self.leaders(name, topic)
-        return found if len(found) == partitions else None
+        """Wait until every partition has a leader, and return the result of `leaders`."""
+        current = self.leaders(name, topic)
+        return current if len(current) == partitions else None
 
     def test_leaders_go_back(self) -> None:
-        """Broken: after a night of restarts one node leads everything, and the others wait for it."""
+        """If this fails, after a night of restarts one node leads everything, and the others wait for it."""
         cluster = self.cluster
         self.create("spread", 6)
 

@@ -50,7 +50,7 @@ class StartTests(TestCase):
         await cluster.start()
         self.assertTrue(cluster.node.ready.called)
 
-    async def test_what_others_are_told(self) -> None:
+    async def test_the_registered_details(self) -> None:
         """If this failed, tools would look for a node where it does not listen, or take it for another version."""
         from twisted.internet import reactor
 

@@ -40,8 +40,8 @@ class GivingBackTests(SynchronousTestCase):
             self.mover.tick(begin + second, {GROUP: (BACK, ME)})
 
     def test_not_before_its_clients_come_back(self) -> None:
-        """Broken: after every restart of a node its partitions stand still for as long as clients do not
-        try to reach it."""
+        """If this fails, after every restart of a node its partitions stand still for as long as clients do not try to
+        reach it."""
         self.looks(0, 60)
         self.assertEqual(self.given, [])
         self.steady = True
@@ -55,11 +55,11 @@ class WorkTests(SynchronousTestCase):
     def test_the_others_are_left_alone(self) -> None:
         """If this failed, one group that moves would cost a large node most of its time:
         it is looked at ten times a second."""
-        looked_at: list[int] = []
+        checked: list[int] = []
 
         class Goals(dict[int, Any]):
             def __getitem__(self, group: int) -> Any:
-                looked_at.append(group)
+                checked.append(group)
                 return super().__getitem__(group)
 
         members: Any = SimpleNamespace(
@@ -78,21 +78,21 @@ class WorkTests(SynchronousTestCase):
         goals = Goals(dict.fromkeys(groups, (ME,)))
         goals[GROUP] = (ME, BACK)
         for now, count in ((0.0, 99), (0.1, 1), (0.2, 1), (1.0, 99)):
-            looked_at.clear()
+            checked.clear()
             mover.tick(now, goals)
-            self.assertEqual((len(looked_at), mover.moving), (count, 1))
+            self.assertEqual((len(checked), mover.moving), (count, 1))
 
 
 class ArrivalTests(SynchronousTestCase):
     """One group, led here, whose reassignment ended where it began."""
 
     def test_the_log_says_who_the_members_are(self) -> None:
-        """Broken: a founder that makes its replica late never learns that it votes,
+        """If this fails, a founder that makes its replica late never learns that it votes,
         and the group stands still without it."""
-        told: list[Any] = []
+        reported: list[Any] = []
 
         def change(voters: set[Voter], _learners: set[Voter], _in_marker: bool) -> Position:
-            told.append(voters)
+            reported.append(voters)
             members.since = Position(1, 6)
             return members.since
 
@@ -101,8 +101,8 @@ class ArrivalTests(SynchronousTestCase):
             group=GROUP, members=members, commit=Position(1, 5), leads=False, serving=True, elected=True
         )
         replicas: Any = SimpleNamespace(me=ME, led=lambda: [replica], groups={GROUP: replica}, crowded=False)
-        mover = ReplicaMover(replicas, lambda _voter: True, lambda group, _goal: told.append(group))
+        mover = ReplicaMover(replicas, lambda _voter: True, lambda group, _goal: reported.append(group))
         for place, expected in ((5, [{ME, BACK}]), (5, [{ME, BACK}]), (6, [{ME, BACK}, GROUP])):
             replica.commit = Position(1, place)
             mover.tick(0, {GROUP: (ME, BACK)}, frozenset({GROUP}))
-            self.assertEqual(told, expected)
+            self.assertEqual(reported, expected)

@@ -30,15 +30,15 @@ class ReplicaRemovalTests(SynchronousTestCase):
         self.leaving = ReplicaRemoval(self.alone.replicas, calls_through(self.ask))
 
     def ask(self, name: str, method: str, params: Any) -> Deferred[Any]:
-        """There is nobody else."""
+        """Stand in for a call to a peer. The cluster has no other node."""
         return fail(NebulaError(name))
 
     def tick(self) -> None:
         self.leaving.tick(self.alone.controller)
 
-    def test_what_it_leads_stays(self) -> None:
-        """If this failed, the only replica could be deleted:
-        somebody with an old goal had moved the group back to it."""
+    def test_a_leading_replica_stays(self) -> None:
+        """If this failed, the only replica could be deleted after a node with an outdated goal has moved the group back
+        to it."""
         replica = self.alone.replicas.groups[1]
         self.alone.do(Reassign("t", 0, ("n2",)), FinishReassign(1, ("n2",)))
         self.tick()
@@ -48,7 +48,7 @@ class ReplicaRemovalTests(SynchronousTestCase):
         self.tick()
         self.assertNotIn(1, self.alone.replicas.groups)
 
-    def test_when_to_look(self) -> None:
+    def test_the_schedule_of_disk_scans(self) -> None:
         """If this failed, a node would list its whole disk again and again while a topic with many
         partitions is made."""
         self.tick()
@@ -57,7 +57,7 @@ class ReplicaRemovalTests(SynchronousTestCase):
         self.leaving.applied(FinishReassign(1, ("n2",)))
         self.assertTrue(self.leaving.due)
 
-    def test_what_came_back_meanwhile_stays(self) -> None:
+    def test_a_replica_that_is_moved_back_stays(self) -> None:
         """If this failed, a partition that is moved back while its old replica is given up would lack one replica
         until a restart."""
         replica, controller = self.alone.replicas.groups[1], self.alone.controller
@@ -74,7 +74,7 @@ class ReplicaRemovalTests(SynchronousTestCase):
         answer.callback([1])
         self.assertIs(self.alone.replicas.groups.get(1), replica)
 
-    def test_what_is_no_more_goes(self) -> None:
+    def test_replicas_of_deleted_topics_are_removed(self) -> None:
         """If this failed, files of a deleted topic would stay for as long as their node leads it."""
         self.alone.controller._on_applied = lambda _command, _outcome: None
         self.alone.do(DeleteTopic("t"))
@@ -82,7 +82,7 @@ class ReplicaRemovalTests(SynchronousTestCase):
         self.tick()
         self.assertNotIn(1, self.alone.replicas.groups)
 
-    def test_what_is_damaged_goes_too(self) -> None:
+    def test_corrupt_replicas_are_removed_too(self) -> None:
         """If this failed, the files of a replica that was moved away while it was repaired would stay until the
         node's next start."""
         replicas = self.alone.replicas

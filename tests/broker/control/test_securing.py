@@ -1,4 +1,4 @@
-"""Which starts are refused, because the node would be open to others by surprise."""
+"""Starts that are refused because they would expose the node unintentionally."""
 
 from __future__ import annotations
 
@@ -34,26 +34,26 @@ class SecuringTests(SynchronousTestCase):
     def begin(self, **settings: Any) -> int:
         """Start once more; the number of secrets."""
         identity = Identity.load(RealDisk(Descriptors(0)), self.directory, "n1", random.Random(1))
-        found = find_secrets(NodeSettings(node="n1", data_dir=self.directory, **settings), identity)
-        if found:
+        secrets = find_secrets(NodeSettings(node="n1", data_dir=self.directory, **settings), identity)
+        if secrets:
             identity.secure()
         identity.adopt("c", ())
-        return len(found)
+        return len(secrets)
 
     def refused(self, **settings: Any) -> str:
-        said = str(self.assertRaises(StartRefused, self.begin, **settings))
-        self.assertEqual(len(said.splitlines()), 2, "what is wrong, and what to type")
-        return said
+        message = str(self.assertRaises(StartRefused, self.begin, **settings))
+        self.assertEqual(len(message.splitlines()), 2, "what is wrong, and what to type")
+        return message
 
     def test_open_on_loopback(self) -> None:
-        """Broken: the first minute with Nebula needs certificates,
+        """If this fails, the first minute with Nebula needs certificates,
         or an upgrade locks the clients of an open cluster out."""
         self.assertEqual(self.begin(), 0)
         self.assertIn("--insecure", self.refused(host=OUTSIDE))
         self.assertEqual(self.begin(host=OUTSIDE, insecure=True), 0)
 
     def test_alone_beyond_loopback(self) -> None:
-        """Broken: a new node on a network is open to everybody, or forgets its secret at the next start."""
+        """If this fails, a new node on a network is open to everybody, or forgets its secret at the next start."""
         self.assertEqual(self.begin(host=OUTSIDE), 1)
         own = os.path.join(self.directory, "secret")
         self.assertEqual(stat.S_IMODE(os.stat(own).st_mode), 0o600)
@@ -63,13 +63,13 @@ class SecuringTests(SynchronousTestCase):
         self.assertIn("--secret-file", self.refused())
 
     def test_together_beyond_loopback(self) -> None:
-        """Broken: three new nodes each make a secret of their own and never meet, or they trust everybody."""
+        """If this fails, three new nodes each make a secret of their own and never meet, or they trust everybody."""
         peers = {"n2": ("10.0.0.2", 5001)}
         self.assertIn("openssl rand", self.refused(host=OUTSIDE, peers=peers))
         self.assertEqual(self.begin(host=OUTSIDE, peers=peers, secret_file=self.given), 1)
 
-    def test_what_is_beyond_loopback(self) -> None:
-        """Broken: one listener that others reach opens a cluster which everybody believes to be private."""
+    def test_addresses_beyond_loopback(self) -> None:
+        """If this fails, one listener that others reach opens a cluster which everybody believes to be private."""
         for settings, reached in (
             ({}, ""),
             ({"host": "::1"}, ""),

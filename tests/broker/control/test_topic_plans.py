@@ -1,4 +1,4 @@
-"""Which topics a node plans, and which it creates on first use."""
+"""The plans for new topics, and automatic creation on first use."""
 
 import random
 from dataclasses import replace

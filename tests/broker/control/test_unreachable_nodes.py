@@ -14,7 +14,8 @@ class UnreachableNodesTests(SynchronousTestCase):
     """`UnreachableNodes` with a manual clock."""
 
     def test_a_node_is_unreachable_only_after_a_delay(self) -> None:
-        """Broken: tools that ask every node wait for dead ones; or a restart takes a node from clients' lists."""
+        """If this fails, tools that ask every node wait for dead ones;
+        or a restart takes a node from clients' lists."""
         now, connected = 100.0, {"n1", "n2", "n3"}
         unreachable = UnreachableNodes(lambda: now, lambda name: name in connected)
 

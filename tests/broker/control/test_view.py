@@ -1,4 +1,4 @@
-"""ClusterView: who leads what, what is reported of topics, and how long an answer waits for what others know."""
+"""`ClusterView`: partition leaders, reports of changed topics, and the wait for other nodes' state."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ class ViewTestCase(SynchronousTestCase):
         self.view.follow(controller)
 
     def hear(self, name: str) -> None:
-        """This node hears `name` now."""
+        """Record that this node has just heard from `name`."""
         self.host.heard[name] = self.host.now
         self.host.presence.tick()
 
@@ -91,9 +91,9 @@ class ViewTestCase(SynchronousTestCase):
 class AbreastTests(ViewTestCase):
     """This node has applied four records of the controller's log, and the other one five."""
 
-    def test_what_another_node_knows_is_waited_for(self) -> None:
-        """If this failed, a client that comes from another node would hear of fewer topics and
-        partitions than before."""
+    def test_a_response_waits_for_another_nodes_state(self) -> None:
+        """If this failed, a client that comes from another node would learn of fewer topics and partitions than
+        before."""
         done = self.view.wait_for_seen_topics()
         self.links.answer.callback(5)
         self.assertNoResult(done)
@@ -122,7 +122,7 @@ class AwayTests(ViewTestCase):
         self.view.absence._there = lambda name: name == "n3" or is_there(name)
 
     def told(self) -> tuple[list[str], str | None]:
-        """The nodes that clients are told of, apart from n3, which makes the majority; and who leads."""
+        """Return the nodes that are reported to clients, except n3, which completes the majority, and the leader."""
         return [name for name in ("n1", "n2") if name not in self.view.absence], self.view.live_leader(7)[0]
 
     def wait(self) -> None:
@@ -152,13 +152,14 @@ class AwayTests(ViewTestCase):
 
 
 class ReportTests(ViewTestCase):
-    """What changes in the cluster is reported for the topic that it is about, and for no other."""
+    """A change in the cluster is reported only for the topic that it concerns."""
 
     def replica(self, name: str) -> Any:
         return SimpleNamespace(group=1, tp=TopicPartition(name, 0), leads=False, leader=Voter("n2", "i"), term=5)
 
     def test_a_hint(self) -> None:
-        """Broken: clients are told of the leader before, for as long as they ask; or one election costs all topics."""
+        """If this failed, clients would keep getting the previous leader,
+        or one election would invalidate all topics."""
         self.view.hinted([(1, 7, "n2")])
         self.assertEqual(self.heard.take(), ["a"])
         self.view.hinted([(1, 7, "n2"), (99, 1, "n2")])
@@ -170,7 +171,7 @@ class ReportTests(ViewTestCase):
         self.assertEqual(self.view.leader(1), ("n2", 7))
 
     def test_a_replica_here(self) -> None:
-        """Broken: what a replica here knows of its leader and voters is not what clients hear."""
+        """If this failed, clients would not get the leader and voters that a local replica knows."""
         replica = self.replica("b")
         self.view.leader_changed(replica, (4, None))
         self.assertEqual(self.heard.take(), ["b"])
@@ -179,7 +180,7 @@ class ReportTests(ViewTestCase):
             self.assertEqual(self.heard.take(), ["b"])
 
     def test_deleted_topics(self) -> None:
-        """Broken: what is kept for a deleted topic is given to the next topic of its name."""
+        """If this failed, the cached state of a deleted topic would be used for the next topic of its name."""
         delete = DeleteTopic("a")
         self.view.applied(delete, {"error": "no"})
         self.assertEqual(self.heard.take(), [])
@@ -190,22 +191,24 @@ class ReportTests(ViewTestCase):
         self.assertEqual(self.heard.take(), ["b deleted", "all"])
 
     def test_a_peer_that_goes(self) -> None:
-        """Broken: a leader on a node that died is named until somebody else leads, and clients wait for it."""
+        """If this failed, a dead node would be named as the leader until another is elected,
+        and clients would wait for it."""
         self.view.hinted([(1, 7, "n2")])
         self.assertEqual(self.view.live_leader(1), ("n2", 7))
         del self.links.disks["n2"]
         self.assertEqual(self.view.live_leader(1), (None, 7))
 
     def test_a_leader_that_lost_its_disk(self) -> None:
-        """Broken: a node that came back empty is named as leader of what it led,
-        until somebody else leads, or for good."""
+        """If this failed, a node that returns with an empty disk would still be named as the leader of its former
+        partitions."""
         self.host.replicas.groups[1] = self.replica("a")
         self.assertEqual(self.view.live_leader(1), ("n2", 5))
         self.links.disks["n2"] = "new"
         self.assertEqual(self.view.live_leader(1), (None, 5))
 
     def test_a_hinted_leader_that_lost_its_disk(self) -> None:
-        """Broken: the same, for a group whose replica here has not heard of its leader, or that has none here."""
+        """If this failed, a node that has lost its disk would be named as the leader of a group without a local replica
+        that knows its leader."""
         self.view.hinted([(1, 7, "n2")])  # it may come before the hello
         self.view.met(Voter("n2", "i"))
         self.view.met(Voter("n2", "i"))
@@ -246,8 +249,8 @@ class CurrentTests(ViewTestCase):
         self.successResultOf(hanging)
 
     def test_a_change_while_the_controller_moves(self) -> None:
-        """If this failed, a topic would be refused as existing whose deletion was answered just before the controller
-        moved; and a client that tries again takes that for its own creation."""
+        """If this failed, a topic deleted just before the controller moved would be refused as existing, and a retrying
+        client would mistake that for its own creation."""
         answers = [fail(ControllerUnreachable("moved")), fail(ControllerUnreachable("moved")), succeed(6)]
         self.controller.read_point = lambda: answers.pop(0)
         current = self.view.wait_for_controller(patient=True)
@@ -267,8 +270,8 @@ class CurrentTests(ViewTestCase):
 class UnformedTests(SynchronousTestCase):
     """A node that belongs to no cluster yet."""
 
-    def test_it_answers(self) -> None:
-        """Broken: whatever a client asks an empty node ends in a traceback."""
+    def test_an_empty_node_responds(self) -> None:
+        """If this fails, whatever a client asks an empty node ends in a traceback."""
         host = ManualHost()
         view = ClusterView(ME, host.replicas, host.presence, Links(), Clock())  # type: ignore[arg-type]
         self.assertEqual((view.formed, view.caught_up, view.topic("a")), (False, False, None))
@@ -278,7 +281,7 @@ class UnformedTests(SynchronousTestCase):
 
 
 class DeletedTests(ViewTestCase):
-    """What stays of a deleted topic."""
+    """The state that remains of a deleted topic."""
 
     def test_hints_go(self) -> None:
         """If this failed, a program that makes and deletes topics all day would fill the nodes' memory."""

@@ -21,9 +21,9 @@ class ClusterTests(SynchronousTestCase):
         client = broker.client()
 
         def command(*words):
-            ran = nebula(*words, "-b", broker.bootstrap)
-            self.assertEqual(ran.code, 0, ran)
-            return ran.out
+            result = nebula(*words, "-b", broker.bootstrap)
+            self.assertEqual(result.code, 0, result)
+            return result.out
 
         client.create_topic("jobs", 3)
         client.publish_many("jobs", [(str(number), {"cents": 5}) for number in range(30)])

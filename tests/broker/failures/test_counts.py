@@ -59,8 +59,8 @@ class FailureCase(ConsoleCase):
         return self.get("groups", group, current="1")["failures"]
 
     def count(self):
-        found = self.failures_of()
-        return found["dead_letters"], found["uncounted"]
+        failures = self.failures_of()
+        return failures["dead_letters"], failures["uncounted"]
 
     def errors(self):
         return [(row["letters"], row["error"]) for row in self.failures_of()["errors"]]
@@ -68,8 +68,8 @@ class FailureCase(ConsoleCase):
     def samples(self):
         for _ in range(2):
             self.node.step_on(11)
-            found = {(name, labels): value for name, labels, value in self.failures.samples()}
-        return found
+            samples = {(name, labels): value for name, labels, value in self.failures.samples()}
+        return samples
 
 
 class DeadLetterTests(FailureCase):
@@ -183,8 +183,8 @@ class DeadLetterTests(FailureCase):
         for error in ("A: a", "A: b", "A: c", "A: d", "B: a", "C: a", "A: a"):
             self.letters(1, error)
         self.letters(1, group="audit")
-        found = {row["pattern"]: row["letters"] for row in self.failures_of()["errors"]}
-        self.assertEqual(found, {"A: a": 2, "A: b": 1, "A": 2, "": 2})
+        letters = {row["pattern"]: row["letters"] for row in self.failures_of()["errors"]}
+        self.assertEqual(letters, {"A: a": 2, "A: b": 1, "A": 2, "": 2})
         self.assertEqual(
             {row["group"]: row["dead_letters"] for row in self.get("failures")["rows"]}, {"": 1, "billing": 7}
         )
@@ -199,14 +199,16 @@ class DeadLetterTests(FailureCase):
         """If this failed, a user would see contents of records, or names of topics, without an ACL for them."""
         self.letters(1)
         self.me = ALICE
-        for more, topics, errors in (
+        for extra, topics, errors in (
             ((), 0, 0),
             (["describe topic orders-dead"], 1, 0),
             (["read topic orders-dead"], 1, 1),
         ):
-            allow_only(self.node, "describe group billing", *more)
-            found = self.failures_of()
-            self.assertEqual((found["dead_letters"], len(found["topics"]), len(found["errors"])), (1, topics, errors))
+            allow_only(self.node, "describe group billing", *extra)
+            failures = self.failures_of()
+            self.assertEqual(
+                (failures["dead_letters"], len(failures["topics"]), len(failures["errors"])), (1, topics, errors)
+            )
         self.console._path_handlers._failures._shows_values = False
         self.assertEqual(self.errors(), [])
         allow_only(self.node, "describe cluster")

@@ -13,7 +13,7 @@ def link(one, other):
 
 
 def replicas_of(*replicas):
-    groups = {each.group: each for each in replicas}
+    groups = {replica.group: replica for replica in replicas}
     activity = SimpleNamespace(steady_with_traffic=list)
     return SimpleNamespace(me=VOTERS[0], groups=groups, leading=groups, active=groups, crowded=False, activity=activity)
 

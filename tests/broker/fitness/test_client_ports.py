@@ -35,7 +35,9 @@ class ClientPortTests(SynchronousTestCase):
 
     def alerts(self):
         nodes = [member.node for member in self.members.values() if member.node]
-        return [each["about"] for node in nodes for each in node.health_checks.all() if each["kind"] == "fitness"]
+        return [
+            problem["about"] for node in nodes for problem in node.health_checks.all() if problem["kind"] == "fitness"
+        ]
 
     def assert_no_alert_for(self, seconds):
         for _ in range(seconds):
@@ -66,7 +68,7 @@ class ClientPortTests(SynchronousTestCase):
                 self.block(name)
             scene.run_for(8.0)
             self.assertEqual(self.alerts(), list(self.members))
-            self.assertEqual([scene.ask(each, "ready")["missing"] for each in self.members.values()], [[], [], []])
+            self.assertEqual([scene.ask(member, "ready")["missing"] for member in self.members.values()], [[], [], []])
 
     def test_no_false_alarm(self) -> None:
         """If this failed, a port that peers never reach, one peer's own firewall,

@@ -70,7 +70,7 @@ class ConditionCase(RowCase):
         scene.run_for(4.0)
         self.witness = controller_of(scene)
         self.victim, self.third = others(scene, self.witness)
-        self.partition = next(each for each in range(3) if scene.leads(self.topic, each) == self.victim.name)
+        self.partition = next(index for index in range(3) if scene.leads(self.topic, index) == self.victim.name)
         self.addCleanup(self.blocked.clear)
         self.addCleanup(self.expired.clear)
 
@@ -78,7 +78,7 @@ class ConditionCase(RowCase):
         return SimpleNamespace(finish=lambda: address[0] not in self.blocked)
 
     def own_certificates(self, listeners):
-        return [ExpiredCertificates()] if any(each.node.listeners is listeners for each in self.expired) else []
+        return [ExpiredCertificates()] if any(member.node.listeners is listeners for member in self.expired) else []
 
     def descriptors(self, member) -> None:
         error = OSError(errno.EMFILE, "Too many open files")
@@ -153,15 +153,15 @@ class RowTests(ConditionCase):
 
     def check_row(self, name: str) -> None:
         check, cause, scene, victim = CHECKS[name], CAUSES[name], self.scene, self.victim
-        began = scene.clock.now
+        started_at = scene.clock.now
         getattr(self, name)(victim)
         scene.wait("the row fails", lambda: name in failed(victim), DIAGNOSIS_S, every=20)
         self.assertEqual(failed(victim)[0], name)
         scene.run_for(1.0)
         missing, report = scene.ask(victim, "ready")["missing"], self.report()
-        self.assertLess(scene.clock.now - began, DIAGNOSIS_S)
+        self.assertLess(scene.clock.now - started_at, DIAGNOSIS_S)
 
-        self.assertEqual([cause in each for each in missing[:1]], [True] * check.is_unfit, missing)
+        self.assertEqual([cause in line for line in missing[:1]], [True] * check.is_unfit, missing)
         self.assertIn(("nebula_ready", (), not check.is_unfit), list(victim.node.health.samples()))
 
         verdict = report["verdict"]
@@ -260,7 +260,7 @@ class DiagnosisTimeTests(SynchronousTestCase):
             scene._probe("before the fault")
             scene.run_for(scene.rng.uniform(3.0, 4.0))
             victim, witness, *_others = scene.rng.sample(list(scene.members.values()), 3)
-            began = scene.clock.now
+            started_at = scene.clock.now
             scene.lost_large_packets(victim, witness)
             if is_loaded:
                 scene.prober.begin(scene.prober.round())
@@ -269,11 +269,11 @@ class DiagnosisTimeTests(SynchronousTestCase):
                 member.machine.process.later(0.0, partial(self.request_report, member))
             scene.run_for(0.5)
             scene.ask(victim, "ready")
-            self.assertLess(scene.clock.now - began, 8.0)
+            self.assertLess(scene.clock.now - started_at, 8.0)
             while "large packets" not in scene.ask(witness, "cluster")["verdict"]["text"]:
-                self.assertLess(scene.clock.now - began, 30.0)
+                self.assertLess(scene.clock.now - started_at, 30.0)
                 scene.run_for(0.25)
-            return scene.clock.now - began
+            return scene.clock.now - started_at
 
     def test_lost_large_packets(self) -> None:
         """If this failed, `doctor` would wait for a blocked call,

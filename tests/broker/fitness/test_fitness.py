@@ -35,12 +35,12 @@ def failed(member):
 
 def cut(scene, one, *others):
     for other in others:
-        here, there = one.machine.address, other.machine.address
-        scene.network.cuts |= {(here, there), (there, here)}
+        address, other_address = one.machine.address, other.machine.address
+        scene.network.cuts |= {(address, other_address), (other_address, address)}
 
 
 def others(scene, *members):
-    return [each for each in scene.members.values() if each not in members]
+    return [member for member in scene.members.values() if member not in members]
 
 
 def keeps_client(scene, member, api_key, body):
@@ -53,7 +53,7 @@ def keeps_client(scene, member, api_key, body):
 
 
 def controller_of(scene):
-    return next(each for each in scene.members.values() if each.node.replicas.groups[CONTROLLER].leads)
+    return next(member for member in scene.members.values() if member.node.replicas.groups[CONTROLLER].leads)
 
 
 class RowCase(SynchronousTestCase):
@@ -108,7 +108,7 @@ class RowTests(RowCase):
         with Scene() as scene:
             topic, controller = scene.create("t", 3), controller_of(scene)
             scene.run_for(1.0)
-            stale = next(each for each in others(scene, controller) if each.node.replicas.leading)
+            stale = next(member for member in others(scene, controller) if member.node.replicas.leading)
             patch = self.drop_messages(
                 controller, lambda to, group, _message: (to.node, group) == (stale.name, CONTROLLER)
             )
@@ -122,7 +122,7 @@ class RowTests(RowCase):
             scene.wait("it accepts clients", lambda: not stale.node.server.connections.closed, 10.0, every=20)
 
     def test_a_leader_whose_appends_vanish_steps_down(self) -> None:
-        """If this failed, a leader that sends heartbeats and commits nothing would keep its partition for ever."""
+        """If this failed, a leader that sends heartbeats and commits nothing would keep its partition indefinitely."""
         self.patch(reactor, "WITH_FAST_PATH", 0.0)
         with Scene() as scene:
             topic = scene.create("t")
@@ -141,18 +141,18 @@ class RowTests(RowCase):
         with Scene() as scene:
             scene.create("t", 3)
             controller = controller_of(scene)
-            apart, third = others(scene, controller)
-            cut(scene, controller, apart)
+            isolated, third = others(scene, controller)
+            cut(scene, controller, isolated)
             led = third.node.replicas.groups.values()
-            scene.wait("the third node leads all", lambda: all(each.serving for each in led), 7.0, every=20)
-            self.assertEqual([failed(each) for each in (controller, apart, third)], [["links"], ["links"], []])
-            terms = [each.term for each in led]
+            scene.wait("the third node leads all", lambda: all(replica.serving for replica in led), 7.0, every=20)
+            self.assertEqual([failed(member) for member in (controller, isolated, third)], [["links"], ["links"], []])
+            terms = [replica.term for replica in led]
             scene.run_for(12.0)
-            self.assertEqual([each.term for each in led], terms)
+            self.assertEqual([replica.term for replica in led], terms)
 
 
 class LimitTests(SynchronousTestCase):
-    """What must not happen because of a fitness check."""
+    """The limits on the effects of a fitness check."""
 
     def test_no_handover_without_a_fitter_node(self) -> None:
         """If this failed, unfit nodes would pass leaderships around, and reads would stop with every election."""
@@ -164,7 +164,7 @@ class LimitTests(SynchronousTestCase):
             replica = scene.replica(scene.leader_of(topic).name, topic)
             term = replica.term
             scene.run_for(7.0)
-            self.assertEqual([failed(each) for each in scene.members.values()], 3 * [["disk_space"]])
+            self.assertEqual([failed(peer) for peer in scene.members.values()], 3 * [["disk_space"]])
             self.assertEqual((replica.serving, replica.term), (True, term))
 
     def test_no_handover_to_an_unfit_node_that_could_be_elected(self) -> None:
@@ -174,7 +174,7 @@ class LimitTests(SynchronousTestCase):
             replica = scene.replica(scene.leader_of(topic).name, topic)
             term, patch = replica.term, self.patch(checks, "MAX_REPAIRS", -1)
             scene.run_for(5.0)
-            self.assertEqual([failed(each) for each in scene.members.values()], 3 * [["reads"]])
+            self.assertEqual([failed(member) for member in scene.members.values()], 3 * [["reads"]])
             self.assertEqual((replica.serving, replica.term), (True, term))
             patch.restore()
 
@@ -201,8 +201,8 @@ class LimitTests(SynchronousTestCase):
             scene.clock.later(6.0, process.go_on)
             for _ in range(40):
                 scene.run_for(0.25)
-                self.assertEqual([failed(each) for each in scene.members.values()], [[], [], []])
-                self.assertEqual([each.node.fitness.links.cut for each in scene.members.values()], [[], [], []])
+                self.assertEqual([failed(member) for member in scene.members.values()], [[], [], []])
+                self.assertEqual([member.node.fitness.links.cut for member in scene.members.values()], [[], [], []])
 
 
 class CutLinkTests(SynchronousTestCase):
@@ -212,9 +212,9 @@ class CutLinkTests(SynchronousTestCase):
         """If this failed, transactions and queues on partitions that cannot move would stop while one link is cut."""
         with Scene() as scene:
             topic = scene.create("t", on=["n1"])
-            one, two = scene.members["n1"], scene.members["n2"]
+            first, two = scene.members["n1"], scene.members["n2"]
             group = scene.replica("n1", topic).group
-            cut(scene, one, two)
+            cut(scene, first, two)
             scene.run_for(13.0)
             self.assertEqual(
                 scene.do(two.node.peers.call("n1", "ends", [group])),
@@ -225,30 +225,30 @@ class CutLinkTests(SynchronousTestCase):
     def test_a_link_that_heals_is_not_blamed_for_its_packet_size(self) -> None:
         """If this failed, NEB-1320 would point to the MTU while one connection recovers before the other, or never."""
         with Scene() as scene:
-            one, network = scene.members["n1"], scene.network
-            cut(scene, one, scene.members["n2"])
+            first, network = scene.members["n1"], scene.network
+            cut(scene, first, scene.members["n2"])
             scene.run_for(7.0)
             network.small_packets |= network.cuts
             network.cuts.clear()
             for _ in range(4):
                 scene.run_for(1.0)
-                self.assertIn("The network between n1 and n2 fails", one.node.fitness.failed[LINKS])
-            scene.wait("the packet size is blamed", lambda: "large" in one.node.fitness.failed[LINKS], 10.0, every=20)
+                self.assertIn("The network between n1 and n2 fails", first.node.fitness.failed[LINKS])
+            scene.wait("the packet size is blamed", lambda: "large" in first.node.fitness.failed[LINKS], 10.0, every=20)
             network.small_packets.clear()
-            scene.wait("the link is trusted", lambda: not one.node.fitness.links.cut, 10.0, every=20)
-            scene.wait("the hold ends", lambda: not failed(one), HOLD_S + 2.0, every=20)
+            scene.wait("the link is trusted", lambda: not first.node.fitness.links.cut, 10.0, every=20)
+            scene.wait("the hold ends", lambda: not failed(first), HOLD_S + 2.0, every=20)
 
     def test_the_packet_size_is_blamed_while_large_calls_block_the_control_connection(self) -> None:
         with PartialFailureWorld(1) as world:
             world.create("orders", 3)
-            one = world.members["n1"]
-            world.lost_large_packets(one, one)
+            first = world.members["n1"]
+            world.lost_large_packets(first, first)
             for _ in range(35):
                 for name, is_bulk in product(("n2", "n3"), (False, True)):
-                    probe = partial(one.node.peers.channels(name)[is_bulk].calls.probe, large=True)
-                    one.machine.process.later(0.0, probe)
+                    probe = partial(first.node.peers.channels(name)[is_bulk].calls.probe, large=True)
+                    first.machine.process.later(0.0, probe)
                 world.run_for(1.0)
-            self.assertIn("loses large packets", one.node.fitness.failed[LINKS])
+            self.assertIn("loses large packets", first.node.fitness.failed[LINKS])
 
     def test_a_suspected_cut_makes_the_third_node_unsafe_to_stop(self) -> None:
         """If this failed, `doctor` could name a new cut, and call the only node that bridges it safe to stop."""
@@ -272,9 +272,13 @@ class CutLinkTests(SynchronousTestCase):
             world.create("orders", 1)
             *followers, leader = world.members.values()
             for member in followers:
-                for replica in filter(lambda each: each.leads, member.node.replicas.groups.values()):
+                for replica in filter(lambda other_replica: other_replica.leads, member.node.replicas.groups.values()):
                     member.machine.process.later(0.0, partial(replica.members.transfer, leader.node.identity.me))
-            world.wait("n3 leads all", lambda: all(each.serving for each in leader.node.replicas.groups.values()), 5.0)
+            world.wait(
+                "n3 leads all",
+                lambda: all(other_replica.serving for other_replica in leader.node.replicas.groups.values()),
+                5.0,
+            )
             world.cannot_be_dialled(leader, leader)
             for _ in range(8):
                 world.run_for(0.5)
@@ -287,12 +291,14 @@ class CutLinkTests(SynchronousTestCase):
             alone = scene.members["n2"]
             cut(scene, alone, *others(scene, alone))
             scene.run_for(13.0)
-            listed = [len(each.node.broker.partitions.brokers(http_caller("", ""))) for each in scene.members.values()]
+            listed = [
+                len(member.node.broker.partitions.brokers(http_caller("", ""))) for member in scene.members.values()
+            ]
             self.assertEqual((listed, alone.node.view.is_isolated), ([2, 3, 2], True))
 
     def test_clients_leave_an_isolated_node(self) -> None:
-        """If this failed, a client could ask a node that misses the elections for a leader or a
-        coordinator for ever."""
+        """If this failed, a client could ask a node that misses the elections for a leader or a coordinator
+        indefinitely."""
         for fault in ("isolation", "cannot_be_dialled"):
             with PartialFailureWorld(1) as world:
                 world.create("orders", 3)
@@ -304,7 +310,9 @@ class CutLinkTests(SynchronousTestCase):
                     (METADATA, {"topics": [{"name": "orders"}], "allow_auto_topic_creation": False}),
                     (FIND_COORDINATOR, {"key": "billing", "key_type": 0, "coordinator_keys": ["billing"]}),
                 ):
-                    kept = [name for name, each in world.members.items() if keeps_client(world, each, api_key, body)]
+                    kept = [
+                        name for name, member in world.members.items() if keeps_client(world, member, api_key, body)
+                    ]
                     self.assertEqual(kept, ["n1", "n2"], (fault, api_key))
 
     def test_nodes_with_the_same_cut_exchange_no_leaderships(self) -> None:
@@ -325,8 +333,8 @@ class CutLinkTests(SynchronousTestCase):
             leader = scene.leader_of(topic)
             scene.run_for(3.0)
             leader.machine.process.stand_still()
-            rest = [scene.replica(each.name, topic) for each in others(scene, leader)]
-            scene.wait("another node leads", lambda: any(each.serving for each in rest), 2.0)
+            rest = [scene.replica(member.name, topic) for member in others(scene, leader)]
+            scene.wait("another node leads", lambda: any(replica.serving for replica in rest), 2.0)
 
 
 class DiagnosisTests(SynchronousTestCase):
@@ -343,9 +351,9 @@ class DiagnosisTests(SynchronousTestCase):
             scene.run_for(3.0)
             hung = controller_of(scene)
             hung.machine.process.stand_still()
-            began = scene.clock.now
+            started_at = scene.clock.now
             self.assertEqual(scene.ask(others(scene, hung)[0], "ready")["missing"], [])
-            self.assertLess(scene.clock.now - began, 2.5)
+            self.assertLess(scene.clock.now - started_at, 2.5)
 
     def test_an_isolated_node_fails_its_readiness_check_promptly(self) -> None:
         """If this failed, `/readyz` of an isolated node would respond only after its calls to the
@@ -355,9 +363,9 @@ class DiagnosisTests(SynchronousTestCase):
             scene.run_for(3.0)
             alone = controller_of(scene)
             scene.isolation(alone, alone)
-            began = scene.clock.now
+            started_at = scene.clock.now
             self.assertIn("cut off from the majority", scene.ask(alone, "ready")["missing"][-1])
-            self.assertLess(scene.clock.now - began, 2.5)
+            self.assertLess(scene.clock.now - started_at, 2.5)
 
     def test_a_group_without_a_coordinator_is_not_called_missing(self) -> None:
         """If this failed, the console would say during an outage that a group does not exist."""

@@ -1,4 +1,4 @@
-"""A handover makes nothing worse: the heir can be elected, and a flapping link moves no leadership back and forth."""
+"""Limits on handovers: the successor must be electable, and a flapping link moves no leadership back and forth."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class HandoverCase(RowCase):
 
 
 class ElectableHeirTests(HandoverCase):
-    """A leader that works gives up nothing unless its heir can be elected."""
+    """A working leader hands over only if its successor can be elected."""
 
     def test_a_slow_leader_stays_while_a_node_is_down(self) -> None:
         """If this failed, a slow disk during maintenance would end all writes."""
@@ -82,7 +82,7 @@ class ElectableHeirTests(HandoverCase):
         self.test_a_hung_leader_stays_while_its_followers_are_cut_from_each_other()
 
     def test_a_follower_that_is_behind_does_not_count(self) -> None:
-        """If this failed, an heir would depend on a node whose replica of this partition does not work."""
+        """If this failed, a successor would depend on a node whose replica of this partition does not work."""
         self.patch(reactor, "WITH_FAST_PATH", 0.0)
         with self.playing() as scene:
             group = scene.replica("n1", self.topic).group
@@ -121,11 +121,11 @@ class ElectableHeirTests(HandoverCase):
         with self.playing() as scene:
             scene.inject(Fault("blocked_port", "n1", after_s=2.0))
             scene.wait("another node leads", lambda: scene.leads(self.topic) in ("n2", "n3"), 10.0, every=20)
-            heir = scene.leads(self.topic)
-            scene.inject(Fault("blocked_port", "n2" if heir == "n3" else "n3"))
+            successor = scene.leads(self.topic)
+            scene.inject(Fault("blocked_port", "n2" if successor == "n3" else "n3"))
             scene.wait("n1 passes its check", lambda: not failed(self.n1), 10.0, every=20)
             scene.run_for(6.0)
-            self.assertEqual(scene.leads(self.topic), heir)
+            self.assertEqual(scene.leads(self.topic), successor)
 
 
 class HelpfulHandoverTests(HandoverCase):
@@ -154,9 +154,9 @@ class HelpfulHandoverTests(HandoverCase):
             scene.inject(*(Fault("slow_disk", name, seconds=0.6) for name in NODES))
             scene.publish(self.topic)
             scene.run_for(3.0)
-            replica, heir = scene.replica("n1", self.topic), scene.members["n2"].node.replicas.me
+            replica, successor = scene.replica("n1", self.topic), scene.members["n2"].node.replicas.me
             self.assertTrue(self.n1.node.data.is_stalled())
-            self.assertTrue(self.n1.node.fitness.handover.may_take_over(replica, heir))
+            self.assertTrue(self.n1.node.fitness.handover.may_take_over(replica, successor))
 
 
 class FlappingLinkTests(HandoverCase):
@@ -172,7 +172,7 @@ class FlappingLinkTests(HandoverCase):
             terms = scene.terms()
             for _ in range(12):
                 scene.run_for(1.0)
-                self.assertEqual([failed(each) for each in scene.members.values()], [["links"], ["links"], []])
+                self.assertEqual([failed(member) for member in scene.members.values()], [["links"], ["links"], []])
                 self.assertEqual(self.n1.node.fitness.suspected_peers, ["n2"])
             self.assertEqual(scene.terms(), terms)
 

@@ -38,13 +38,13 @@ class HeirTests(SynchronousTestCase):
         self.assertEqual(heir(cuts={"n1": {"n9"}}), "")
         self.assertEqual(heir(unfit={"n1"}, cuts={"n3": {"n1"}}), "n2")
 
-    def test_the_heir_has_all_committed_entries(self):
+    def test_the_successor_has_all_committed_entries(self):
         """If this failed, a transfer would go to a node that is down or behind, and block writes."""
         self.assertEqual(heir(unfit={"n1"}, behind={"n3"}, accepts_writes=False), "n2")
         self.assertEqual(heir(unfit={"n1"}, down={"n3"}, failures=PartialFailures(cuts=link("n1", "n3"))), "n2")
         self.assertEqual(heir(unfit={"n1"}, behind={"n2", "n3"}, elected=False), "n3")
 
-    def test_the_heir_can_be_elected(self):
+    def test_the_successor_can_be_elected(self):
         """If this failed, a leader that still commits would give way to an election that fails."""
         hung = PartialFailures(unwritable=frozenset({"n1"}))
         for conditions, if_working, if_not_working in (
@@ -104,8 +104,8 @@ class TransferTests(SynchronousTestCase):
         self.assertEqual((handover.tick(), handover.tick(), stuck.stepped_down_for), (True, False, ""))
         self.now, moving.commit, reelected.term = TRANSFER_S, 6, 2
         handover.tick()
-        self.assertEqual([each.stepped_down_for for each in replicas], ["n3", "", "", ""])
-        self.assertEqual([len(each.transfers) for each in replicas], [1, 1, 1, 2])
+        self.assertEqual([replica.stepped_down_for for replica in replicas], ["n3", "", "", ""])
+        self.assertEqual([len(replica.transfers) for replica in replicas], [1, 1, 1, 2])
         self.now = RETRY_S
         handover.tick()
         self.assertEqual(len(idle.transfers), 2)
@@ -120,13 +120,13 @@ class TransferTests(SynchronousTestCase):
         handover.fitness = ClusterFitness({"n1"})
         for held.crowded, expected in ((True, 0), (False, MAX_TRANSFERS), (False, MAX_TRANSFERS + 1)):
             handover.tick()
-            self.assertEqual(sum(len(each.transfers) for each in replicas), expected)
+            self.assertEqual(sum(len(replica.transfers) for replica in replicas), expected)
 
 
 class RecentCutTests(SynchronousTestCase):
     def test_the_hold(self):
-        """If this failed, a flapping link would move leaderships in a loop, or a repaired one would count as cut for
-        ever."""
+        """If this failed, a flapping link would move leaderships in a loop,
+        or a repaired one would count as cut indefinitely."""
         cut, both = link("n1", "n2"), {"n1", "n2"}
         for unanswered, running, now, expected in (
             ((), both, HOLD_S - 1, cut),

@@ -10,9 +10,9 @@ TIER = "full"
 
 
 class HandoverComparisonTests(SynchronousTestCase):
-    """Where writes continue without handovers, they continue with them. A soak plays all pairs of faults."""
+    """Writes that continue without handovers also continue with them. The soak test covers all pairs of faults."""
 
-    def test_pairs_that_leave_no_electable_heir(self) -> None:
+    def test_pairs_that_leave_no_electable_successor(self) -> None:
         """If this failed, a leader that still commits would give up its partitions, and no node could take them."""
         for faults in (
             (Fault("stopped_node", "n3"), Fault("slow_disk", "n1", seconds=1.5, after_s=2.0)),

@@ -1,4 +1,4 @@
-"""`NodeFitness` of n1 with given measurements: which checks fail, and what follows from each."""
+"""`NodeFitness` of n1 with given measurements: the checks that fail, and their consequences."""
 
 from twisted.internet.task import Clock
 from twisted.logger import capturedLogs, formatEvent
@@ -105,7 +105,7 @@ class TableTests(FitnessCase):
                 name,
             )
             self.assertEqual(fitness.limits[:2], (storage, accepts_writes), name)
-            self.assertEqual([each[0] for each in fitness.faults()], kind.split(), name)
+            self.assertEqual([fault[0] for fault in fitness.faults()], kind.split(), name)
             self.assertEqual([labels for _name, labels, value in fitness.samples() if value], [(name,)] * bool(sent))
             self.assertEqual((fitness.is_persisting, not node.hung_disks), (not (sent and storage),) * 2, name)
             self.assertEqual(node.is_stale, name == "metadata")
@@ -149,7 +149,7 @@ class TableTests(FitnessCase):
         with capturedLogs() as events:
             for self.node.repairs in (3, 0):
                 self.failed_after(2)
-        self.assertEqual([formatEvent(each)[:8] for each in events], ["NEB-1320", "The disk", "n1 passe"])
+        self.assertEqual([formatEvent(event)[:8] for event in events], ["NEB-1320", "The disk", "n1 passe"])
 
     def test_a_harmless_row_hides_no_other(self):
         """If this failed, a node with two findings would count as fit, or as storing records."""
@@ -187,7 +187,7 @@ class DurationTests(FitnessCase):
         self.assertEqual((self.failed_after(1), self.failed_after(1)), ("metadata", "metadata"))
         self.node.applied += 1
         self.assertEqual((self.failed_after(1), self.node.is_stale), ("", False))
-        self.assertEqual([bool(each) for each in self.node.refusals], [True, False])
+        self.assertEqual([bool(refusal) for refusal in self.node.refusals], [True, False])
 
     def test_stalled_commits(self):
         """If this failed, a leader that commits nothing would stay, or would be blamed for its followers."""
@@ -214,7 +214,7 @@ class DurationTests(FitnessCase):
 
 
 class HandoverTests(FitnessCase):
-    def test_the_statuses_of_peers_choose_the_heir(self):
+    def test_the_statuses_of_peers_choose_the_successor(self):
         """If this failed, a leadership would move to a node that is unfit, or that cannot be elected."""
         slow, expired = {"was_sync_slow": True}, {"unfit": ["client_ports"]}
         for measured, expected in (
@@ -246,7 +246,7 @@ class HandoverTests(FitnessCase):
         self.start({"cut": ["n1"], "link_fault": "it fails"}, {"unanswered": ["n2"], "link_fault": "another link"})
         self.assertEqual((self.failed_after(2), self.heir()), ("links", ""))
         self.assertEqual((self.node.behind_cut_links, self.node.cut_notices), ({"n2"}, ["n2"]))
-        self.assertEqual([each[1] for each in self.fitness.faults()], ["n1", "n2"])
+        self.assertEqual([fault[1] for fault in self.fitness.faults()], ["n1", "n2"])
         self.node.overdue = ["n3"]
         self.assertEqual(self.fitness.suspected_peers, ["n2", "n3"])
 
@@ -258,7 +258,7 @@ class HandoverTests(FitnessCase):
             self.assertEqual(self.fitness.handover.may_take_over(self.node.replica, VOTERS[1]), expected)
 
     def test_a_stop_leaves_no_timer(self):
-        """If this failed, a stopped node would go on handing over."""
+        """If this failed, a stopped node would keep handing over."""
         self.start(repairs=3)
         self.failed_after(2)
         self.fitness.stopping()

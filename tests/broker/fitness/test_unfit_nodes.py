@@ -65,7 +65,7 @@ class RowTests(RowCase):
                 member.machine.files.latency_s = 1.5
                 member.node.data.log_syncs.synced_in_place([(1.5, 1)], None)
             scene.run_for(10.0)
-            self.assertEqual([failed(each) for each in scene.members.values()], [[], [], []])
+            self.assertEqual([failed(peer) for peer in scene.members.values()], [[], [], []])
             self.assertIn("is slow", scene.ask(scene.members["n1"], "cluster")["verdict"]["text"])
             for member in scene.members.values():
                 member.machine.files.latency_s = 0.0
@@ -80,8 +80,8 @@ class RowTests(RowCase):
                 member.machine.files.latency_s = 1.0
             scene.run_for(12.0)
             leader.machine.process.stand_still()
-            replicas = [scene.replica(each.name, topic) for each in others(scene, leader)]
-            scene.wait("another node leads", lambda: any(each.serving for each in replicas), 30.0, every=20)
+            replicas = [scene.replica(peer.name, topic) for peer in others(scene, leader)]
+            scene.wait("another node leads", lambda: any(replica.serving for replica in replicas), 30.0, every=20)
             for member in scene.members.values():
                 member.machine.files.latency_s = 0.0
 
@@ -105,12 +105,12 @@ class CutLinkTests(SynchronousTestCase):
         with Scene(size=5) as scene:
             topic = scene.create("t", on=("n2", "n3", "n4"))
             old, outsider = scene.leader_of(topic), scene.members["n1"]
-            heirs = [each for each in others(scene, old) if scene.replica(each.name, topic)]
-            cut(scene, outsider, *heirs)
+            successors = [member for member in others(scene, old) if scene.replica(member.name, topic)]
+            cut(scene, outsider, *successors)
             scene.run_for(8.0)
-            for heir in heirs:
-                heir.node.fitness.links._known["n1"].relay = old.name
-                heir.node.peers.relays["n1"] = heir.node.peers.relays["n1"]._replace(through=old.name)
+            for successor in successors:
+                successor.node.fitness.links._known["n1"].relay = old.name
+                successor.node.peers.relays["n1"] = successor.node.peers.relays["n1"]._replace(through=old.name)
             old.away_s = NEVER
             old.kill()
             scene.wait("another node leads", lambda: scene.leads(topic))

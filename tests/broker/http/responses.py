@@ -15,7 +15,7 @@ MOMENT = get_type_hints(ResponseTime)
 
 
 def misfits(kind: Any, value: Any, where: str) -> list[str]:
-    """What a value, as it comes from JSON, has otherwise than its type says. `where` names it."""
+    """Return the mismatches between a decoded JSON value and its type. `where` names the value."""
     origin, parts = get_origin(kind), get_args(kind)
     if origin in (Union, UnionType):
         return min((misfits(part, value, where) for part in parts), key=len)
@@ -28,23 +28,23 @@ def misfits(kind: Any, value: Any, where: str) -> list[str]:
         odd = [f"{where}.{name} is missing" for name in kind.__required_keys__ - value.keys()]
         odd += [f"{where}.{name} is in no type" for name in value.keys() - hints.keys()]
         return odd + [
-            each
+            misfit
             for name in hints.keys() & value.keys()
-            for each in misfits(hints[name], value[name], f"{where}.{name}")
+            for misfit in misfits(hints[name], value[name], f"{where}.{name}")
         ]
     if origin is list and isinstance(value, list):
-        return [each for row in value for each in misfits(parts[0], row, f"{where}[]")]
+        return [misfit for row in value for misfit in misfits(parts[0], row, f"{where}[]")]
     if origin is tuple and isinstance(value, list):
-        return [each for part, row in zip(parts, value, strict=True) for each in misfits(part, row, f"{where}[]")]
+        return [misfit for part, row in zip(parts, value, strict=True) for misfit in misfits(part, row, f"{where}[]")]
     if origin is dict and isinstance(value, dict):
-        return [each for name, row in value.items() for each in misfits(parts[1], row, f"{where}[{name!r}]")]
+        return [misfit for name, row in value.items() for misfit in misfits(parts[1], row, f"{where}[{name!r}]")]
     plain = {NoneType: NoneType, float: int | float, Any: object}.get(kind, kind)
     fits = isinstance(plain, type | UnionType) and isinstance(value, plain)
     return [] if fits and (kind is bool or (value is not True and value is not False)) else [f"{where}: {value!r}"]
 
 
 def unlike(path: str, answer: dict[str, Any]) -> list[str]:
-    """What a whole answer has otherwise than the manual says. `path` is one of TYPES."""
+    """Return the mismatches between a response and its documented type. `path` is one of TYPES."""
     body = {name: value for name, value in answer.items() if name not in MOMENT or name in get_type_hints(TYPES[path])}
     missing = [f"{path} has no {name}" for name in MOMENT if name not in answer]
     return missing + misfits(TYPES[path], body, path)

@@ -1,4 +1,4 @@
-"""The console's API over HTTP, with a console that says what it is told to."""
+"""The console's API over HTTP, with a scripted console."""
 
 from __future__ import annotations
 
@@ -81,13 +81,14 @@ class ApiTests(SiteCase):
         self.addCleanup(self.server.stopService)
 
     def test_answers(self) -> None:
-        """Broken: a group whose name has a slash or an umlaut cannot be looked at."""
+        """If this fails, a group whose name has a slash or an umlaut cannot be looked at."""
         status, body = self.answer("/api/groups/a%2Fb%C3%BC?q=x&q=y%26")
         self.assertEqual((status, json.loads(body)), (200, {"path": ["groups", "a/bü"], "q": ["x", "y&"]}))
         self.assertEqual(self.answer("/api/groups", "HEAD"), (200, ""))
 
     def test_errors(self) -> None:
-        """Broken: a script gets an error without a remedy, or a stranger reads what the node is made of."""
+        """If this failed, a script would get an error without a remedy,
+        or an unauthenticated client would see the node's internals."""
         status, body = self.answer("/api/wrong")
         error = {"code": "NEB-2401", "text": "There is no /api/wrong.", "todo": "Did you mean 'right'?"}
         self.assertEqual((status, json.loads(body)), (404, {"error": error}))
@@ -96,7 +97,7 @@ class ApiTests(SiteCase):
         self.assertEqual(len(self.flushLoggedErrors(ValueError)), 1)
 
     def test_streams(self) -> None:
-        """Broken: a browser's EventSource gets nothing, or a closed page is fed for ever."""
+        """If this fails, a browser's EventSource gets nothing, or a closed page is fed indefinitely."""
         transport = self.ask("/api/events", headers="Last-Event-ID: n1.3\r\n")
         self.assertEqual(self.console.after, "n1.3")
         self.console.tell("event", "n1.4", {"id": 4})
@@ -109,14 +110,14 @@ class ApiTests(SiteCase):
         self.assertEqual(self.answer("/api/events?wrong=1")[0], 400)
 
     def test_logins(self) -> None:
-        """Broken: a browser does not ask for a password, and shows an empty page."""
+        """If this fails, a browser does not ask for a password, and shows an empty page."""
         answer = self.ask("/api/cluster", headers="Authorization: wrong\r\n").value().lower()
         self.assertEqual((answer.split()[1], b"www-authenticate: basic" in answer), (b"401", True))
         for path, status in {"/metrics": b"401", "/events": b"401", "/": b"401", "/readyz": b"200"}.items():
             self.assertEqual(self.ask(path, headers="Authorization: wrong\r\n").value().split()[1], status, path)
 
-    def test_what_tells_of_everything(self) -> None:
-        """Broken: a user without any right follows what happens to all topics and groups."""
+    def test_cluster_wide_events_need_permission(self) -> None:
+        """If this fails, a user without any right follows what happens to all topics and groups."""
         for path, status in {
             "/metrics": b"200",
             "/events": b"403",
@@ -128,7 +129,7 @@ class ApiTests(SiteCase):
             self.assertEqual((answer.split()[1], b"asic" in answer), (status, False), path)
 
     def test_a_login_that_ends(self) -> None:
-        """Broken: a user who was removed goes on to see what happens, and new records,
+        """If this fails, a user who was removed continues to see what happens, and new records,
         for as long as the page is open."""
         follows = self.ask("/api/events", headers="Authorization: bob\r\n")
         reads = self.ask("/api/records?topic=live", headers="Authorization: bob\r\n")
@@ -140,7 +141,7 @@ class ApiTests(SiteCase):
             self.assertEqual((said in each.value(), secret in each.value(), each.connected), (True, False, False))
 
     def test_records(self) -> None:
-        """Broken: a search ends in the middle of a line, or an error looks like a topic without records."""
+        """If this fails, a search ends in the middle of a line, or an error looks like a topic without records."""
         status, body = self.answer("/api/records?topic=a")
         self.assertEqual(status, 200)
         self.assertEqual(body.count('{"record":{"offset":'), 3)
@@ -156,11 +157,11 @@ class ApiTests(SiteCase):
             f"POST /api/actions/topic-delete HTTP/1.1\r\nHost: x:8001\r\n{headers}Content-Length: {len(body)}\r\n\r\n"
         )
         protocol.dataReceived((head + body).encode())
-        top, _, said = transport.value().decode().partition("\r\n\r\n")
-        return int(top.split()[1]), said
+        top, _, request_body = transport.value().decode().partition("\r\n\r\n")
+        return int(top.split()[1]), request_body
 
     def test_changes(self) -> None:
-        """Broken: a foreign web page that somebody opens on this machine deletes their topics."""
+        """If this fails, a foreign web page that somebody opens on this machine deletes their topics."""
         kind, own = "Content-Type: application/json\r\n", "X-Nebula-Console: 1\r\n"
         self.assertEqual(self.act(kind + own), (200, '{"name":"topic-delete","body":{"topic":"a"}}'))
         self.assertEqual(self.act(kind + own + "Origin: http://x:8001\r\n")[0], 200)
@@ -170,14 +171,17 @@ class ApiTests(SiteCase):
             "Content-Type: text/plain\r\n" + own,
             kind + own + "Origin: http://evil.example\r\n",
             "Content-Type: text/plain; application/json\r\n" + own,
-            *(f"{kind}{own}Origin: {each}\r\n" for each in ("http://x", "http://x:80011", "http://ax:8001", "null")),
+            *(
+                f"{kind}{own}Origin: {origin}\r\n"
+                for origin in ("http://x", "http://x:80011", "http://ax:8001", "null")
+            ),
         ):
             self.assertEqual(self.act(headers)[0], 403, headers)
         self.assertIn('"body":null', self.act(kind + own, "{")[1])
         self.assertEqual(self.answer("/api/actions/topic-delete")[0], 405)
 
     def test_long_bodies(self) -> None:
-        """Broken: whoever reaches the port fills the node's disk with the body of one request."""
+        """If this fails, whoever reaches the port fills the node's disk with the body of one request."""
         protocol, transport = self.connect()
         protocol.dataReceived(b"POST /api/actions/publish HTTP/1.1\r\nHost: x\r\nContent-Length: 999999999\r\n\r\n")
         with mock.patch.object(Request, "handleContentChunk") as kept:
@@ -187,28 +191,28 @@ class ApiTests(SiteCase):
             protocol.dataReceived(b"1")
         self.assertEqual((transport.aborted, kept.call_count), (True, MAX_BODY_BYTES >> 20))
 
-    def test_what_is_no_parameter(self) -> None:
-        """Broken: a script that sends too much hears nothing, or what no JSON has ends in a traceback."""
+    def test_invalid_parameters(self) -> None:
+        """If this failed, an oversized request would get no response, or invalid JSON would cause a traceback."""
         own = "Content-Type: application/json\r\nX-Nebula-Console: 1\r\n"
-        status, said = self.act(own, " " * (MAX_BODY_BYTES + 1))
-        self.assertEqual((status, "at most 4 MiB" in said), (413, True))
+        status, request_body = self.act(own, " " * (MAX_BODY_BYTES + 1))
+        self.assertEqual((status, "at most 4 MiB" in request_body), (413, True))
         for body in ('{"value": "\\ud800"}', '{"to": NaN}', '{"to": 1e999}', '{"\\udc00": 1}'):
             self.assertIn('"body":null', self.act(own, body)[1])
 
     def test_the_top(self) -> None:
-        """Broken: whoever opens /api, which the manual names, is told that only HEAD is allowed."""
+        """If this fails, whoever opens /api, which the manual names, is told that only HEAD is allowed."""
         for path in ("/api", "/api/"):
             status, body = self.answer(path)
             self.assertEqual((status, "/api/cluster" in json.loads(body)["paths"]), (200, True))
 
     def test_streams_are_bounded_and_end(self) -> None:
-        """Broken: forgotten pages take a node's connections, or its stop waits for them."""
+        """If this fails, forgotten pages take a node's connections, or its stop waits for them."""
         held = [self.ask("/api/events") for _ in range(MAX_STREAMS)]
         self.assertEqual(self.answer("/api/events")[0], 503)
         self.server.stopService()
-        self.assertEqual([each.connected for each in held], [False] * MAX_STREAMS)
+        self.assertEqual([connection.connected for connection in held], [False] * MAX_STREAMS)
 
     def test_none(self) -> None:
-        """Broken: `console = "off"` leaves the console on."""
+        """If this fails, `console = "off"` leaves the console on."""
         self.server = HttpServer(self.node, lambda site: self.clock.listenTCP(0, site), self.clock)
         self.assertEqual(self.answer("/api/cluster")[0], 404)

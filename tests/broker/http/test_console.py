@@ -1,5 +1,4 @@
-"""The console's files: what a node sends of them, and what they may not do.
-`tests/broker/http/console/pages` looks at the pages in a browser."""
+"""The console's static files and their restrictions. `tests/broker/http/console/pages` tests the pages in a browser."""
 
 from __future__ import annotations
 
@@ -38,13 +37,14 @@ class FileTests(SynchronousTestCase):
         request.write(getChildForRequest(root, request).render(request))
         return request
 
-    def test_all_that_is_named(self) -> None:
-        """Broken: a page stays empty because a file is missing, or a stranger's script may run in it."""
+    def test_all_referenced_files_are_served(self) -> None:
+        """If this failed, a page would stay empty because a file is missing,
+        or a third-party script could run in it."""
         wanted = {"console/" + name for name in re.findall(r'"console/([^"]+)"', (FOLDER / "index.html").read_text())}
         for name in OWN:
             if name.endswith(".js"):
                 wanted |= {
-                    f"console/{found}" for found in re.findall(r'from "\./([^"]+)"', (FOLDER / name).read_text())
+                    f"console/{match}" for match in re.findall(r'from "\./([^"]+)"', (FOLDER / name).read_text())
                 }
         self.assertIn("console/vendor/preact.js", wanted)
         for path in ("", *sorted(wanted)):
@@ -57,8 +57,8 @@ class FileTests(SynchronousTestCase):
             self.assertEqual(sent[b"Content-Type"], [kind.encode()], path)
 
     def test_a_second_visit(self) -> None:
-        """Broken: an answer without a body has one.
-        The browser takes it for the next answer, and the page stays empty."""
+        """If this fails, an answer without a body has one. The browser takes it for the next answer,
+        and the page stays empty."""
         root = Resource()
         mount(root)
         protocol, transport = Site(root).buildProtocol(None), StringTransport()
@@ -81,16 +81,16 @@ class FileTests(SynchronousTestCase):
         self.assertEqual(ask(small, "HEAD")[1], b"")
 
     def test_no_markup_from_texts(self) -> None:
-        """Broken: a record with markup in it takes over the browser of whoever looks at it,
+        """If this fails, a record with markup in it takes over the browser of whoever looks at it,
         or a page needs the internet."""
-        found = {name: MARKUP.findall((FOLDER / name).read_text()) for name in OWN}
-        self.assertEqual({name: what for name, what in found.items() if what}, {})
+        markup = {name: MARKUP.findall((FOLDER / name).read_text()) for name in OWN}
+        self.assertEqual({name: matches for name, matches in markup.items() if matches}, {})
 
     @in_tier("gate")
     def test_small(self) -> None:
-        """Broken: the console takes seconds to open through a slow tunnel."""
+        """If this fails, the console takes seconds to open through a slow tunnel."""
         sizes = {name: len(compress(b"".join(self.fetch(f"console/{name}").written))) for name in OWN}
-        imported = {name for each in OWN for name in re.findall(r'from "\./(.*)"', (FOLDER / each).read_text())}
+        imported = {name for module in OWN for name in re.findall(r'from "\./(.*)"', (FOLDER / module).read_text())}
         on_demand = {name for name in OWN if name.endswith(".js")} - imported - {"app.js"}
         self.assertLess(sum(sizes[name] for name in on_demand), 17_500)
         self.assertLess(sum(size for name, size in sizes.items() if name not in on_demand), 60_500)

@@ -1,4 +1,4 @@
-"""Found records as files: what jq, spreadsheets and `nebula produce -J` make of them."""
+"""Downloads of records, as jq, spreadsheets and `nebula produce -J` read them."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ class DownloadTests(SynchronousTestCase):
         self.assertEqual(json.loads(lines[0])["value"]["id"], 7)
         self.assertIn(b"0.10000000000000000001", lines.pop())
         copies = [parsed(line) for line in lines]
-        self.assertEqual(tuple(each.value for each in copies), values)
+        self.assertEqual(tuple(copy.value for copy in copies), values)
         self.assertEqual(
             (copies[0].key, copies[0].headers, copies[0].timestamp_ms), (b"k", [("h", b"\xff")], 1766223594500)
         )

@@ -59,7 +59,7 @@ class EncryptedTests(TestCase):
     ) -> Deferred[tuple[int, str, str]]:
         """Status, place and text of an answer."""
 
-        def asked() -> tuple[int, str, str]:
+        def fetch_status() -> tuple[int, str, str]:
             trusted = ssl.create_default_context(cadata=client_authorities([SECRET]).decode())
             trusted.set_alpn_protocols(self.offered)
             connection = (
@@ -68,36 +68,36 @@ class EncryptedTests(TestCase):
                 else HTTPConnection("127.0.0.1", self.port, timeout=20)
             )
             connection.request(method, path, headers={"host": f"node.example:{self.port}", **headers})
-            answer = connection.getresponse()
-            found = answer.status, answer.getheader("location", ""), answer.read().decode()
+            response = connection.getresponse()
+            observed = response.status, response.getheader("location", ""), response.read().decode()
             connection.close()
-            return found
+            return observed
 
-        return deferToThread(asked)
+        return deferToThread(fetch_status)
 
-    async def test_what_is_told_in_clear(self) -> None:
+    async def test_routes_without_tls(self) -> None:
         """If this failed, passwords and records would cross a network in clear,
         or an orchestrator could not ask whether a node is well."""
         self.assertEqual((await self.ask("GET", "/healthz"))[0], 200)
         self.assertEqual((await self.ask("GET", "/readyz"))[0], 200)
-        status, place, said = await self.ask("GET", "/metrics?a=b")
-        self.assertEqual((status, place), (307, f"https://node.example:{self.port}/metrics?a=b"))
-        self.assertIn(place, said)
+        status, location, body = await self.ask("GET", "/metrics?a=b")
+        self.assertEqual((status, location), (307, f"https://node.example:{self.port}/metrics?a=b"))
+        self.assertIn(location, body)
         for method, headers in (
             ("GET", {"authorization": "Basic YTpi"}),
             ("POST", {}),
             ("GET", {"host": "evil.example/x"}),
             ("GET", {"host": "a@b"}),
         ):
-            status, place, said = await self.ask(method, "/metrics", headers)
-            self.assertEqual((status, place), (403, ""), said)
-            self.assertIn("in plaintext", said)
+            status, location, body = await self.ask(method, "/metrics", headers)
+            self.assertEqual((status, location), (403, ""), body)
+            self.assertIn("in plaintext", body)
 
     async def test_by_tls(self) -> None:
         """If this failed, the pages could not be had by https."""
-        status, _place, said = await self.ask("GET", "/metrics", tls=True)
+        status, _place, body = await self.ask("GET", "/metrics", tls=True)
         self.assertEqual(status, 200)
-        self.assertIn("nebula_ready 1.0", said)
+        self.assertIn("nebula_ready 1.0", body)
 
     async def test_a_certificate_of_its_own(self) -> None:
         """If this failed, neither browsers nor clients that name a protocol could reach an endpoint `ssl:…`."""

@@ -1,5 +1,4 @@
-"""Records and schemas by HTTP where that takes time or more packages:
-tables, a registry that moves, and what strangers may send."""
+"""The slower tests of records and schemas over HTTP: tables, a registry that moves, and untrusted input."""
 
 from __future__ import annotations
 
@@ -54,12 +53,12 @@ class HttpDataTests(SynchronousTestCase):
         number = self.port.register(f"{self.topic}-value", FIRST).json["id"]
         with NebulaClient(self.cluster.bootstrap) as client:
             client.publish_many(self.topic, [(f"k{n}", framed(number, bytes([2 * n]))) for n in range(20)])
-            wanted = client.table(self.topic)
+            expected = client.table(self.topic)
         for form, read in READERS.items():
             table = read(io.BytesIO(self.port("GET", f"{self.records}?format={form}").body))
             self.assertEqual(
                 table.select(["_offset", "_key", "id"]).to_pylist(),
-                wanted.select(["_offset", "_key", "id"]).to_pylist(),
+                expected.select(["_offset", "_key", "id"]).to_pylist(),
             )
         self.port.publish(self.topic, {"value": "text", "partition": 2})
         refused = self.port("GET", f"{self.records}?format=ndjson")
@@ -81,9 +80,9 @@ class HttpDataTests(SynchronousTestCase):
         """If this failed, a client would take a part of a range for the whole."""
         for _ in range(8):
             self.port.publish(self.topic, *[{"value": "x" * 100_000, "partition": 0}] * 30)
-        with self.port.begin("GET", self.records) as answer, NebulaClient(self.cluster.bootstrap) as client:
+        with self.port.begin("GET", self.records) as response, NebulaClient(self.cluster.bootstrap) as client:
             client.delete_topic(self.topic)
-            self.assertRaises((IncompleteRead, ConnectionError), answer.read)
+            self.assertRaises((IncompleteRead, ConnectionError), response.read)
 
     def test_openapi(self) -> None:
         """If this failed, no client could be generated from the document,
@@ -92,13 +91,13 @@ class HttpDataTests(SynchronousTestCase):
         validate(document)
         self.port.publish(self.topic, {"value": 1})
         for method in ("get", "post"):
-            named = [
-                each["name"]
-                for each in document["paths"]["/topics/{topic}/records"][method]["parameters"]
-                if each["in"] == "query"
+            names = [
+                parameter["name"]
+                for parameter in document["paths"]["/topics/{topic}/records"][method]["parameters"]
+                if parameter["in"] == "query"
             ]
-            said = self.port(method.upper(), f"{self.records}?strange=1").json["error"]["text"]
-            self.assertEqual(sorted(said.rstrip(".").split(": ")[1].split(", ")), sorted(named))
+            message = self.port(method.upper(), f"{self.records}?strange=1").json["error"]["text"]
+            self.assertEqual(sorted(message.rstrip(".").split(": ")[1].split(", ")), sorted(names))
 
     def test_nothing_is_stored_of_a_refused_request(self) -> None:
         """If this failed, a sender that fixes one line and posts the file again would store the other lines twice."""
@@ -132,7 +131,7 @@ class HttpDataTests(SynchronousTestCase):
         )
 
     def test_reader_limit(self) -> None:
-        """If this failed, the limit would be off by one, or would end a browser's stream for good."""
+        """If this failed, the limit would be off by one, or would end a browser's stream permanently."""
         self.port.publish(self.topic, {"value": 1})
         stream = f"{self.records}?format=events"
         with ExitStack() as stack:
@@ -151,7 +150,7 @@ class HttpDataTests(SynchronousTestCase):
                 self.assertEqual(json.load(response)["id"], 1)
 
     def test_endless_work(self) -> None:
-        """If this failed, a pattern or a value of a few bytes would hold the node, or the registry for good."""
+        """If this failed, a pattern or a value of a few bytes would hold the node, or the registry permanently."""
         nulls = self.port.register(f"{self.topic}-value", {"type": "array", "items": "null"}).json["id"]
         self.port("POST", self.records, framed(nulls, b"\xfe" + b"\xff" * 7 + b"\x7f"))
         self.port.register("slow", closed() | {"patternProperties": {"^(a|aa)+$": {}}}, schemaType="JSON")
@@ -159,11 +158,11 @@ class HttpDataTests(SynchronousTestCase):
             endless = pool.submit(
                 self.port.register, "slow", closed(**{"a" * 60 + "!": {"type": "string"}}), schemaType="JSON"
             )
-            shown = pool.submit(self.port, "GET", f"{self.records}?decode=true")
+            future = pool.submit(self.port, "GET", f"{self.records}?decode=true")
             self.assertEqual(self.port("POST", self.records, b"meanwhile").status, 200)
             self.assertFalse(endless.done())
             self.assertEqual(endless.result().json["error_code"], 42209)
-            self.assertIsInstance(shown.result().rows[0]["value"], str)
+            self.assertIsInstance(future.result().rows[0]["value"], str)
         self.assertEqual(self.port.register("after", FIRST).status, 200)
 
     def test_leader_hangs(self) -> None:
@@ -192,16 +191,16 @@ class HttpDataTests(SynchronousTestCase):
 
     def test_registry_moves(self) -> None:
         """If this failed, a copy of the topic or a backup would not bring the schemas with their ids."""
-        for each in (FIRST, OPTIONAL):
-            self.port.register(self.topic, each)
+        for schema in (FIRST, OPTIONAL):
+            self.port.register(self.topic, schema)
         self.port("PUT", f"/config/{self.topic}", {"compatibility": "FULL"})
         self.port("DELETE", f"/subjects/{self.topic}/versions/2")
         self.port("DELETE", f"/subjects/{self.topic}/versions/2?permanent=true")
-        here, folder = ("-b", self.cluster.bootstrap), self.mktemp()
-        lines = nebula("topic", "consume", "_schemas", "-eJ", *here).out
-        self.assertEqual(nebula("backup", "create", folder, "-t", "_schemas", *here).code, 0)
+        flags, folder = ("-b", self.cluster.bootstrap), self.mktemp()
+        lines = nebula("topic", "consume", "_schemas", "-eJ", *flags).out
+        self.assertEqual(nebula("backup", "create", folder, "-t", "_schemas", *flags).code, 0)
         with ProcessCluster(1) as other:
-            there, port = ("-b", other.bootstrap), NodePort(other, "n1")
+            other_flags, port = ("-b", other.bootstrap), NodePort(other, "n1")
             for commands in (
                 [
                     ("topic", "create", "_schemas", "-p", "1", "-c", "cleanup.policy=compact"),
@@ -210,9 +209,9 @@ class HttpDataTests(SynchronousTestCase):
                 [("topic", "delete", "_schemas", "--yes"), ("backup", "restore", folder)],
             ):
                 for command in commands:
-                    ran = nebula(*command, *there, text=lines)
-                    self.assertEqual(ran.code, 0, ran.err)
+                    result = nebula(*command, *other_flags, text=lines)
+                    self.assertEqual(result.code, 0, result.err)
                 for path in ("/schemas?deleted=true", f"/config/{self.topic}"):
                     self.assertEqual(port("GET", path).json, self.port("GET", path).json)
-                highest = max(json.loads(json.loads(each)["value"] or "{}").get("id", 0) for each in lines.splitlines())
+                highest = max(json.loads(json.loads(line)["value"] or "{}").get("id", 0) for line in lines.splitlines())
                 self.assertGreater(port.register("new", "boolean").json["id"], highest)

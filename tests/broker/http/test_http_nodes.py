@@ -28,9 +28,9 @@ class RecordTests(ThreeNodes):
         def fetched() -> int:
             lines = NodePort(self.cluster, leader)("GET", "/metrics").body.decode().splitlines()
             return sum(
-                int(float(each.split()[-1]))
-                for each in lines
-                if each.startswith("nebula_fetch_bytes") and self.topic in each
+                int(float(line.split()[-1]))
+                for line in lines
+                if line.startswith("nebula_fetch_bytes") and self.topic in line
             )
 
         with self.n2.begin("GET", self.records) as slow:
@@ -55,18 +55,18 @@ class FailOverTests(SynchronousTestCase):
 
             def work(n: int) -> int:
                 if n == 20:
-                    self.assertTrue(begun.wait(60))
+                    self.assertTrue(started.wait(60))
                     cluster.kill(victim)
                 self.assertEqual(
                     living[n % 2].publish("t", *({"key": str(k), "value": f"{n}.{k}"} for k in range(5))).status, 200
                 )
                 return int(living[n % 2].register(f"s{n}", record(name=f"R{n}")).json["id"])
 
-            begun = Event()
+            started = Event()
             with ThreadPoolExecutor(6) as pool:
                 pending = pool.map(work, range(60))
-                heard = list(islice(events(stream), 10))
-                begun.set()
+                received = list(islice(events(stream), 10))
+                started.set()
                 ids = list(pending)
             stream.close()
             self.assertEqual(sorted(ids), list(range(2, 62)))
@@ -76,13 +76,13 @@ class FailOverTests(SynchronousTestCase):
             )
             self.assertEqual(sorted(row["value"] for _place, row in islice(events(lasting), 1, 301)), sent)
             with living[0].begin(
-                "GET", "/topics/t/records?format=events", None, {"last-event-id": heard[-1][0]}
+                "GET", "/topics/t/records?format=events", None, {"last-event-id": received[-1][0]}
             ) as resumed:
-                heard += islice(events(resumed), 1, 291)
-            self.assertEqual(sorted(row["value"] for _place, row in heard), sent)
+                received += islice(events(resumed), 1, 291)
+            self.assertEqual(sorted(row["value"] for _place, row in received), sent)
             cluster.restart(victim)
             again = NodePort(cluster, victim)("GET", "/schemas").json
             self.assertEqual(
                 {row["subject"]: row["id"] for row in again},
-                {"first": 1} | {f"s{n}": each for n, each in enumerate(ids)},
+                {"first": 1} | {f"s{n}": schema_id for n, schema_id in enumerate(ids)},
             )

@@ -1,4 +1,4 @@
-"""How a POST request becomes records, without a node."""
+"""The conversion of a POST request to records, without a node."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ class PostedTests(SynchronousTestCase):
         """If this failed, different keys would be stored as one, and compaction would merge them."""
         (record,) = posted(b"v", "key=M%FCller;42&header=ct=text/plain;charset=%FF&header=b=base64:/w==")
         self.assertEqual(record[:3], (b"M\xfcller;42", b"v", [("ct", b"text/plain;charset=\xff"), ("b", b"\xff")]))
-        self.assertEqual([self.status(b"", each) for each in ("key=base64:+w==", "header=%FF=1")], [400, 400])
+        self.assertEqual([self.status(b"", query) for query in ("key=base64:+w==", "header=%FF=1")], [400, 400])
 
     def test_parameters_are_defaults(self) -> None:
         """If this failed, a line could not override the URL, not even with null."""
@@ -68,10 +68,10 @@ class PostedTests(SynchronousTestCase):
             (logs + reading, "", LINES),
             (b'{"value": 1, "partition": "x"}', "", LINES),
         ]
-        self.assertEqual([self.status(*each) for each in refused], [400] * 4)
+        self.assertEqual([self.status(*case) for case in refused], [400] * 4)
 
     def test_normalized_json(self) -> None:
-        """If this failed, a tombstone would miss the key that 0.2.0 stored, without a word,
+        """If this failed, a tombstone would miss the key that 0.2.0 stored silently,
         or normalizing would round a number."""
         body = '{"key":{"id":1e3,"in":"é"},"value":[0.12345678901234567890123],"headers":{"h":[1,2]}}'.encode()
         (record,), _, notices = posted_body(body, "normalize_json=true", NDJSON)
@@ -109,7 +109,7 @@ class PostedTests(SynchronousTestCase):
         self.assertEqual(len(posted(largest, "", GZIP)[0].value or b""), MAX_BODY_BYTES)
         self.assertEqual(posted(gzip.compress(b"a") + gzip.compress(b"b"), "", GZIP)[0].value, b"ab")
         invalid = [largest + gzip.compress(b"x"), largest[:-1], b"plain", b"", gzip.compress(b"") * 200]
-        self.assertEqual([self.status(each, "", GZIP) for each in invalid], [413, 400, 400, 400, 400])
+        self.assertEqual([self.status(body, "", GZIP) for body in invalid], [413, 400, 400, 400, 400])
         self.assertEqual(self.status(b"", "", ("content-encoding", b"br")), 415)
         self.assertEqual(self.status(gzip.compress(b"a"), "", ("content-encoding", b"br, gzip")), 415)
 
@@ -132,6 +132,6 @@ class PostedTests(SynchronousTestCase):
         """If this failed, a blank line would end the body, or a line with headers would lose the copied ones."""
         body = b'{"value": null, "headers": {"h": "1"}}\n\n{"value": ""}'
         self.assertEqual(
-            [each[1:3] for each in posted(body, "copy_header=id&header=u=2", NDJSON, ("id", b"7"))],
+            [row[1:3] for row in posted(body, "copy_header=id&header=u=2", NDJSON, ("id", b"7"))],
             [(None, [("h", b"1"), ("id", b"7")]), (b"", [("u", b"2"), ("id", b"7")])],
         )

@@ -53,46 +53,47 @@ class ThreeNodes(SynchronousTestCase):
 class RegistryTests(ThreeNodes):
     def test_each_node_knows_at_once(self) -> None:
         """If this failed, a consumer would not find the schema of a record that it has just got."""
-        for at, port in enumerate(self.ports):
-            number = port.register(f"{self.topic}%2F{at}", record(name=f"At{at}")).json["id"]
+        for index, port in enumerate(self.ports):
+            number = port.register(f"{self.topic}%2F{index}", record(name=f"At{index}")).json["id"]
             for other in self.ports:
-                self.assertEqual(other("GET", f"/schemas/ids/{number}/subjects").json, [f"{self.topic}/{at}"])
+                self.assertEqual(other("GET", f"/schemas/ids/{number}/subjects").json, [f"{self.topic}/{index}"])
         refused = self.n2("GET", "/subjects/none/versions")
         self.assertEqual((refused.status, refused.json["error_code"]), (404, 40401))
         self.assertEqual(refused.headers["content-type"], "application/vnd.schemaregistry.v1+json")
         self.assertEqual(self.client.topic_configs("_schemas")["cleanup.policy"].value, "compact")
 
-    def test_what_tools_ask(self) -> None:
+    def test_requests_of_confluents_tools(self) -> None:
         """If this failed, a tool for Confluent's registry would fail its connection test,
         or could not read a response."""
         clusters = self.n1("GET", "/v1/metadata/id").json["scope"]["clusters"]
         self.assertEqual(clusters["kafka-cluster"], self.client.cluster_id())
         self.assertEqual(self.n1("GET", "/v1/metadata/version").json["version"], __version__)
         self.n1.register(self.topic, "int")
-        found = self.n2("GET", f"//subjects/{self.topic}/versions/1", headers={"accept": "application/json"})
-        self.assertEqual(found.headers["content-type"], "application/json")
-        self.assertLess(abs(found.json["ts"] / 1000 - time.time()), 600)
+        response = self.n2("GET", f"//subjects/{self.topic}/versions/1", headers={"accept": "application/json"})
+        self.assertEqual(response.headers["content-type"], "application/json")
+        self.assertLess(abs(response.json["ts"] / 1000 - time.time()), 600)
 
     def test_topic_takes_only_its_schemas(self) -> None:
         """If this failed, a record that no consumer can decode would get into a topic that was to refuse it."""
         self.client.create_topic(self.topic, 3, configs={"confluent.value.schema.validation": "true"})
-        mine, other = (
-            self.n1.register(name, each).json["id"] for name, each in ((f"{self.topic}-value", FIRST), ("other", "int"))
+        own_id, other = (
+            self.n1.register(name, schema).json["id"]
+            for name, schema in ((f"{self.topic}-value", FIRST), ("other", "int"))
         )
         for partition in range(3):
-            for value in (framed(mine, b"\2"), None):
+            for value in (framed(own_id, b"\2"), None):
                 self.client.publish(self.topic, "k", value, partition=partition)
-        for value, why in [
+        for value, reason in [
             (b"text", "does not refer to a schema"),
             (framed(other, b""), "not a version of"),
             (framed(9999, b""), "unknown"),
         ]:
-            self.assertIn(why, str(self.assertRaises(ClientError, self.client.publish, self.topic, "k", value)))
+            self.assertIn(reason, str(self.assertRaises(ClientError, self.client.publish, self.topic, "k", value)))
             self.assertEqual(self.n2("POST", self.records, value).status, 422)
         self.assertEqual(len(self.n3("GET", self.records).rows), 6)
 
     def test_records_are_shown_decoded(self) -> None:
-        """If this failed, people would see bytes where a schema says what they mean,
+        """If this failed, users would see bytes where a schema says what they mean,
         or a copy would not have the bytes."""
         number = self.n1.register(f"{self.topic}-value", FIRST).json["id"]
         for value in (framed(number, b"\x0e"), framed(number, b"\x10"), b"plain"):
@@ -104,24 +105,24 @@ class RegistryTests(ThreeNodes):
             [row["value"] for row in self.n2("GET", f"{self.records}?decode=true").rows],
             [{"id": 7}, {"id": 8}, "plain"],
         )
-        found = [
+        records = [
             row["record"]["value"]
             for row in self.n3("GET", f"/api/records?topic={self.topic}&value=id%3D8").rows
             if "record" in row
         ]
-        self.assertEqual([(each["kind"], each["text"]) for each in found], [("avro", '{"id": 8}')])
+        self.assertEqual([(row["kind"], row["text"]) for row in records], [("avro", '{"id": 8}')])
 
     def test_commands(self) -> None:
-        """If this failed, a build could not register its schemas, or would not hear why one does not fit."""
+        """If this failed, a build could not register its schemas, or would not learn why one does not fit."""
         subject = f"{self.topic}-value"
 
         def run(command: str, *words: Any) -> Any:
             path = Path(self.mktemp())
             path.write_text(json.dumps(words[-1] if words else ""), "utf-16")
-            said = [each if isinstance(each, str) else str(path) for each in words]
-            return nebula("schema", command, *said, "-b", f"127.0.0.1:9,{self.cluster.bootstrap}")
+            arguments = [word if isinstance(word, str) else str(path) for word in words]
+            return nebula("schema", command, *arguments, "-b", f"127.0.0.1:9,{self.cluster.bootstrap}")
 
-        ids = [int(run("register", subject, each).out) for each in (FIRST, OPTIONAL)]
+        ids = [int(run("register", subject, schema).out) for schema in (FIRST, OPTIONAL)]
         self.assertEqual([row["id"] for row in json.loads(run("list", subject, "-o", "json").out)], ids)
         self.assertEqual([json.loads(run("show", subject, "1").out), run("check", subject, REQUIRED).code], [FIRST, 0])
         self.assertEqual(run("compatibility", "full_transitive", "-s", subject).out, "full_transitive\n")
@@ -136,16 +137,18 @@ class RegistryTests(ThreeNodes):
 
 
 class RecordTests(ThreeNodes):
-    def test_what_is_published_is_read(self) -> None:
+    def test_published_records_are_read_back(self) -> None:
         """If this failed, a record would change on its way through HTTP, or depend on which node is asked."""
-        one = self.n1("POST", f"{self.records}?key=k&header=a%3Db&partition=0", b"\xff\0")
-        self.assertEqual(one.json, {"partition": 0, "offset": 0})
+        single = self.n1("POST", f"{self.records}?key=k&header=a%3Db&partition=0", b"\xff\0")
+        self.assertEqual(single.json, {"partition": 0, "offset": 0})
         sent = [{"key": f"k{n}", "value": {"n": n}, "headers": {"h": None}, "timestamp": 1000 + n} for n in range(30)]
-        places = self.n2.publish(self.topic, *sent).json["records"]
-        stored = {(each.partition, each.offset): each for each in self.client.consume(self.topic, until_end=True)}
+        results = self.n2.publish(self.topic, *sent).json["records"]
+        stored = {
+            (record.partition, record.offset): record for record in self.client.consume(self.topic, until_end=True)
+        }
         self.assertEqual(stored[0, 0][4:], (b"k", b"\xff\0", (("a", b"b"),)))
-        self.assertEqual([stored[each["partition"], each["offset"]].json()["n"] for each in places], list(range(30)))
-        self.assertEqual(self.client.publish(self.topic, "k7", "base64:")["partition"], places[7]["partition"])
+        self.assertEqual([stored[row["partition"], row["offset"]].json()["n"] for row in results], list(range(30)))
+        self.assertEqual(self.client.publish(self.topic, "k7", "base64:")["partition"], results[7]["partition"])
         read, copy = self.n3("GET", self.records), fresh("copy")
         printed = nebula("topic", "consume", self.topic, "-eJ", "-b", self.cluster.bootstrap).out
         self.assertEqual(sorted(read.body.decode().splitlines()), sorted(printed.splitlines()))
@@ -212,10 +215,10 @@ class BrokerForTestsTests(SynchronousTestCase):
         with Broker() as broker:
             self.assertNotIn("http", broker.cluster.node.namedServices)
             url = broker.registry_url
-            with urlopen(f"{url}/subjects/a-value/versions", b'{"schema": "\\"int\\""}', 60) as answer:
-                self.assertEqual(json.load(answer)["id"], 1)
-            with urlopen(f"{broker.registry_url}/metrics", timeout=60) as answer:
-                self.assertIn(b"_schemas", answer.read())
+            with urlopen(f"{url}/subjects/a-value/versions", b'{"schema": "\\"int\\""}', 60) as response:
+                self.assertEqual(json.load(response)["id"], 1)
+            with urlopen(f"{broker.registry_url}/metrics", timeout=60) as response:
+                self.assertIn(b"_schemas", response.read())
         self.assertRaises(OSError, urlopen, url)
         self.assertRaises(StartRefused, lambda: broker.registry_url)
 
@@ -253,8 +256,10 @@ class LoginTests(SynchronousTestCase):
                     "a token", lambda: wire.call(Api.CreateDelegationToken, 2, {"renewers": [], "max_lifetime_ms": -1})
                 )
             delegated = port(made["token_id"], base64.b64encode(made["hmac"]).decode())
-            bearers = [NodePort(cluster, "n1", authorization=f"Bearer {token(seconds=each)}") for each in (600, -5)]
-            for who, status in (
+            bearers = [
+                NodePort(cluster, "n1", authorization=f"Bearer {token(seconds=seconds)}") for seconds in (600, -5)
+            ]
+            for other_client, status in (
                 (admin, 200),
                 (delegated, 200),
                 (bearers[0], 200),
@@ -263,7 +268,7 @@ class LoginTests(SynchronousTestCase):
                 (NodePort(cluster, "n1"), 401),
             ):
                 self.assertEqual(
-                    [who("GET", "/subjects").status, who("GET", "/topics/t/records").status],
+                    [other_client("GET", "/subjects").status, other_client("GET", "/topics/t/records").status],
                     [200, 404] if status == 200 else [401, 401],
                 )
             with NebulaClient(
@@ -275,14 +280,14 @@ class LoginTests(SynchronousTestCase):
                 client.set_password("bob", "a password of bob's")
                 for name in ("mine", "other"):
                     client.create_topic(name, 1)
-                client.add_acls([Acl("User:bob", each, "topic", "mine") for each in ("read", "write")])
+                client.add_acls([Acl("User:bob", operation, "topic", "mine") for operation in ("read", "write")])
                 for topic, status in (("mine", 200), ("other", 403), ("missing", 403)):
-                    asked = [
+                    responses = [
                         bob.register(f"{topic}-value", FIRST),
                         bob.publish(topic, {"value": 1}),
                         bob("GET", f"/topics/{topic}/records"),
                     ]
-                    self.assertEqual([each.status for each in asked], [status] * 3)
+                    self.assertEqual([response.status for response in responses], [status] * 3)
                 hidden = bob("GET", f"/schemas/ids/{admin.register('other-value', 'long').json['id']}")
                 self.assertEqual((hidden.status, b"other" in hidden.body), (403, False))
                 client.publish("mine", None, framed(1, b"\2"))
@@ -290,8 +295,8 @@ class LoginTests(SynchronousTestCase):
                 with mock.patch.dict(
                     os.environ, NEBULA_USER="bob", NEBULA_PASSWORD_FILE=password, NEBULA_CA=cluster.trusted
                 ):
-                    told = nebula("topic", "consume", "mine", "-e", "-b", cluster.bootstrap).err
-                self.assertIn(f"nebula acl add -b {cluster.bootstrap} bob read topic _schemas", told)
+                    stderr = nebula("topic", "consume", "mine", "-e", "-b", cluster.bootstrap).err
+                self.assertIn(f"nebula acl add -b {cluster.bootstrap} bob read topic _schemas", stderr)
                 with mock.patch.dict(os.environ, XDG_CONFIG_HOME=os.path.abspath(self.mktemp())):
                     credentials = ("--user", "bob", "--password-file", password, "--ca", str(cluster.trusted))
                     self.assertEqual(nebula("context", "add", "bob", cluster.bootstrap, *credentials).code, 0)

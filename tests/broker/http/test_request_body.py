@@ -46,10 +46,11 @@ class RequestBodyTests(SiteCase):
         self.assertEqual(self.sizes, [SIZE, 100])
         self.finish()
         self.assertEqual(self.sizes[2:], [9000, SIZE])
-        self.assertEqual({each.value().split()[1] for each in clients}, {b"200"})
+        self.assertEqual({client.value().split()[1] for client in clients}, {b"200"})
 
     def test_a_client_leaves_while_it_waits(self):
-        """If this failed, its records would be stored beside its retry, or it would keep its memory."""
+        """If this failed, the records of a client that has left would be stored in addition to its retry,
+        or would keep their memory."""
         self.post(SIZE)
         self.post(SIZE).loseConnection()
         self.finish()

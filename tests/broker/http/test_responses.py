@@ -24,7 +24,7 @@ class AnswerTests(SynchronousTestCase):
     """The page and what checks answers."""
 
     def test_the_page(self) -> None:
-        """Broken: the manual does not build, lacks a path, or the type of a field leads nowhere."""
+        """If this fails, the manual does not build, lacks a path, or the type of a field leads nowhere."""
         text = page()
         self.assertEqual([path for path, _answer, _takes in answers() if f"\n### GET {path}\n" not in text], [])
         heads = {
@@ -32,8 +32,8 @@ class AnswerTests(SynchronousTestCase):
         }
         self.assertEqual(set(re.findall(r"\]\(#([^)]+)\)", text)) - heads, set())
 
-    def test_what_does_not_fit(self) -> None:
-        """Broken: the tests of all answers pass, whatever the answers have."""
+    def test_mismatches_are_detected(self) -> None:
+        """If this fails, the tests of all answers pass, whatever the answers have."""
         self.assertEqual(misfits(ConsumerGroupRow, ROW, "row"), [])
         for name, value in {
             "trend": "up",

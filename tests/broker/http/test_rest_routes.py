@@ -156,7 +156,8 @@ class ResponseTests(RestSiteCase):
         return self.ask(RECORDS)
 
     def test_errors(self):
-        """If this failed, a failure would look like success, or a temporary one would end an EventSource for good."""
+        """If this failed, a failure would look like success,
+        or a temporary one would end an EventSource permanently."""
         for status, for_stream in {401: 401, 404: 404, 429: 200, 503: 200}.items():
             self.reply = RecordRequestRefused.reply(RecordRequestRefused(status, "refused", 2.5))
             self.assertEqual(

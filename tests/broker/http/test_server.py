@@ -28,7 +28,7 @@ TIER = "quick"
 
 
 class FakeNode:
-    """A `NodeSource` that says what it is told to."""
+    """A scripted `NodeSource`."""
 
     def __init__(self) -> None:
         self.events = EventLog("n1", lambda: 1.5)
@@ -99,19 +99,19 @@ class PageTests(SiteCase):
     """The plain pages."""
 
     def test_health(self) -> None:
-        """Broken: a node whose disk is dead is left in service."""
+        """If this fails, a node whose disk is dead is left in service."""
         self.assertEqual(self.answer("/healthz"), (200, "alive\n"))
         self.assertEqual(self.answer("/healthz", "HEAD"), (200, ""))
         self.node.wrong = "its disk failed"
         self.assertEqual(self.answer("/healthz"), (503, "its disk failed\n"))
 
     def test_a_password_is_checked_first(self) -> None:
-        """Broken: pages are shown before anybody knows who asks, a browser that leaves meanwhile is a traceback,
+        """If this fails, pages are shown before anybody knows who asks, a browser that leaves meanwhile is a traceback,
         or health has to wait."""
         proofs = list[Deferred[None]]()
         site: Any = self.server.connections.wrappedFactory
 
-        def prove(_said: str, _host: str) -> Deferred[None]:
+        def prove(_output: str, _host: str) -> Deferred[None]:
             proofs.append(Deferred())
             return proofs[-1]
 
@@ -125,13 +125,13 @@ class PageTests(SiteCase):
         self.assertEqual(self.answer("/healthz"), (200, "alive\n"))
 
     def test_readiness(self) -> None:
-        """Broken: a rolling restart goes on while replicas are behind, or nobody learns which."""
+        """If this fails, a rolling restart continues while replicas are behind, or nobody learns which."""
         self.assertEqual(self.answer("/readyz"), (200, "ready\n"))
         self.node.missing = succeed(["not caught up: a-0", "no leader: b-1"])
         self.assertEqual(self.answer("/readyz"), (503, "not caught up: a-0\nno leader: b-1\n"))
 
-    def test_a_probe_that_goes_away(self) -> None:
-        """Broken: an answer that comes after its asker has gone is a traceback in the log."""
+    def test_a_probe_that_disconnects(self) -> None:
+        """If this fails, an answer that comes after its asker has gone is a traceback in the log."""
         self.node.missing = Deferred()
         probe = self.ask("/readyz")
         probe.loseConnection()
@@ -139,7 +139,7 @@ class PageTests(SiteCase):
         self.assertEqual((probe.value(), self.flushLoggedErrors()), (b"", []))
 
     def test_other_pages_and_methods(self) -> None:
-        """Broken: the site writes, or shows what it is made of."""
+        """If this fails, the site writes, or shows what it is made of."""
         self.assertEqual(self.answer("/nothing")[0], 404)
         self.assertEqual(self.answer("/metrics", "POST")[0], 405)
         self.assertEqual(self.answer("/metrics", "DELETE")[0], 501)
@@ -148,7 +148,7 @@ class PageTests(SiteCase):
         self.assertIn("readyz", body)
 
     def test_forms_are_not_read(self) -> None:
-        """Broken: a stranger's form of a million tiny fields keeps the node busy for seconds,
+        """If this fails, an unauthenticated client's form of a million tiny fields keeps the node busy for seconds,
         and its heartbeats wait."""
         protocol, transport = self.connect()
         form = b"Content-Type: multipart/form-data\r\nContent-Length: 1\r\n\r\nx"
@@ -156,37 +156,38 @@ class PageTests(SiteCase):
         self.assertIn(b"405", transport.value().partition(b"\r\n")[0])  # whoever reads it answers 400
 
     def test_many_requests_at_once(self) -> None:
-        """Broken: 60 KiB of tiny requests are answered in one turn,
-        which takes half a second for each connection of a stranger."""
+        """If this fails, 60 KiB of tiny requests are answered in one turn, which takes half a second for each
+        connection of an unauthenticated client."""
         protocol, transport = self.connect()
-        one = b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n"
+        request = b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n"
         for _ in range(2):
-            protocol.dataReceived(one * MAX_PIPELINED_REQUESTS)
+            protocol.dataReceived(request * MAX_PIPELINED_REQUESTS)
         self.assertEqual((transport.value().count(b"200 OK"), transport.aborted), (2 * MAX_PIPELINED_REQUESTS, False))
-        protocol.dataReceived(one * 1000)
+        protocol.dataReceived(request * 1000)
         self.assertEqual((transport.value().count(b"200 OK"), transport.aborted), (3 * MAX_PIPELINED_REQUESTS, True))
 
     def test_letters_that_are_no_ascii(self) -> None:
-        """If this failed, a stranger could fill the log with tracebacks."""
+        """If this failed, an unauthenticated client could fill the log with tracebacks."""
         for method, path in (("POST", "/\xad"), ("\xad", "/healthz"), ("PUT", "/\xad")):
             self.assertEqual(self.answer(path, method)[0], 400, (method, path))
         self.assertEqual(self.flushLoggedErrors(), [])
 
     def test_a_host_that_is_no_text(self) -> None:
-        """Broken: each such request of a stranger is a traceback in the log."""
+        """If this fails, each such request of an unauthenticated client is a traceback in the log."""
         protocol, transport = self.connect()
         protocol.dataReceived(b"GET / HTTP/1.1\r\nHost: \xff\r\n\r\n")
         self.assertIn(b"200 OK", transport.value())
 
     def test_another_protocol(self) -> None:
-        """Broken: a Kafka client at this port waits for half a minute, and is told of a node that does not answer."""
+        """If this fails, a Kafka client at this port waits for half a minute,
+        and is told of a node that does not answer."""
         protocol, transport = self.connect()
         protocol.dataReceived(b"\x00\x00\x00\x20\x00\x12\x00\x04")
         self.assertTrue(transport.value().startswith(b"HTTP/1.1 400 "))
         self.assertFalse(transport.connected)
 
     def test_health_behind_many_connections(self) -> None:
-        """Broken: silent connections make a healthy node look dead,
+        """If this fails, silent connections make a healthy node look dead,
         or whoever reaches the port takes all of the node's descriptors."""
         stream = self.ask("/events")
         self.assertEqual(self.server.connections.limit, MAX_CONNECTIONS)
@@ -194,7 +195,7 @@ class PageTests(SiteCase):
         held = [self.connect()[1] for _ in range(limit - 1)]
         self.clock.advance(GRACE_S)
         self.assertEqual(self.answer("/healthz"), (200, "alive\n"))
-        self.assertEqual([each.aborted for each in (stream, *held[:2])], [False, True, False])
+        self.assertEqual([connection.aborted for connection in (stream, *held[:2])], [False, True, False])
         for _ in held:
             self.ask("/events")
         self.assertEqual(self.answer("/healthz"), (200, "alive\n"))
@@ -208,11 +209,13 @@ class PageTests(SiteCase):
         uploader.dataReceived(b"POST /healthz HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\n1")
         unread = self.connect()[1]
         idle = [self.ask("/healthz") for _ in range(10)]
-        self.assertEqual([each.connected for each in (stream, upload, unread)], [True] * 3)
-        self.assertEqual([(each.connected, each.aborted) for each in idle], [(False, False)] * 9 + [(True, False)])
+        self.assertEqual([connection.connected for connection in (stream, upload, unread)], [True] * 3)
+        self.assertEqual(
+            [(connection.connected, connection.aborted) for connection in idle], [(False, False)] * 9 + [(True, False)]
+        )
 
     def test_all_connections_are_busy(self) -> None:
-        """If this failed, an overloaded node would look dead, end an EventSource for good,
+        """If this failed, an overloaded node would look dead, end an EventSource permanently,
         or take connections without limit."""
         self.server.connections.limit = 3
         self.patch(connections, "RESERVE", reserve := 5)
@@ -224,7 +227,7 @@ class PageTests(SiteCase):
             self.connect()[0].dataReceived(b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n")
         self.assertEqual(len(self.server.connections.protocols), 3 + reserve)
         self.assertEqual(self.answer("/healthz")[0], 200)
-        self.assertEqual([each.connected for each in streams], [True] * 3)
+        self.assertEqual([stream.connected for stream in streams], [True] * 3)
 
     def test_requirements_of_http(self) -> None:
         """If this failed, HEAD of a stream would block its connection, a proxy's request get 404,
@@ -239,7 +242,7 @@ class PageTests(SiteCase):
         self.assertEqual((refused.value()[:12], refused.connected), (b"HTTP/1.1 413", False))
 
     def test_a_header_that_does_not_end(self) -> None:
-        """Broken: a client that sends a byte now and then holds its connection for ever."""
+        """If this fails, a client that sends a byte now and then holds its connection indefinitely."""
         (slow, transport), stream = self.connect(), self.ask("/events")
         for byte in b"GET":
             slow.dataReceived(bytes([byte]))
@@ -247,7 +250,7 @@ class PageTests(SiteCase):
         self.assertEqual((transport.aborted, stream.aborted), (True, False))
 
     def test_foreign_names(self) -> None:
-        """Broken: any web page that somebody opens on this machine reads the names of topics and groups,
+        """If this fails, any web page that somebody opens on this machine reads the names of topics and groups,
         by DNS rebinding."""
         for name, status in {
             "evil.example": 421,
@@ -290,7 +293,7 @@ class PageTests(SiteCase):
             (self.server.stopService, [True, True, True]),
         ):
             step()
-            self.assertEqual([each.aborted for each in clients], aborted)
+            self.assertEqual([client.aborted for client in clients], aborted)
 
 
 class MetricsTests(SiteCase):
@@ -302,27 +305,27 @@ class MetricsTests(SiteCase):
         return {family.name: family for family in text_string_to_metric_families(body)}
 
     def test_all_names_are_there(self) -> None:
-        """Broken: a graph or an alert asks for a metric that exists only once something happened."""
+        """If this fails, a graph or an alert asks for a metric that exists only once something happened."""
         families = self.families()
         self.assertEqual(set(METRICS) - set(families), set())
         self.assertIn("process_resident_memory_bytes", families)
         self.assertEqual(exposed("nebula_produce_records"), ["nebula_produce_records_total"])
 
     def test_the_manual_s_page(self) -> None:
-        """Broken: the manual does not build, or names metrics by other names than Prometheus finds."""
+        """If this fails, the manual does not build, or names metrics by other names than Prometheus finds."""
         families = self.families()
-        named = re.findall(r"^\| `(\w+)` \|", page(), re.M)
+        names = re.findall(r"^\| `(\w+)` \|", page(), re.M)
         self.assertEqual(
-            [name.removesuffix("_total") for name in named if name.removesuffix("_total") in families], [*METRICS]
+            [name.removesuffix("_total") for name in names if name.removesuffix("_total") in families], [*METRICS]
         )
 
     def test_values_and_hostile_labels(self) -> None:
-        """Broken: a topic or group name forges samples of others."""
+        """If this fails, a topic or group name forges samples of others."""
         (sample,) = self.families()["nebula_produce_records"].samples
         self.assertEqual((sample.labels, sample.value), ({"topic": 'a"b\n'}, 7.0))
 
     def test_by_topic(self) -> None:
-        """Broken: a scrape of thousands of partitions is a megabyte, or the sums that replace them are wrong."""
+        """If this fails, a scrape of thousands of partitions is a megabyte, or the sums that replace them are wrong."""
         values = [
             ("nebula_log_bytes", ("my-topic-0",), 5.0),
             ("nebula_log_bytes", ("my-topic-11",), 7.0),
@@ -344,7 +347,7 @@ class MetricsTests(SiteCase):
         self.assertEqual(by_topic(values), summed)
 
     def test_histograms(self) -> None:
-        """Broken: quantiles are computed from buckets that do not add up."""
+        """If this fails, quantiles are computed from buckets that do not add up."""
         samples = self.families()["nebula_fsync_seconds"].samples
         buckets = {s.labels["le"]: s.value for s in samples if s.name.endswith("_bucket")}
         self.assertEqual(buckets["+Inf"], 4)
@@ -360,7 +363,7 @@ class EventTests(SiteCase):
         return [json.loads(line[6:]) for line in lines if line.startswith("data: ")]
 
     def test_past_and_future(self) -> None:
-        """Broken: whoever connects after a fail-over does not see it, or nobody sees the next."""
+        """If this fails, whoever connects after a fail-over does not see it, or nobody sees the next."""
         self.node.events.emit("raft", "elected", group="a-0", from_="n2", to="n1", term=3, offset=7)
         transport = self.ask("/events")
         self.node.events.emit("gossip", "dead", to="n2")
@@ -384,7 +387,7 @@ class EventTests(SiteCase):
         self.assertEqual((second["kind"], second["type"], second["to"]), ("gossip", "dead", "n2"))
 
     def test_kinds_and_the_last_id(self) -> None:
-        """Broken: a console shows everything twice after a lost connection, or more than it asked for."""
+        """If this fails, a console shows everything twice after a lost connection, or more than it asked for."""
         for number in range(6):
             self.node.events.emit("raft" if number % 2 else "group", "t", cause=str(number))
         transport = self.ask("/events?kind=raft", headers="Last-Event-ID: 2\r\n")
@@ -393,7 +396,7 @@ class EventTests(SiteCase):
         self.assertEqual(len(self.events(transport)), 6)
 
     def test_hostile_text(self) -> None:
-        """Broken: a client id with newlines in it forges events,
+        """If this fails, a client id with newlines in it forges events,
         or a long one fills everybody's memory (scenario 80)."""
         self.node.events.emit("group", "rebalance", group="g\ndata: {}\n\n", cause="x" * 32_000)
         (event,) = self.events(self.ask("/events"))
@@ -401,7 +404,7 @@ class EventTests(SiteCase):
         self.assertEqual(len(event["cause"]), 200)
 
     def test_a_slow_reader_is_dropped(self) -> None:
-        """Broken: one reader that does not read costs memory without end."""
+        """If this fails, one reader that does not read costs memory without end."""
         self.patch(events, "MAX_WAITING", limit := 10)
         transport = self.ask("/events")
         (slow,) = self.server.events.streams
@@ -424,7 +427,7 @@ class EventTests(SiteCase):
         self.assertEqual(len(self.node.recent), MAX_RECENT_EVENTS)
 
     def test_streams_are_bounded_and_end(self) -> None:
-        """Broken: consoles that come and go leave their streams behind, or a stop waits for them."""
+        """If this fails, consoles that come and go leave their streams behind, or a stop waits for them."""
         open_ = [self.ask("/events") for _ in range(MAX_STREAMS)]
         self.assertEqual(self.answer("/events")[0], 503)
         open_[0].loseConnection()

@@ -98,13 +98,13 @@ class ApiTestCase(SynchronousTestCase):
         self.node.submit(AddRules((Rule(ALICE, "*", operation, resource, Pattern.LITERAL, name, True),)))
         self.user = ALICE
 
-    def send_batch(self, batch, topic="t", partition=0, version=11, **more):
+    def send_batch(self, batch, topic="t", partition=0, version=11, **overrides):
         data = [{"name": topic, "partition_data": [{"index": partition, "records": batch}]}]
-        return self.send("Produce", version, **{"acks": -1, "timeout_ms": 1000, "topic_data": data, **more})
+        return self.send("Produce", version, **{"acks": -1, "timeout_ms": 1000, "topic_data": data, **overrides})
 
     def produce(self, *timestamps, topic="t", partition=0):
         """Write one batch, with a record for each timestamp."""
-        batch = build_batch([(b"k", b"v", (), each) for each in timestamps])
+        batch = build_batch([(b"k", b"v", (), timestamp) for timestamp in timestamps])
         self.assert_ok(self.wait(self.send_batch(batch, topic, partition)))
 
     def add_nodes(self):

@@ -32,13 +32,13 @@ class ShareGroupTestCase(SynchronousTestCase):
     def config(self, name: str, value: str) -> None:
         edit = {"name": name, "config_operation": 0, "value": value}
         resource = {"resource_type": 32, "resource_name": "g", "configs": [edit]}
-        answer = self.ask("IncrementalAlterConfigs", 1, {"resources": [resource], "validate_only": False})
-        self.assertEqual(answer["responses"][0]["error_code"], 0, answer)
+        response = self.ask("IncrementalAlterConfigs", 1, {"resources": [resource], "validate_only": False})
+        self.assertEqual(response["responses"][0]["error_code"], 0, response)
 
     def begin(self, call: str, version: int, body: dict[str, Any]) -> Deferred[Any]:
-        done = maybeDeferred(self.node.ask, call, version, body)
+        deferred = maybeDeferred(self.node.ask, call, version, body)
         self.node.run()
-        return done
+        return deferred
 
     def ask(self, call: str, version: int, body: dict[str, Any]) -> Any:
         done = self.begin(call, version, body)
@@ -64,7 +64,9 @@ class ShareGroupTestCase(SynchronousTestCase):
         }
         return self.ask("ShareGroupHeartbeat", 1, body)
 
-    def request(self, member: str, epoch: int, *answers: tuple[int, int, list[int]], **more: Any) -> dict[str, Any]:
+    def request(
+        self, member: str, epoch: int, *answers: tuple[int, int, list[int]], **overrides: Any
+    ) -> dict[str, Any]:
         batches = [
             {"first_offset": low, "last_offset": high, "acknowledge_types": kinds} for low, high, kinds in answers
         ]
@@ -73,22 +75,22 @@ class ShareGroupTestCase(SynchronousTestCase):
             "group_id": "g", "member_id": member, "share_session_epoch": epoch, "max_wait_ms": 500, "min_bytes": 1,
             "max_bytes": 1 << 20, "max_records": 500, "batch_size": 500, "share_acquire_mode": 0, "is_renew_ack": False,
             "topics": [{"topic_id": self.topic_id, "partitions": [part]}] if answers or epoch == 0 else [],
-            "forgotten_topics_data": [], **more,
+            "forgotten_topics_data": [], **overrides,
         }  # fmt: skip
 
-    def fetch(self, member: str, epoch: int, *answers: tuple[int, int, list[int]], **more: Any) -> Any:
-        return self.ask("ShareFetch", 2, self.request(member, epoch, *answers, **more))
+    def fetch(self, member: str, epoch: int, *answers: tuple[int, int, list[int]], **options: Any) -> Any:
+        return self.ask("ShareFetch", 2, self.request(member, epoch, *answers, **options))
 
-    def acknowledge(self, member: str, epoch: int, *answers: tuple[int, int, list[int]], **more: Any) -> Any:
-        body = self.request(member, epoch, *answers, **more)
-        answer = self.ask("ShareAcknowledge", 2, body)
-        rows = [row["error_code"] for topic in answer["responses"] for row in topic["partitions"]]
-        return answer["error_code"] or rows
+    def acknowledge(self, member: str, epoch: int, *answers: tuple[int, int, list[int]], **options: Any) -> Any:
+        body = self.request(member, epoch, *answers, **options)
+        response = self.ask("ShareAcknowledge", 2, body)
+        rows = [row["error_code"] for topic in response["responses"] for row in topic["partitions"]]
+        return response["error_code"] or rows
 
     def got(self, answer: Any) -> list[tuple[str, int]]:
         """The records that the answer gives its member, with their delivery counts."""
         self.assertEqual(answer["error_code"], 0, answer)
-        found = []
+        rows = []
         for row in (row for topic in answer["responses"] for row in topic["partitions"]):
             self.assertEqual(row["error_code"], 0, answer)
             counts = {
@@ -97,17 +99,19 @@ class ShareGroupTestCase(SynchronousTestCase):
                 for offset in range(acquired["first_offset"], acquired["last_offset"] + 1)
             }
             for chunk in row["records"] or ():
-                for at, _header in walk(chunk):
-                    found += [
-                        (bytes(r.value).decode(), counts[r.offset])
-                        for r in read_records(chunk, at)
-                        if r.offset in counts
+                for position, _header in walk(chunk):
+                    rows += [
+                        (bytes(record.value).decode(), counts[record.offset])
+                        for record in read_records(chunk, position)
+                        if record.offset in counts
                     ]
-        return found
+        return rows
 
     def offsets(self, *topics: str) -> Any:
-        asked = [{"topic_name": name, "partitions": [0]} for name in topics] or None
-        (row,) = self.ask("DescribeShareGroupOffsets", 1, {"groups": [{"group_id": "g", "topics": asked}]})["groups"]
+        topic_rows = [{"topic_name": name, "partitions": [0]} for name in topics] or None
+        (row,) = self.ask("DescribeShareGroupOffsets", 1, {"groups": [{"group_id": "g", "topics": topic_rows}]})[
+            "groups"
+        ]
         return row["error_code"] or [
             (topic["topic_name"], part["start_offset"], part["lag"])
             for topic in row["topics"]

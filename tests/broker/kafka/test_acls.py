@@ -36,13 +36,15 @@ class AclTests(SynchronousTestCase):
         return [(row["error_code"], row["error_message"]) for row in results]
 
     def test_added_listed_removed(self) -> None:
-        """Broken: kafka-acls lists other rules than it was given, or removes others than it says."""
+        """If this fails, kafka-acls lists other rules than it was given, or removes others than it says."""
         other = GOOD | {"host": "::FFFF:10.0.0.7", "operation": Operation.ALL}
         mapped = {**ALL, "host_filter": "::ffff:10.0.0.7"}
         self.assertEqual(self.create(GOOD, other, GOOD), [(0, None)] * 3)
-        (told,) = self.node.answered("DescribeAcls", 3, ALL, ADMIN)["resources"]
-        self.assertEqual((told["resource_type"], told["resource_name"], told["pattern_type"]), (2, "ord", 4))
-        self.assertEqual([(acl["host"], acl["operation"]) for acl in told["acls"]], [("*", 3), ("10.0.0.7", 2)])
+        (resource,) = self.node.answered("DescribeAcls", 3, ALL, ADMIN)["resources"]
+        self.assertEqual(
+            (resource["resource_type"], resource["resource_name"], resource["pattern_type"]), (2, "ord", 4)
+        )
+        self.assertEqual([(acl["host"], acl["operation"]) for acl in resource["acls"]], [("*", 3), ("10.0.0.7", 2)])
         self.assertEqual(len(self.node.answered("DescribeAcls", 3, mapped, ADMIN)["resources"]), 1)
         filters = [ALL | {"operation": Operation.READ}, ALL | {"principal_filter": "User:bob"}]
         first, second = self.node.answered("DeleteAcls", 3, {"filters": filters}, ADMIN)["filter_results"]
@@ -57,18 +59,18 @@ class AclTests(SynchronousTestCase):
         ((rule,),) = (row["acls"] for row in self.node.answered("DescribeAcls", 3, ALL, ADMIN)["resources"])
         self.assertEqual(rule["principal"], "Group:ops")
         for name in ("User:ops", "User:Group:ops"):
-            who = Requester(name, "10.0.0.1")
+            requester = Requester(name, "10.0.0.1")
             self.assertFalse(
-                self.node.cluster.state.access.acls.verdict(who, Operation.READ, Resource.TOPIC, "ord").allowed
+                self.node.cluster.state.access.acls.verdict(requester, Operation.READ, Resource.TOPIC, "ord").allowed
             )
-        wanted = [ALL | {"principal_filter": "Group:ops"}]
-        (gone,) = self.node.answered("DeleteAcls", 3, {"filters": wanted}, ADMIN)["filter_results"]
+        filters = [ALL | {"principal_filter": "Group:ops"}]
+        (gone,) = self.node.answered("DeleteAcls", 3, {"filters": filters}, ADMIN)["filter_results"]
         self.assertEqual(len(gone["matching_acls"]), 1)
 
     def test_rules_that_cannot_be(self) -> None:
-        """Broken: a rule is taken that never fits, so that somebody who should be kept out gets in;
-        or it spoils the others."""
-        for change, said in (
+        """If this failed, a rule that can never match would be accepted and admit a user who should be denied, or it
+        would affect other rules."""
+        for change, message in (
             ({"host": "db.example"}, "IP address"),
             ({"principal": "alice"}, "User:alice"),
             ({"principal": "Group:"}, "User:alice"),
@@ -81,30 +83,30 @@ class AclTests(SynchronousTestCase):
         ):
             (bad, good) = self.create(GOOD | change, GOOD)
             self.assertEqual((bad[0], good[0]), (errors.INVALID_REQUEST, 0), change)
-            self.assertIn(said, bad[1])
+            self.assertIn(message, bad[1])
         self.assertEqual(len(self.node.cluster.state.access.acls.rules), 1)
 
     def test_a_filter_that_is_not_understood(self) -> None:
-        """Broken: a newer tool's filter removes more than was meant."""
+        """If this fails, a newer tool's filter removes more than was meant."""
         self.create(GOOD)
-        told = self.node.answered("DeleteAcls", 3, {"filters": [ALL, ALL | {"operation": 99}]}, ADMIN)
-        self.assertEqual([row["error_code"] for row in told["filter_results"]], [errors.INVALID_REQUEST] * 2)
+        response = self.node.answered("DeleteAcls", 3, {"filters": [ALL, ALL | {"operation": 99}]}, ADMIN)
+        self.assertEqual([row["error_code"] for row in response["filter_results"]], [errors.INVALID_REQUEST] * 2)
         self.assertEqual(len(self.node.cluster.state.access.acls.rules), 1)
 
     def test_newer_kinds(self) -> None:
-        """Broken: an old client stops at a rule about users."""
+        """If this fails, an old client stops at a rule about users."""
         rule = Rule("User:a", "*", Operation.CREATE_TOKENS, Resource.USER, Pattern.LITERAL, "User:b", True)
         self.create(GOOD | {"resource_type": rule.resource, "operation": rule.operation, "resource_name": rule.name})
         self.assertEqual(len(self.node.answered("DescribeAcls", 3, ALL, ADMIN)["resources"]), 1)
         self.assertEqual(self.node.answered("DescribeAcls", 2, ALL, ADMIN)["resources"], [])
 
     def test_an_open_cluster(self) -> None:
-        """Broken: somebody adds rules to a cluster that asks nobody for rights, and believes that it is safe."""
+        """If this fails, a user adds rules to a cluster that asks nobody for rights, and believes that it is safe."""
         node = ManualBroker()
         for call, body, rows in (
             ("CreateAcls", {"creations": [GOOD]}, "results"),
             ("DeleteAcls", {"filters": [ALL]}, "filter_results"),
         ):
-            answer = node.ask(call, 3, body)
+            response = node.ask(call, 3, body)
             node.run()
-            self.assertEqual(self.successResultOf(answer)[rows][0]["error_code"], errors.SECURITY_DISABLED)
+            self.assertEqual(self.successResultOf(response)[rows][0]["error_code"], errors.SECURITY_DISABLED)

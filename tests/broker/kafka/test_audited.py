@@ -1,4 +1,4 @@
-"""Changes that clients make are told to the audit log."""
+"""The audit log records the changes that clients make."""
 
 from __future__ import annotations
 
@@ -15,22 +15,22 @@ TIER = "quick"
 
 
 class ChangeTests(SynchronousTestCase):
-    """Calls, and what the audit log says of them."""
+    """Requests and their entries in the audit log."""
 
     def test_changes(self) -> None:
-        """Broken: a topic was deleted and nobody can say by whom; or the values of configs are in the log."""
+        """If this fails, a topic was deleted and nobody can say by whom; or the values of configs are in the log."""
         path = Path(self.mktemp())
         node = ManualBroker(audit_log=str(path))
         topic = {"name": "orders", "num_partitions": 1, "replication_factor": 1, "assignments": [], "configs": []}
         edit = {"name": "retention.ms", "config_operation": 0, "value": "777777"}
         resource = {"resource_type": 2, "resource_name": "orders", "configs": [edit]}
-        asked = (
+        requests = (
             ("CreateTopics", 5, {"topics": [topic], "timeout_ms": 1000, "validate_only": True}),
             ("CreateTopics", 5, {"topics": [topic], "timeout_ms": 1000, "validate_only": False}),
             ("IncrementalAlterConfigs", 1, {"resources": [resource], "validate_only": False}),
             ("DeleteTopics", 5, {"topic_names": ["orders", "bills"], "timeout_ms": 1000}),
         )
-        for call, version, body in asked:
+        for call, version, body in requests:
             node.ask(call, version, body)
             node.run()
             node.step_on(2.0)
@@ -45,6 +45,6 @@ class ChangeTests(SynchronousTestCase):
         self.assertNotIn("777777", path.read_text())
 
     def test_all_changes(self) -> None:
-        """Broken: a call that changes the cluster leaves no trace."""
+        """If this fails, a call that changes the cluster leaves no trace."""
         changing = [call for call in CALLS.values() if call.catch_up is CatchUp.TO_CHANGE]
         self.assertEqual([call.kafka_name for call in changing if isinstance(call.changes, Unaudited)], [])

@@ -1,4 +1,4 @@
-"""The gate: what each call needs, and what is answered to whom may not."""
+"""Authorization: the permissions that each API needs, and the responses to clients without them."""
 
 from __future__ import annotations
 
@@ -43,10 +43,12 @@ SAID = {"acks": -1, "session_epoch": -1, "replica_id": -1, "replica_state": None
 """What a request has in these fields. Others have 1 or "orders"."""
 
 
-def allow(*operations: Operation, name: str = "orders", kind: Resource = Resource.TOPIC, **more: Any) -> AddRules:
+def allow(*operations: Operation, name: str = "orders", kind: Resource = Resource.TOPIC, **options: Any) -> AddRules:
     """Rules for alice."""
-    pattern = more.get("pattern", Pattern.LITERAL)
-    return AddRules(tuple(Rule(ALICE, "*", each, kind, pattern, name, more.get("allow", True)) for each in operations))
+    pattern = options.get("pattern", Pattern.LITERAL)
+    return AddRules(
+        tuple(Rule(ALICE, "*", operation, kind, pattern, name, options.get("allow", True)) for operation in operations)
+    )
 
 
 def sample(fields: list[Field], version: int, name: str, topic_id: bytes) -> dict[str, Any]:
@@ -62,8 +64,8 @@ def sample(fields: list[Field], version: int, name: str, topic_id: bytes) -> dic
         texts = {"string": name, "uuid": topic_id, "bytes": b"", "records": b"", "bool": False}
         return texts.get(field.type, 1)
 
-    made = {field.name: value(field) for field in fields if field.present(version) and field.tag is None}
-    return {**made, "topic_id": bytes(16)} if "name" in made and "topic_id" in made else made
+    values = {field.name: value(field) for field in fields if field.present(version) and field.tag is None}
+    return {**values, "topic_id": bytes(16)} if "name" in values and "topic_id" in values else values
 
 
 def codes(answer: Any) -> Iterator[int]:
@@ -92,22 +94,22 @@ class GuardedNode(ManualBroker):
 
     def answered(self, call: str, version: int, body: dict[str, Any], principal: str = ALICE) -> Any:
         """The answer as a client reads it."""
-        answer = self.ask(call, version, body, principal)
-        if isinstance(answer, Deferred):
+        response = self.ask(call, version, body, principal)
+        if isinstance(response, Deferred):
             for _ in range(50):
-                if answer.called:
+                if response.called:
                     break
                 self.step_on()
-            answer = answer.result
-        if isinstance(answer, Failure):
-            answer.raiseException()
+            response = response.result
+        if isinstance(response, Failure):
+            response.raiseException()
         number = wire.NUMBERS[call]
-        raw = b"".join(map(bytes, wire.encode_response(number, version, 1, answer)))
+        raw = b"".join(map(bytes, wire.encode_response(number, version, 1, response)))
         return wire.decode_response(number, version, memoryview(raw)[4:])[1]
 
 
 class StrangerTests(SynchronousTestCase):
-    """Somebody who logged in and has no rights."""
+    """An authenticated user without permissions."""
 
     def setUp(self) -> None:
         self.node = GuardedNode()
@@ -118,8 +120,8 @@ class StrangerTests(SynchronousTestCase):
 
     @in_tier("gate")
     def test_every_call_of_every_version(self) -> None:
-        """Broken: a call carries out or tells something for somebody without rights (CVE-2023-50976),
-        or its refusal cannot be read."""
+        """If this fails, a call carries out or tells something for a user without rights (CVE-2023-50976), or its
+        refusal cannot be read."""
         self.assert_all_refused(slice(None))
 
     def test_every_api_in_its_newest_version(self) -> None:
@@ -131,16 +133,16 @@ class StrangerTests(SynchronousTestCase):
         for number, call in CALLS.items():
             low, high = wire.SERVED[number]
             for version in range(LOWEST.get(number, low), high + 1)[versions] if call.needs else ():
-                answer, place = self.ask(number, version, "orders"), (call.kafka_name, version)
+                response, case = self.ask(number, version, "orders"), (call.kafka_name, version)
                 silent = any(call.kafka_name == name and version <= last for name, last in SILENT)
-                self.assertEqual(bool({*codes(answer)} - {0}), not silent, place)
-                self.assertLessEqual({*codes(answer)}, REFUSED | {0}, place)
-                hidden = plain(answer).replace("orders", "nobody")
-                self.assertEqual(plain(self.ask(number, version, "nobody")), hidden, place)
+                self.assertEqual(bool({*codes(response)} - {0}), not silent, case)
+                self.assertLessEqual({*codes(response)}, REFUSED | {0}, case)
+                hidden = plain(response).replace("orders", "nobody")
+                self.assertEqual(plain(self.ask(number, version, "nobody")), hidden, case)
         self.assertEqual(self.node.cluster.state.encode(), before)
 
     def test_an_id(self) -> None:
-        """Broken: whoever knows a topic's id learns its name."""
+        """If this fails, whoever knows a topic's id learns its name."""
         known = {"name": None, "topic_id": self.node.topic_id}
         for call, version, body, rows in (
             ("Metadata", 12, {"topics": [known]}, "topics"),
@@ -150,16 +152,17 @@ class StrangerTests(SynchronousTestCase):
             self.assertEqual((row["error_code"], row["name"], row["topic_id"]), (29, None, self.node.topic_id), call)
 
     def test_no_answer(self) -> None:
-        """Broken: a producer that expects no answers gets one, and takes it for the answer to its next request."""
+        """If this fails, a producer that expects no answers gets one,
+        and takes it for the answer to its next request."""
         body = {"acks": 0, "timeout_ms": 1, "topic_data": [{"name": "orders", "partition_data": []}]}
         self.assertRaises(CloseConnection, self.node.ask, "Produce", 9, body, ALICE)
 
     def test_an_open_cluster_asks_for_no_rights(self) -> None:
-        """Broken: a cluster without logins refuses its clients."""
+        """If this fails, a cluster without logins refuses its clients."""
         node = ManualBroker()
         node.create("orders")
-        asked = {"name": "orders", "partitions": []}
-        self.assertEqual(self.successResultOf(node.ask("ListOffsets", 1, {"topics": [asked]}))["topics"], [asked])
+        topic = {"name": "orders", "partitions": []}
+        self.assertEqual(self.successResultOf(node.ask("ListOffsets", 1, {"topics": [topic]}))["topics"], [topic])
 
 
 class PartTests(SynchronousTestCase):
@@ -172,18 +175,18 @@ class PartTests(SynchronousTestCase):
         return {row[name]: row.get("error_code", 0) for row in self.node.answered(call, version, body)[rows]}
 
     def test_parts_of_a_request(self) -> None:
-        """Broken: one topic that is refused spoils the request for all others."""
+        """If this fails, one topic that is refused spoils the request for all others."""
         self.node.submit(allow(DELETE, name="ord", pattern=Pattern.PREFIXED))
         body = {"topic_names": ["orders", "secrets", "nothing"], "timeout_ms": 1000}
         self.assertEqual(self.names("DeleteTopics", 5, body, "responses"), {"orders": 0, "secrets": 29, "nothing": 29})
         self.assertEqual(self.node.cluster.state.topics.topics.keys(), {"secrets"})
 
     def test_all_topics(self) -> None:
-        """Broken: a list of all topics has those that the caller may not see."""
+        """If this fails, a list of all topics has those that the caller may not see."""
         self.node.submit(allow(READ), allow(Operation.ALTER_CONFIGS, name="secrets"))
         self.assertEqual(self.names("Metadata", 9, {"topics": None}, "topics"), {"orders": 0})
-        asked = {"topics": [], "response_partition_limit": 100, "cursor": None}
-        self.assertEqual(self.names("DescribeTopicPartitions", 0, asked, "topics"), {"orders": 0})
+        body = {"topics": [], "response_partition_limit": 100, "cursor": None}
+        self.assertEqual(self.names("DescribeTopicPartitions", 0, body, "topics"), {"orders": 0})
         both = {"topics": [{"name": "secrets"}, {"name": "orders"}]}
         self.assertEqual(self.names("Metadata", 9, both, "topics"), {"orders": 0, "secrets": 29})
         self.assertEqual(
@@ -191,10 +194,10 @@ class PartTests(SynchronousTestCase):
         )
 
     def test_authorized_operations(self) -> None:
-        """Broken: a client is told that it may do what is refused,
+        """If this fails, a client is told that it may do what is refused,
         or another client's rights from the rows that are kept."""
         self.node.submit(allow(READ))
-        asked = {
+        requests = {
             "topics": None,
             "include_topic_authorized_operations": True,
             "include_cluster_authorized_operations": True,
@@ -204,30 +207,31 @@ class PartTests(SynchronousTestCase):
             ("User:admin", 0xDF8, 0x1FA0),
             (ALICE, 264, 0),
         ):
-            answer = self.node.answered("Metadata", 10, asked, principal)
-            self.assertEqual(answer["topics"][0]["topic_authorized_operations"], topic)
-            self.assertEqual(answer["cluster_authorized_operations"], cluster)
+            response = self.node.answered("Metadata", 10, requests, principal)
+            self.assertEqual(response["topics"][0]["topic_authorized_operations"], topic)
+            self.assertEqual(response["cluster_authorized_operations"], cluster)
 
     def test_configs(self) -> None:
-        """Broken: who may change a topic's configs changes the broker's."""
+        """If this fails, a user who may change a topic's configs changes the broker's."""
         self.node.submit(allow(Operation.ALTER_CONFIGS))
-        asked = [
+        resources = [
             {"resource_type": kind, "resource_name": name, "configs": []} for kind, name in ((2, "orders"), (4, "1"))
         ]
         answer = self.names(
-            "IncrementalAlterConfigs", 1, {"resources": asked, "validate_only": False}, "responses", "resource_name"
+            "IncrementalAlterConfigs", 1, {"resources": resources, "validate_only": False}, "responses", "resource_name"
         )
         self.assertEqual(answer, {"orders": 0, "1": 31})
 
     def test_idempotent_producers(self) -> None:
-        """Broken: Java's producer, which is idempotent, needs a right to the cluster; or anybody takes producer ids."""
+        """If this fails, Java's producer, which is idempotent, needs a right to the cluster;
+        or anybody takes producer ids."""
         body = {"transactional_id": None, "transaction_timeout_ms": 1}
         self.assertEqual(self.node.answered("InitProducerId", 4, body)["error_code"], 31)
         self.node.submit(allow(WRITE))
         self.assertEqual(self.node.answered("InitProducerId", 4, body)["error_code"], 0)
 
     def test_topics_are_made_on_purpose(self) -> None:
-        """Broken: a misspelt name becomes a topic in a cluster that asks for rights."""
+        """If this fails, a misspelt name becomes a topic in a cluster that asks for rights."""
         body = {"topics": [{"name": "ordres"}], "allow_auto_topic_creation": True}
         self.node.submit(allow(DESCRIBE, CREATE, name="*"))
         self.assertEqual(self.names("Metadata", 9, body, "topics"), {"ordres": 3})
@@ -245,27 +249,34 @@ class FetchTests(SynchronousTestCase):
         self.node = GuardedNode()
         self.node.submit(allow(READ))
 
-    def body(self, **more: Any) -> dict[str, Any]:
+    def body(self, **overrides: Any) -> dict[str, Any]:
         part = {"partition": 0, "fetch_offset": 0, "partition_max_bytes": 1000}
         topics = [{"topic": "orders", "partitions": [part]}]
-        return {"max_wait_ms": 0, "min_bytes": 1, "max_bytes": 1000, "isolation_level": 0, "topics": topics, **more}
+        return {
+            "max_wait_ms": 0,
+            "min_bytes": 1,
+            "max_bytes": 1000,
+            "isolation_level": 0,
+            "topics": topics,
+            **overrides,
+        }
 
     def test_a_session_belongs_to_who_began_it(self) -> None:
-        """Broken: whoever guesses a session's number, and names no topic, is given its records."""
-        began = self.node.answered("Fetch", 11, self.body(session_id=0, session_epoch=0))
-        goes_on = self.body(session_id=began["session_id"], session_epoch=1, topics=[])
+        """If this fails, whoever guesses a session's number, and names no topic, is given its records."""
+        first_response = self.node.answered("Fetch", 11, self.body(session_id=0, session_epoch=0))
+        goes_on = self.body(session_id=first_response["session_id"], session_epoch=1, topics=[])
         self.assertEqual(self.node.answered("Fetch", 11, goes_on, "User:bob")["error_code"], 70)
-        ended = self.body(session_id=began["session_id"], session_epoch=-1, topics=[])
+        ended = self.body(session_id=first_response["session_id"], session_epoch=-1, topics=[])
         self.node.answered("Fetch", 11, ended, "User:bob")
         self.assertEqual(self.node.answered("Fetch", 11, goes_on)["error_code"], 0)
 
-    def test_a_right_that_is_taken_away(self) -> None:
-        """Broken: somebody reads on in a session that was begun, or by a request that waited,
+    def test_a_revoked_permission(self) -> None:
+        """If this fails, a user reads on in a session that was begun, or by a request that waited,
         after losing the right."""
-        began = self.node.answered("Fetch", 11, self.body(session_id=0, session_epoch=0))
+        first_response = self.node.answered("Fetch", 11, self.body(session_id=0, session_epoch=0))
         waits = self.node.ask("Fetch", 11, self.body(max_wait_ms=5000, session_epoch=-1), ALICE)
         self.node.submit(RemoveRules((Filter(),)))
-        goes_on = self.body(session_id=began["session_id"], session_epoch=1, topics=[])
+        goes_on = self.body(session_id=first_response["session_id"], session_epoch=1, topics=[])
         self.assertEqual({*codes(self.node.answered("Fetch", 11, goes_on))}, {0, 29})
         replica = self.node.replicas.by_name[TopicPartition("orders", 0)]
         batch = build_batch([(None, b"new", (), 1000)])
@@ -278,7 +289,7 @@ class PageTests(SynchronousTestCase):
     """The manual."""
 
     def test_page_is_the_code_s(self) -> None:
-        """Broken: the manual tells other rights than the code asks for: generate the page again."""
+        """If this fails, the manual tells other rights than the code asks for: generate the page again."""
         self.assertEqual(PAGE.read_text(), acls_page())
 
 
@@ -299,18 +310,19 @@ class PublishTests(SynchronousTestCase):
         return {*codes(wire.decode_response(Api.Produce, 9, memoryview(self.client.answers.pop()))[1])}
 
     def test_judged_again_when_a_rule_changes(self) -> None:
-        """Broken: who lost the right to write a topic goes on writing it for as long as the connection lasts."""
+        """If this fails, a user who lost the right to write a topic keeps writing it for as long as the connection
+        lasts."""
         self.assertEqual(self.publish(), {errors.TOPIC_AUTHORIZATION_FAILED})
         self.node.submit(allow(WRITE))
         self.assertEqual(self.publish(), {0})
-        asked = []
-        self.patch(self.node.broker.authorizer, "may", lambda *args: asked.append(args))
-        self.assertEqual((self.publish(), asked), ({0}, []))
+        checks = []
+        self.patch(self.node.broker.authorizer, "may", lambda *args: checks.append(args))
+        self.assertEqual((self.publish(), checks), ({0}, []))
         self.node.submit(RemoveRules((Filter(),)))
         self.assertEqual(self.publish(), {errors.TOPIC_AUTHORIZATION_FAILED})
 
     def test_the_cluster_s_own_topics(self) -> None:
-        """Broken: once somebody has changed the configs of the groups' topic,
+        """If this fails, once somebody has changed the configs of the groups' topic,
         others commit offsets for groups by publishing to it."""
         self.node.create("__consumer_offsets", cleanup_policy="delete")
         self.node.submit(allow(WRITE, name="*"))

@@ -46,7 +46,7 @@ class AuthorizerTests(SynchronousTestCase):
         self.assertEqual(self.authorizer.somewhere(self.alice, WRITE, TOPIC), may)
         return may, self.judged
 
-    def test_what_is_forgotten(self) -> None:
+    def test_cache_invalidation(self) -> None:
         """If this failed, each new user and each password would cost all clients their remembered rights;
         or a right would stay."""
         self.assertEqual(self.asked(), (False, 2))

@@ -46,11 +46,11 @@ class BacklogTests(SynchronousTestCase):
         for client in (self.leader.client, self.other):
             client.transport = Transport()
 
-    def publish(self, client: ManualClient, first: int, count: int, size: int = RECORD_BYTES, **more: int) -> None:
+    def publish(self, client: ManualClient, first: int, count: int, size: int = RECORD_BYTES, **options: int) -> None:
         """Send numbered batches in one read."""
         self.leader.client, before = client, self.leader.client
         for number in range(first, first + count):
-            self.leader.publish(bytes(batch(b"%06d" % number + bytes(size))), **more)
+            self.leader.publish(bytes(batch(b"%06d" % number + bytes(size))), **options)
         self.leader.client = before
         self.leader.run()
 
@@ -115,7 +115,7 @@ class BacklogTests(SynchronousTestCase):
         for _ in range(4):
             self.leader.acknowledge()
         topics = wire.decode_response(Api.Produce, 7, memoryview(self.other.answers[0]))[1]["responses"]
-        rows = [[(row["error_code"], row["base_offset"]) for row in each["partition_responses"]] for each in topics]
+        rows = [[(row["error_code"], row["base_offset"]) for row in topic["partition_responses"]] for topic in topics]
         self.assertEqual(rows, [[(0, 0), (0, 1), (0, 2)], [(errors.UNKNOWN_TOPIC_OR_PARTITION, -1)]])
         self.assertEqual(self.stored(), [0, 1, 2, 3])
 
@@ -158,7 +158,7 @@ class BacklogTests(SynchronousTestCase):
         for _ in range(10):
             self.leader.run()
             self.leader.acknowledge()
-        self.assertEqual([self.successResultOf(each)["offset"] for each in pending], [60, *range(1, 60)])
+        self.assertEqual([self.successResultOf(deferred)["offset"] for deferred in pending], [60, *range(1, 60)])
         self.assertEqual((self.stored(), self.budget.uncommitted), (list(range(61)), 0))
 
     def test_others_go_on(self) -> None:
@@ -192,7 +192,7 @@ class BacklogTests(SynchronousTestCase):
             self.leader.run()
 
     def test_no_majority_writes(self) -> None:
-        """If this failed, a partition whose followers write nothing would grow quickly, or keep memory for ever."""
+        """If this failed, a partition whose followers write nothing would grow quickly, or keep memory indefinitely."""
         self.publish(self.leader.client, 0, 11)
         self.pass_time(MAX_BEHIND_STALLED_S - 1)
         self.assertEqual(self.leader.replica.end.offset, 10)
@@ -209,7 +209,7 @@ class BacklogTests(SynchronousTestCase):
         self.assertEqual((self.codes(self.other), self.stored()), ([0, 0], list(range(12))))
 
     def test_a_client_that_went_is_not_waited_for(self) -> None:
-        """If this failed, what nobody waits for would take the room of others, and memory."""
+        """If this failed, the requests of a disconnected client would keep their buffer space and memory."""
         self.publish(self.leader.client, 0, 20)
         self.publish(self.other, 100, 1, size=20_000)
         taken = self.leader.replica.raft.end().offset
@@ -239,9 +239,9 @@ class FastPathBudgetTests(SocketCase):
         self.heavy, self.light = self.connect(2)
         self.budget, self.start = self.leader.server.budget, self.leader.replica.end.offset
 
-    def send_burst(self, **more):
+    def send_burst(self, **options):
         for _ in range(13):
-            self.heavy.socket.sendall(self.heavy.request(RECORD_BYTES, **more))
+            self.heavy.socket.sendall(self.heavy.request(RECORD_BYTES, **options))
             self.turn(4)
         self.leader.run()
         self.assertEqual((self.appended, self.budget.waiting), (10, 1))
@@ -284,7 +284,7 @@ class FastPathBudgetTests(SocketCase):
         self.assertEqual((self.heavy.answers(), self.heavy.codes), (self.heavy.asked, [0] * 13))
 
     def test_requests_without_responses(self):
-        """If this failed, acks=0 would bypass the budget, or use it up for ever."""
+        """If this failed, acks=0 would bypass the budget, or use it up indefinitely."""
         self.send_burst(acks=0)
         self.finish()
         self.heavy.socket.send(self.heavy.request(acks=0))

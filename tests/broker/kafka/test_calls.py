@@ -27,9 +27,9 @@ TIER = "quick"
 
 
 class TableTests(SynchronousTestCase):
-    """What is advertised, decoded and answered."""
+    """The APIs that are advertised, decoded and served."""
 
-    def test_what_is_advertised_is_answered(self) -> None:
+    def test_advertised_apis_are_served(self) -> None:
         """If this failed, clients would be told of a call that closes their connection, or not of one that is there."""
         self.assertEqual({number: call.versions for number, call in CALLS.items()}, wire.SERVED)
 
@@ -43,13 +43,15 @@ class TableTests(SynchronousTestCase):
         """If this failed, rows would pass the gate unjudged,
         or an answer would lack all but those of the first slice."""
         for number, call in CALLS.items():
-            asked = {field.name: field for field in wire.SCHEMAS["request", number].fields if field.type.endswith("[]")}
+            list_fields = {
+                field.name: field for field in wire.SCHEMAS["request", number].fields if field.type.endswith("[]")
+            }
             answered = {field.name for field in wire.SCHEMAS["response", number].fields if field.type == "[]"}
-            self.assertLessEqual(set(call.rows.asked), set(asked), call.kafka_name)
+            self.assertLessEqual(set(call.rows.asked), set(list_fields), call.kafka_name)
             self.assertIn(call.rows.answered, answered | {""}, call.kafka_name)
             if any(isinstance(right, EachRow) for right in call.needs):
                 self.assertTrue(call.rows.asked and call.rows.named, call.kafka_name)
-                for inner in (asked[name].fields for name in call.rows.asked if asked[name].type == "[]"):
+                for inner in (list_fields[name].fields for name in call.rows.asked if list_fields[name].type == "[]"):
                     self.assertIn(call.rows.named[0], [field.name for field in inner], call.kafka_name)
             if not isinstance(call.changes, Unaudited):
                 self.assertTrue(iscoroutinefunction(call.method), call.kafka_name)
@@ -106,12 +108,12 @@ class AnswerTests(SynchronousTestCase):
         self.assertEqual(self.update({"share.version": 1, "metadata.version": 30}), 0)
         for version, down in ((0, {"allow_downgrade": True}), (2, {"upgrade_type": 2}), (2, {"upgrade_type": 3})):
             rows = [{"feature": "share.version", "max_version_level": 1, **down}]
-            answer = self.ask("UpdateFeatures", version, {"feature_updates": rows})
-            self.assertEqual(answer["error_code"], errors.INVALID_UPDATE_VERSION)
+            response = self.ask("UpdateFeatures", version, {"feature_updates": rows})
+            self.assertEqual(response["error_code"], errors.INVALID_UPDATE_VERSION)
 
     def test_a_misrouted_client(self) -> None:
-        """If this failed, a client would go on with another cluster or node that has taken over an
-        address (KIP-1242)."""
+        """If this failed, a client would continue with another cluster or node that has taken over an address
+        (KIP-1242)."""
         described = self.ask("DescribeCluster", 1, {"include_cluster_authorized_operations": False})
         cluster, node = described["cluster_id"], self.node.cluster.my_id
         for cluster_id, node_id, code in (
@@ -122,8 +124,10 @@ class AnswerTests(SynchronousTestCase):
             (cluster, -1, errors.INVALID_REQUEST),
             (None, node, errors.INVALID_REQUEST),
         ):
-            answer = self.api_versions(cluster_id=cluster_id, node_id=node_id)
-            self.assertEqual((answer["error_code"], bool(answer["api_keys"])), (code, not code), (cluster_id, node_id))
+            response = self.api_versions(cluster_id=cluster_id, node_id=node_id)
+            self.assertEqual(
+                (response["error_code"], bool(response["api_keys"])), (code, not code), (cluster_id, node_id)
+            )
 
     def test_a_node_that_does_not_know_its_id(self) -> None:
         """If this failed, a node that is still reading the controller's log would make clients drop all
@@ -135,8 +139,8 @@ class AnswerTests(SynchronousTestCase):
 
     def test_an_empty_list_of_configs(self) -> None:
         """If this failed, a client that has no null for its list would see a topic without configs."""
-        asked = {"resources": [{"resource_type": 2, "resource_name": "t", "configuration_keys": []}]}
-        self.assertEqual(len(self.ask("DescribeConfigs", 4, asked)["results"][0]["configs"]), len(DEFINITIONS))
+        body = {"resources": [{"resource_type": 2, "resource_name": "t", "configuration_keys": []}]}
+        self.assertEqual(len(self.ask("DescribeConfigs", 4, body)["results"][0]["configs"]), len(DEFINITIONS))
 
     def test_configs_that_come_with_the_fourth_level(self) -> None:
         """If this failed, topics of Kafka could not be copied,
@@ -170,9 +174,9 @@ class AnswerTests(SynchronousTestCase):
         self.node.meet("n2")
         self.node.create("both", replicas=("n2", "n1"))
         self.node.create("other", replicas=("n2",))
-        asked = [{"name": name, "partition_indexes": [0, 1]} for name in ("both", "other")]
-        answer = self.ask("DescribeProducers", 0, {"topics": asked})
-        codes = [[row["error_code"] for row in topic["partitions"]] for topic in answer["topics"]]
+        topics = [{"name": name, "partition_indexes": [0, 1]} for name in ("both", "other")]
+        response = self.ask("DescribeProducers", 0, {"topics": topics})
+        codes = [[row["error_code"] for row in topic["partitions"]] for topic in response["topics"]]
         unknown = errors.UNKNOWN_TOPIC_OR_PARTITION
         self.assertEqual(codes, [[0, unknown], [errors.NOT_LEADER_OR_FOLLOWER, unknown]])
 
@@ -180,8 +184,8 @@ class AnswerTests(SynchronousTestCase):
         """If this failed, users whose credentials another tool has made could not be moved here, or not log in."""
         secret = salt_password("SCRAM-SHA-256", "secret", b"salt", 4096)
         row = {"name": "alice", "mechanism": 1, "iterations": 4096, "salt": b"salt", "salted_password": secret}
-        answer = self.ask("AlterUserScramCredentials", 0, {"deletions": [], "upsertions": [row]})
-        self.assertEqual(answer["results"][0]["error_code"], 0)
+        response = self.ask("AlterUserScramCredentials", 0, {"deletions": [], "upsertions": [row]})
+        self.assertEqual(response["results"][0]["error_code"], 0)
         guarded = ManualBroker(login="on")
         guarded.submit(self.node.cluster.state.access.users.credentials["alice"]["SCRAM-SHA-256"])
         self.patch(scramp.core.Salt, "MIN_LENGTH", 1)  # the test's client
@@ -204,15 +208,17 @@ class RowTests(SynchronousTestCase):
             return await waits[-1]
 
         names = [str(number) for number in range(5000)]
-        done = Deferred.fromCoroutine(Rows("names", "rows", "name").each({"names": [*names, "0"]}, act, twice="twice"))
+        deferred = Deferred.fromCoroutine(
+            Rows("names", "rows", "name").each({"names": [*names, "0"]}, act, twice="twice")
+        )
         self.assertEqual(len(waits), MAX_CONCURRENT_ROWS)
         waits.pop().errback(ZeroDivisionError())
         while waits:
             waits.pop().callback({"more": 1})
-        rows = self.successResultOf(done)["rows"]
+        rows = self.successResultOf(deferred)["rows"]
         self.assertEqual([row["name"] for row in rows], names)
         self.assertEqual(
-            [rows[at]["error_code"] for at in (0, 1, MAX_CONCURRENT_ROWS, -1)],
+            [rows[index]["error_code"] for index in (0, 1, MAX_CONCURRENT_ROWS, -1)],
             [errors.INVALID_REQUEST, 0, errors.UNKNOWN_SERVER_ERROR, errors.POLICY_VIOLATION],
         )
         self.assertEqual((rows[1]["more"], len(self.flushLoggedErrors(ZeroDivisionError))), (1, 1))

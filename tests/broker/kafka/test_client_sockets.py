@@ -1,4 +1,4 @@
-"""Producers on the fast path, over real sockets: who gets which response, and what stays with Python."""
+"""Producers on the fast path, over real sockets: their responses, and the requests that Python still handles."""
 
 from __future__ import annotations
 
@@ -74,18 +74,18 @@ class Client:
         body = {"transactional_id": transaction, "acks": acks, "timeout_ms": 30_000, "topic_data": data}
         return b"".join(map(bytes, wire.encode_request(Api.Produce, 9, self.number, "c", body)))
 
-    def answers(self, come: bytes = b"") -> list[int]:
+    def answers(self, received: bytes = b"") -> list[int]:
         """The serial numbers of the answers that have come."""
-        data, found = memoryview(come + self.come()), []
+        data, serials = memoryview(received + self.come()), []
         while data:
             size = 4 + int.from_bytes(data[:4], "big")
             serial, body = wire.decode_response(Api.Produce, 9, data[4:size])
-            rows: list[dict[str, Any]] = [each["partition_responses"][0] for each in body["responses"]]
-            found.append(serial)
+            rows: list[dict[str, Any]] = [response["partition_responses"][0] for response in body["responses"]]
+            serials.append(serial)
             self.offsets.append(rows[0]["base_offset"])
             self.codes += [row["error_code"] for row in rows]
             data = data[size:]
-        return found
+        return serials
 
     def come(self) -> bytes:
         """All bytes that have come."""
@@ -142,14 +142,14 @@ class SocketCase(SynchronousTestCase):
             self.reactor.runUntilCurrent()
             self.reactor.doPoll(0)
 
-    def connect(self, count: int, **asked: Any) -> list[Client]:
+    def connect(self, count: int, **options: Any) -> list[Client]:
         """New clients, whose next produce request of this kind the fast path handles."""
         new = [Client(self.port.getHost().port, len(self.clients) + number) for number in range(count)]
         self.clients += new
         self.turn()
         for _ in range(2):
             for client in new:
-                client.socket.send(client.request(**asked))
+                client.socket.send(client.request(**options))
             self.turn()
             self.commit()
         for client in new:
@@ -159,17 +159,17 @@ class SocketCase(SynchronousTestCase):
         self.leader.generic = 0
         return new
 
-    def publish(self, client: Client, **asked: Any) -> tuple[int, bool]:
+    def publish(self, client: Client, **options: Any) -> tuple[int, bool]:
         """The error code of one publish, and whether the fast path has answered it."""
         before = self.fast_path.produces
-        client.socket.send(client.request(**asked))
+        client.socket.send(client.request(**options))
         self.turn()
         self.commit()
         self.assertEqual(client.answers(), client.asked[-1:])
         return client.codes[-1], self.fast_path.produces > before
 
     def commit(self) -> None:
-        """All that was read is written, and the followers have it."""
+        """Write everything that was read, and replicate it to the followers."""
         if self.fast_path.partitions.submitted:
             self.turn()
         self.leader.run()
@@ -239,7 +239,11 @@ class ClientSocketsTests(SocketCase):
     def reactor_side(self, client: Client) -> GatherTransport:
         """The node's end of a connection."""
         name = client.socket.getsockname()[1]
-        (found,) = (each.transport for each in self.leader.server.connections if each.transport.getPeer().port == name)
+        (found,) = (
+            connection.transport
+            for connection in self.leader.server.connections
+            if connection.transport.getPeer().port == name
+        )
         return found
 
     def test_unusual_requests_among_them(self) -> None:
@@ -256,14 +260,16 @@ class ClientSocketsTests(SocketCase):
         self.turn()
         self.assertEqual(clients[0].come(), b"", "the publish before it is not committed")
         self.commit()
-        told = clients[0].come()
-        places = [told.index(serial.to_bytes(4, "big")) for serial in (clients[0].asked[0], 1, clients[0].asked[1])]
-        self.assertEqual(places, sorted(places))
+        received = clients[0].come()
+        positions = [
+            received.index(serial.to_bytes(4, "big")) for serial in (clients[0].asked[0], 1, clients[0].asked[1])
+        ]
+        self.assertEqual(positions, sorted(positions))
         self.assertEqual([client.answers() for client in clients[1:]], [client.asked for client in clients[1:]])
 
     def test_much_comes_back_at_once(self) -> None:
         """If this failed, publishes that the fast path has read and not taken would overtake each other,
-        or count as memory for ever."""
+        or count as memory indefinitely."""
         (client,) = self.connect(1)
         (connection,) = self.leader.server.connections
         connection.detach()
@@ -284,8 +290,8 @@ class ClientSocketsTests(SocketCase):
         self.leader.run()
         self.assertEqual(clients[0].come(), b"")
         self.commit()
-        told = clients[0].come()
-        self.assertLess(told.index(clients[0].asked[0].to_bytes(4, "big")), told.index(b"\0\0\0\1"))
+        received = clients[0].come()
+        self.assertLess(received.index(clients[0].asked[0].to_bytes(4, "big")), received.index(b"\0\0\0\1"))
         self.assertEqual(clients[1].answers(), clients[1].asked)
 
     def test_requests_for_two_partitions(self) -> None:
@@ -307,7 +313,7 @@ class ClientSocketsTests(SocketCase):
                 self.assertEqual(client.codes[2 * lost :], [errors.NOT_LEADER_OR_FOLLOWER * lost, 0])
 
     def test_leadership_is_lost(self) -> None:
-        """If this failed, clients would wait in vain, or believe in records that the next leader does not have."""
+        """If this failed, clients would wait needlessly, or believe in records that the next leader does not have."""
         clients = self.connect(3)
         for client in clients:
             client.socket.send(client.request())
@@ -331,16 +337,16 @@ class ClientSocketsTests(SocketCase):
             client.socket.send(b"".join(client.request() for _ in range(100)))
             self.turn(3)
             self.commit()
-        come, size = b"", 60 * len(client.asked)
+        received, size = b"", 60 * len(client.asked)
         self.assertFalse(self.fast_path.clients)
         client.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 20)
         deadline = time.monotonic() + 30
-        while time.monotonic() < deadline and (not come or len(come) < size):
-            come += client.come()
-            size = (4 + come[3]) * len(client.asked)
+        while time.monotonic() < deadline and (not received or len(received) < size):
+            received += client.come()
+            size = (4 + received[3]) * len(client.asked)
             self.turn()
             self.commit()
-        self.assertEqual(client.answers(come), client.asked)
+        self.assertEqual(client.answers(received), client.asked)
 
     def test_behind_an_answer_of_python(self) -> None:
         """If this failed, a response of the fast path would overtake an earlier one that Python owes."""
@@ -361,12 +367,12 @@ class ClientSocketsTests(SocketCase):
         (connection,) = self.leader.server.connections
         for taken_back in (False, True):
             request, before = client.request(300_000), self.fast_path.produces
-            for at in range(0, len(request), 20_000):
-                client.socket.sendall(request[at : at + 20_000])
+            for index in range(0, len(request), 20_000):
+                client.socket.sendall(request[index : index + 20_000])
                 self.turn(4)
                 if taken_back:
                     connection.detach()
-                    self.assertEqual(self.leader.server.request_memory.bytes > 0, at + 20_000 < len(request))
+                    self.assertEqual(self.leader.server.request_memory.bytes > 0, index + 20_000 < len(request))
                     self.leader.server.sockets.offer(connection)
                     connection.writable.skipped = 0
             self.commit()
@@ -375,7 +381,7 @@ class ClientSocketsTests(SocketCase):
         self.assertEqual(self.leader.server.request_memory.bytes, 0)
 
     def test_rights_and_quotas(self) -> None:
-        """If this failed, a client would go on publishing after its right or its login has ended,
+        """If this failed, a client would keep publishing after its right or its login has ended,
         or beyond a new quota."""
         (client,) = self.connect(1)
         (connection,) = self.leader.server.connections
@@ -439,7 +445,9 @@ class ClientSocketsTests(SocketCase):
         ]
         self.leader.replica.append_then(batches[0], read_header(batches[0]), lambda _offset, _error: None)
         self.commit()
-        self.assertEqual([self.publish(client, records=each, transaction="x") for each in batches[1:5]][-1], (0, True))
+        self.assertEqual(
+            [self.publish(client, records=batch, transaction="x") for batch in batches[1:5]][-1], (0, True)
+        )
         self.assertTrue(self.leader.replica.producers.state.in_transaction(5, 0))
         outside = batch(producer_id=5, producer_epoch=0, base_sequence=5)
         self.assertEqual(self.publish(client, records=outside, transaction="x"), (errors.INVALID_TXN_STATE, False))
@@ -457,7 +465,7 @@ class ClientSocketsTests(SocketCase):
         self.assertEqual((self.leader.generic, self.leader.replica.end), (1, end))
 
     def test_a_client_that_falls_silent(self) -> None:
-        """If this failed, half a request would keep memory and a connection for ever,
+        """If this failed, half a request would keep memory and a connection indefinitely,
         or a busy client would count as idle."""
         busy, stuck = self.connect(2)
         stuck.socket.send(stuck.request()[:-1])
@@ -466,7 +474,10 @@ class ClientSocketsTests(SocketCase):
             self.leader.server.sockets.tick()
             self.assertEqual(self.publish(busy), (0, True))
         self.assertEqual(
-            [(each.take_back is None, each.task() is not None) for each in self.leader.server.connections],
+            [
+                (connection.take_back is None, connection.task() is not None)
+                for connection in self.leader.server.connections
+            ],
             [(False, False), (True, True)],
         )
 
@@ -484,7 +495,7 @@ class ClientSocketsTests(SocketCase):
         self.flushLoggedErrors(ZeroDivisionError, ValueError)
 
     @in_tier("gate")
-    def test_nobody_starves(self) -> None:
+    def test_no_client_starves(self) -> None:
         """If this failed, clients that fill every turn with their bytes would keep the same others from
         ever being read."""
         self.leader.replica.log.segment_bytes = 1 << 30  # at the end of one, Python reads all clients

@@ -1,4 +1,4 @@
-"""The calls of the consumer protocol (KIP-848), and what the other calls say of such groups."""
+"""The APIs of the consumer protocol (KIP-848), and such groups in the responses of other APIs."""
 
 from __future__ import annotations
 
@@ -40,17 +40,17 @@ class CallsTests(SynchronousTestCase):
         self.node.create("t", 4)
 
     def ask(self, call: str, version: int, body: dict[str, Any]) -> Any:
-        done = maybeDeferred(self.node.ask, call, version, body)
+        deferred = maybeDeferred(self.node.ask, call, version, body)
         self.node.run()
-        return self.successResultOf(done)
+        return self.successResultOf(deferred)
 
-    def beat(self, member_id: str, epoch: int, version: int = 1, **more: Any) -> Any:
+    def beat(self, member_id: str, epoch: int, version: int = 1, **overrides: Any) -> Any:
         body = {
             **(WHOLE if epoch == 0 else BRIEF),
             "group_id": "g",
             "member_id": member_id,
             "member_epoch": epoch,
-            **more,
+            **overrides,
         }
         return self.ask("ConsumerGroupHeartbeat", version, body)
 
@@ -65,8 +65,8 @@ class CallsTests(SynchronousTestCase):
             "member_id": member_id,
             "group_instance_id": None,
         }
-        answer = self.ask("OffsetCommit", version, {**body, "topics": [{"name": "t", "partitions": parts}]})
-        return [part["error_code"] for part in answer["topics"][0]["partitions"]]
+        response = self.ask("OffsetCommit", version, {**body, "topics": [{"name": "t", "partitions": parts}]})
+        return [part["error_code"] for part in response["topics"][0]["partitions"]]
 
     def fetch(self, member_id: str | None, epoch: int) -> Any:
         group = {"group_id": "g", "member_id": member_id, "member_epoch": epoch, "topics": None}
@@ -83,25 +83,25 @@ class CallsTests(SynchronousTestCase):
             "protocol_type": "consumer",
             "protocols": [{"name": assignor, "metadata": metadata}],
         }
-        done = maybeDeferred(self.node.ask, "JoinGroup", 3, body)
+        deferred = maybeDeferred(self.node.ask, "JoinGroup", 3, body)
         self.node.run()
         self.node.step_on(4)
-        return self.successResultOf(done)
+        return self.successResultOf(deferred)
 
     def sync(self, joined: Any, **assignments: bytes) -> list[int]:
-        """The partitions that a classic member is told."""
+        """Return the partitions that are assigned to a classic member."""
         rows = [{"member_id": joined["member_id"], "assignment": data} for data in assignments.values()]
-        told = {"group_id": "g", "generation_id": joined["generation_id"], "member_id": joined["member_id"]}
-        answer = self.ask("SyncGroup", 3, {**told, "assignments": rows})
-        self.assertEqual(answer["error_code"], 0)
-        return [place.partition for place in decode_assignment(answer["assignment"])]
+        identity = {"group_id": "g", "generation_id": joined["generation_id"], "member_id": joined["member_id"]}
+        response = self.ask("SyncGroup", 3, {**identity, "assignments": rows})
+        self.assertEqual(response["error_code"], 0)
+        return [tp.partition for tp in decode_assignment(response["assignment"])]
 
     def heartbeat_classic(self, joined: Any) -> int:
-        told = {"group_id": "g", "generation_id": joined["generation_id"], "member_id": joined["member_id"]}
-        return self.ask("Heartbeat", 3, told)["error_code"]
+        identity = {"group_id": "g", "generation_id": joined["generation_id"], "member_id": joined["member_id"]}
+        return self.ask("Heartbeat", 3, identity)["error_code"]
 
     def test_life(self) -> None:
-        """Broken: consumers with `group.protocol=consumer` read nothing."""
+        """If this fails, consumers with `group.protocol=consumer` read nothing."""
         joined = self.beat("a", 0)
         self.assertEqual((joined["error_code"], joined["member_epoch"], joined["heartbeat_interval_ms"]), (0, 2, 5000))
         (topic,) = joined["assignment"]["topic_partitions"]
@@ -113,38 +113,39 @@ class CallsTests(SynchronousTestCase):
         )
 
     def test_ids(self) -> None:
-        """Broken: clients with version 0 cannot join, for they have no id yet;
+        """If this fails, clients with version 0 cannot join, for they have no id yet;
         or with version 1 two members have an empty one."""
         self.assertEqual(len(self.beat("", 0, version=0)["member_id"]), 32)
         self.assertEqual(self.beat("", 0, version=1)["error_code"], errors.INVALID_REQUEST)
 
     def test_a_group_that_is_not_there(self) -> None:
-        """Broken: a heartbeat that is late makes a group that nobody needs."""
+        """If this fails, a heartbeat that is late makes a group that nobody needs."""
         self.assertEqual(self.beat("a", 3)["error_code"], errors.GROUP_ID_NOT_FOUND)
         self.beat("a", 0, topic_partitions=None)
         self.assertEqual(self.ask("ListGroups", 5, {"states_filter": [], "types_filter": []})["groups"], [])
 
     def test_while_a_cluster_is_upgraded(self) -> None:
-        """Broken: nodes of an earlier release coordinate groups whose records they do not know."""
+        """If this fails, nodes of an earlier release coordinate groups whose records they do not know."""
         self.node.cluster.state.level = SECOND
         refused = self.beat("a", 0)
         self.assertEqual(refused["error_code"], errors.UNSUPPORTED_VERSION)
         self.assertIn("group.protocol=classic", refused["error_message"])
 
     def test_configs_of_a_group(self) -> None:
-        """Broken: a group's own timeouts cannot be set before it exists, are not described, or have no effect."""
+        """If this fails, a group's own timeouts cannot be set before it exists, are not described,
+        or have no effect."""
 
         def described() -> dict[str, tuple[str, int]]:
-            asked = {"resource_type": 32, "resource_name": "g", "configuration_keys": None}
-            body = {"resources": [asked], "include_synonyms": False, "include_documentation": False}
+            resource = {"resource_type": 32, "resource_name": "g", "configuration_keys": None}
+            body = {"resources": [resource], "include_synonyms": False, "include_documentation": False}
             (row,) = self.ask("DescribeConfigs", 4, body)["results"]
             self.assertEqual(row["error_code"], 0)
             return {config["name"]: (config["value"], config["config_source"]) for config in row["configs"]}
 
         def alter(name: str, value: str | None) -> int:
             configs = [{"name": name, "config_operation": 0 if value is not None else 1, "value": value}]
-            asked = {"resource_type": 32, "resource_name": "g", "configs": configs}
-            done = self.ask("IncrementalAlterConfigs", 1, {"resources": [asked], "validate_only": False})
+            resource = {"resource_type": 32, "resource_name": "g", "configs": configs}
+            done = self.ask("IncrementalAlterConfigs", 1, {"resources": [resource], "validate_only": False})
             return done["responses"][0]["error_code"]
 
         names = "consumer.session.timeout.ms", "consumer.heartbeat.interval.ms"
@@ -166,7 +167,7 @@ class CallsTests(SynchronousTestCase):
         self.assertEqual(state.group_configs, {})
 
     def test_commits(self) -> None:
-        """Broken: members cannot commit, or old clients commit without an epoch that would fence them."""
+        """If this fails, members cannot commit, or old clients commit without an epoch that would fence them."""
         self.beat("a", 0)
         self.assertEqual(self.commit("a", 2), [0] * 4)
         self.assertEqual(self.commit("a", 2, version=8), [errors.UNSUPPORTED_VERSION] * 4)
@@ -178,7 +179,7 @@ class CallsTests(SynchronousTestCase):
         )
 
     def test_descriptions(self) -> None:
-        """Broken: Kafka's tools do not show such groups, or take them for classic ones."""
+        """If this fails, Kafka's tools do not show such groups, or take them for classic ones."""
         self.beat("a", 0, instance_id="i", rack_id="r")
         (listed,) = self.ask("ListGroups", 5, {"states_filter": ["stable"], "types_filter": ["Consumer"]})["groups"]
         self.assertEqual(
@@ -190,11 +191,11 @@ class CallsTests(SynchronousTestCase):
             (row,) = self.ask("DescribeGroups", version, body)["groups"]
             self.assertEqual((row["group_state"], row["error_code"]), ("Dead", code))
         body = {"group_ids": ["g", "none"], "include_authorized_operations": False}
-        found, missing = self.ask("ConsumerGroupDescribe", 1, body)["groups"]
+        group, missing = self.ask("ConsumerGroupDescribe", 1, body)["groups"]
         self.assertEqual(missing["error_code"], errors.GROUP_ID_NOT_FOUND)
-        told = [found[name] for name in ("group_state", "group_epoch", "assignment_epoch", "assignor_name")]
-        self.assertEqual(told, ["Stable", 2, 2, "uniform"])
-        (member,) = found["members"]
+        actual = [group[name] for name in ("group_state", "group_epoch", "assignment_epoch", "assignor_name")]
+        self.assertEqual(actual, ["Stable", 2, 2, "uniform"])
+        (member,) = group["members"]
         (topic,) = member["assignment"]["topic_partitions"]
         self.assertEqual((topic["topic_name"], topic["partitions"]), ("t", [0, 1, 2, 3]))
         self.assertEqual(member["target_assignment"], member["assignment"])
@@ -211,7 +212,7 @@ class CallsTests(SynchronousTestCase):
         self.assertEqual(self.fetch(None, -1)["topics"], [])
         self.assertEqual(self.commit("a", 3), [0] * 4)
 
-    def test_who_is_upgraded(self) -> None:
+    def test_upgraded_members(self) -> None:
         """If this failed, Kafka's tools would show members of the classic protocol as upgraded."""
         self.beat("a", 0)
         self.join_classic()
@@ -242,7 +243,7 @@ class CallsTests(SynchronousTestCase):
         self.assertLess(growth(partial(prepare, None), 200), 11)
         self.assertLess(growth(partial(prepare, [{"name": "t1", "partition_indexes": [0]}]), 200), 1.5)
 
-    def test_what_makes_groups_look_at_topics(self) -> None:
+    def test_changes_that_make_groups_refresh_their_topics(self) -> None:
         """If this failed, each change of a config would make all groups go through their topics,
         or a new topic would not."""
         version = self.node.groups.shard("g").topics_version
@@ -253,7 +254,7 @@ class CallsTests(SynchronousTestCase):
         self.assertNotEqual(version(), before)
 
     def test_patterns(self) -> None:
-        """Broken: a client's pattern stops the reactor, is misread, or misses topics that come later."""
+        """If this fails, a client's pattern stops the reactor, is misread, or misses topics that come later."""
         bad = self.beat("a", 0, subscribed_topic_names=None, subscribed_topic_regex="a)|(b")
         self.assertEqual(bad["error_code"], errors.INVALID_REGULAR_EXPRESSION)
         self.assertIn("a)|(b", bad["error_message"])
@@ -273,7 +274,7 @@ class CallsTests(SynchronousTestCase):
         return sum(len(topic["partitions"]) for topic in answer["assignment"]["topic_partitions"])
 
     def test_another_protocol_after_a_stop(self) -> None:
-        """Broken: whoever stops all members and changes `group.protocol` reads everything again."""
+        """If this fails, whoever stops all members and changes `group.protocol` reads everything again."""
         self.assertEqual(self.commit("", -1), [0] * 4)
         for _ in range(2):
             self.assertEqual(self.beat("a", 0)["error_code"], 0)
@@ -285,12 +286,12 @@ class CallsTests(SynchronousTestCase):
             self.ask("LeaveGroup", 2, {"group_id": "g", "member_id": joined["member_id"]})
 
     def test_a_group_that_cannot_be_upgraded(self) -> None:
-        """Broken: members with an assignor of their own lose what it tells them."""
+        """If this fails, members with an assignor of their own lose what it tells them."""
         self.join_classic(metadata=b"m")
         self.assertEqual(self.beat("a", 0)["error_code"], errors.GROUP_ID_NOT_FOUND)
 
     def test_user_data_in_an_assignment(self) -> None:
-        """Broken: an upgrade drops what a custom assignor tells its members,
+        """If this fails, an upgrade drops what a custom assignor tells its members,
         or librdkafka's sticky groups cannot be upgraded."""
         assignment = encode_assignment([TopicPartition("t", 0)])[:-4] + b"\0\0\0\4data"
         for assignor, code in ("custom", errors.GROUP_ID_NOT_FOUND), ("cooperative-sticky", 0):
@@ -299,7 +300,8 @@ class CallsTests(SynchronousTestCase):
             self.assertEqual(self.beat("a", 0)["error_code"], code)
 
     def test_the_version_of_a_classic_member_s_assignment(self) -> None:
-        """Broken: the assignment has another version than the member's subscription, or one that does not exist."""
+        """If this fails, the assignment has another version than the member's subscription,
+        or one that does not exist."""
         self.beat("a", 0)
         for subscribed, assigned in (0, 0), (2, 2), (9, 3):
             joined = self.join_classic(metadata=subscribed.to_bytes(2) + SUBSCRIPTION[2:])
@@ -308,14 +310,14 @@ class CallsTests(SynchronousTestCase):
             self.assertEqual(synced["assignment"][:2], assigned.to_bytes(2))
 
     def test_a_classic_member_without_a_common_assignor(self) -> None:
-        """Broken: the rejection names a member ID, unlike Kafka's."""
+        """If this fails, the rejection names a member ID, unlike Kafka's."""
         self.beat("a", 0)
         self.join_classic()
         rejected = self.join_classic(self.join_classic()["member_id"], assignor="roundrobin")
         self.assertEqual((rejected["error_code"], rejected["member_id"]), (errors.INCONSISTENT_GROUP_PROTOCOL, ""))
 
     def test_a_classic_member_syncs_with_another_protocol(self) -> None:
-        """Broken: a member takes an assignment for a protocol with which it has not joined."""
+        """If this fails, a member takes an assignment for a protocol with which it has not joined."""
         self.beat("a", 0)
         joined = self.join_classic()
         body = {"group_id": "g", "generation_id": joined["generation_id"], "member_id": joined["member_id"]}
@@ -328,7 +330,7 @@ class CallsTests(SynchronousTestCase):
         self.assertEqual(codes, [errors.INCONSISTENT_GROUP_PROTOCOL, errors.INCONSISTENT_GROUP_PROTOCOL, 0])
 
     def test_a_member_is_described_with_what_it_has_yet_to_revoke(self) -> None:
-        """Broken: during a rebalance, tools show no owner for partitions that a member still reads."""
+        """If this fails, during a rebalance, tools show no owner for partitions that a member still reads."""
         epoch = self.beat("a", 0)["member_epoch"]
         self.node.step_on(2)
         self.beat("b", 0)
@@ -339,7 +341,7 @@ class CallsTests(SynchronousTestCase):
         self.assertEqual([[topic["partitions"] for topic in topics] for topics in assigned], [[[0, 1, 2, 3]], []])
 
     def test_a_static_member_returns_with_another_assignor(self) -> None:
-        """Broken: a rolling change of `group.remote.assignor` has no effect until the next rebalance."""
+        """If this fails, a rolling change of `group.remote.assignor` has no effect until the next rebalance."""
         epochs = []
         for member, assignor in ("a", "uniform"), ("b", "uniform"), ("c", "range"):
             epochs.append(self.beat(member, 0, instance_id="i", server_assignor=assignor)["member_epoch"])
@@ -348,7 +350,7 @@ class CallsTests(SynchronousTestCase):
         self.assertEqual(epochs, [2, 2, 3])
 
     def test_a_list_right_after_the_last_new_member_has_left(self) -> None:
-        """Broken: ListGroups shows the group with the protocol that no member uses any more."""
+        """If this fails, ListGroups shows the group with the protocol that no member uses any more."""
         self.join_classic()
         self.beat("new", 0)
         self.beat("new", -1)
@@ -401,7 +403,7 @@ class CallsTests(SynchronousTestCase):
         self.assertEqual(self.join_classic(old["member_id"])["leader"], old["member_id"])
 
     def test_upgrade_and_downgrade_in_place(self) -> None:
-        """Broken: a running group has to stop to change its protocol."""
+        """If this fails, a running group has to stop to change its protocol."""
         old = self.join_classic()
         self.assertEqual(
             self.sync(old, mine=encode_assignment([TopicPartition("t", n) for n in range(4)])), [0, 1, 2, 3]

@@ -1,4 +1,4 @@
-"""When a node closes a client's connection, and the periodic work that expires other state."""
+"""Closing clients' connections, and the periodic work that expires other state."""
 
 from unittest.mock import Mock
 
@@ -32,17 +32,17 @@ class DisconnectTests(ApiTestCase):
                 (client.ask(Api.Metadata, 1, ALL_TOPICS), client.closed, len(self.flushLoggedErrors())), ({}, True, 1)
             )
 
-    def test_only_a_quiet_client_is_sent_away(self):
+    def test_only_an_idle_client_is_disconnected(self):
         """If this failed, a connection would be closed with a request in flight, whose outcome stays unknown."""
         quiet, waiting, sending, paused = clients = [LoginClient(self.node) for _ in range(4)]
         self.node.server.dispatch = lambda *_request: Deferred()
         waiting.ask(Api.Metadata, 1, ALL_TOPICS)
         sending.send(b"\0\0\0\x20\0")
         paused.connection.pause_requests(lambda: None)
-        for each in clients:
-            each.connection.end_soon()
+        for client in clients:
+            client.connection.end_soon()
         self.node.clock.advance(END_SOON_S)
-        self.assertEqual([each for each in clients if each.closed], [quiet])
+        self.assertEqual([other_client for other_client in clients if other_client.closed], [quiet])
 
     def test_an_isolated_node_keeps_only_the_clients_that_it_can_serve(self):
         """If this failed, clients would keep asking a node that is cut off from its cluster."""

@@ -1,5 +1,5 @@
-"""Consumers on the fast path, over real sockets: they get what Python would send,
-and return to Python for everything else."""
+"""Consumers on the fast path, over real sockets: its responses equal Python's,
+and Python handles all other requests."""
 
 from __future__ import annotations
 
@@ -47,12 +47,12 @@ class Consumer:
         self.ids = {name: bytes.fromhex(topic.topic_id) for name, topic in topics.items()}
 
     def send(self, offsets: dict[Place, int], limit: int = 1 << 20, epoch: int = -1, **fields: Any) -> None:
-        def topics(places: list[Place], row: Any) -> list[dict[str, Any]]:
-            names = dict.fromkeys(name for name, _index in places)
-            rows = {name: [row(place) for place in places if place[0] == name] for name in names}
+        def topics(partitions: list[Place], row: Any) -> list[dict[str, Any]]:
+            names = dict.fromkeys(name for name, _index in partitions)
+            rows = {name: [row(tp) for tp in partitions if tp[0] == name] for name in names}
             return [{"topic": name, "topic_id": self.ids[name], "partitions": rows[name]} for name in names]
 
-        def asked(place: Place) -> dict[str, int]:
+        def partition_row(place: Place) -> dict[str, int]:
             fixed = {"partition_max_bytes": limit, "current_leader_epoch": epoch}
             return {"partition": place[1], "fetch_offset": offsets[place], **fixed}
 
@@ -63,8 +63,8 @@ class Consumer:
             "isolation_level": 0,
             "session_id": self.session_id,
             "session_epoch": self.epoch,
-            "topics": topics([place for place, offset in offsets.items() if self.known.get(place) != offset], asked),
-            "forgotten_topics_data": topics([place for place in self.known if place not in offsets], lambda at: at[1]),
+            "topics": topics([tp for tp, offset in offsets.items() if self.known.get(tp) != offset], partition_row),
+            "forgotten_topics_data": topics([tp for tp in self.known if tp not in offsets], lambda at: at[1]),
         }
         if self.epoch >= 0:
             self.known, self.epoch = dict(offsets), self.epoch + 1
@@ -138,20 +138,29 @@ class FastFetchTests(SocketCase):
         for version in range(4, wire.SERVED[Api.Fetch][1] + 1):
             options = {"session": version >= 7 and version % 2 == 1, "isolation_level": int(version % 3 == 0)}
             fast, slow = Consumer(self, version, **options), Consumer(self, version, **options)
-            offsets = {at: self.leader.replicas.by_name[TopicPartition(*at)].high_watermark // 2 for at in WIDE}
+            offsets = {
+                topic_partition: self.leader.replicas.by_name[TopicPartition(*topic_partition)].high_watermark // 2
+                for topic_partition in WIDE
+            }
             for step in range(12):
-                for place in rng.choices(WIDE, k=rng.randrange(4)):
-                    self.append(place, rng.choice((1, 50, 200)))
-                asked = {
-                    at: offset for at, offset in offsets.items() if not step or at == WIDE[0] or rng.random() < 0.8
+                for tp in rng.choices(WIDE, k=rng.randrange(4)):
+                    self.append(tp, rng.choice((1, 50, 200)))
+                requested = {
+                    topic_partition: offset
+                    for topic_partition, offset in offsets.items()
+                    if not step or topic_partition == WIDE[0] or rng.random() < 0.8
                 }
                 slow.connection.writable.skip(9, self.leader.clock.seconds())
                 if rng.random() < 0.2:
                     fast.connection.detach()
-                (rows, was_fast), expected = fast.fetch(asked), slow.fetch(asked)
+                (rows, was_fast), expected = fast.fetch(requested), slow.fetch(requested)
                 self.assertEqual((rows, False), expected, (version, step))
                 served += was_fast
-                offsets |= {at: ends(row)[-1] for at, row in rows.items() if row["records"] and rng.random() < 0.8}
+                offsets |= {
+                    topic_partition: ends(row)[-1]
+                    for topic_partition, row in rows.items()
+                    if row["records"] and rng.random() < 0.8
+                }
         self.assertGreater(served, 100)
 
     @in_tier("gate")
@@ -163,8 +172,8 @@ class FastFetchTests(SocketCase):
         offsets = list(range(60))
         random.Random(1).shuffle(offsets)
         for offset in [*range(60), *offsets]:
-            found = ends(consumer.fetch({WIDE[0]: offset}, limit=70_000)[0][WIDE[0]])
-            self.assertEqual(found, list(range(offset + 1, offset + 1 + max(1, len(found)))))
+            result = ends(consumer.fetch({WIDE[0]: offset}, limit=70_000)[0][WIDE[0]])
+            self.assertEqual(result, list(range(offset + 1, offset + 1 + max(1, len(result)))))
         self.assertGreaterEqual(self.fast_path.fetches, 60)
 
     def test_a_commit_ends_the_wait(self) -> None:
@@ -183,26 +192,26 @@ class FastFetchTests(SocketCase):
         self.assertEqual((self.leader.replica.fetched.requests, self.leader.replica.fetched.records), (2, 4))
 
     def test_the_timeout(self) -> None:
-        """If this failed, an idle consumer would never get a response, and take the node for dead."""
-        consumer, began = self.attached({self.here: 0}), time.monotonic()
+        """If this failed, an idle consumer would never get a response, and treat the node as dead."""
+        consumer, started_at = self.attached({self.here: 0}), time.monotonic()
         consumer.send({self.here: 0}, max_wait_ms=50)
         while (rows := consumer.rows()) is None:
             self.reactor.doPoll(0.01)
         self.assertEqual((rows[self.here]["records"], self.fast_path.fetches), (b"", 2))
-        self.assertGreaterEqual(time.monotonic() - began, 0.05)
+        self.assertGreaterEqual(time.monotonic() - started_at, 0.05)
 
     def test_limits_and_fairness(self) -> None:
         """If this failed, a response would exceed its limits, a large batch would block its partition,
         or a partition would starve."""
         offsets = dict.fromkeys(WIDE, 0)
         consumer = self.attached(offsets, session=True)
-        for place in 3 * WIDE:
-            self.append(place, 5000 if place == WIDE[2] else 500)
+        for tp in 3 * WIDE:
+            self.append(tp, 5000 if tp == WIDE[2] else 500)
         for _ in range(24):
             rows, was_fast = consumer.fetch(offsets, limit=700, max_bytes=1300, min_bytes=1 << 20, max_wait_ms=0)
             sizes = [len(row["records"]) for row in rows.values() if row["records"]]
             self.assertTrue(was_fast and (sum(sizes) <= 1300 or len(sizes) == 1), sizes)
-            offsets |= {at: ends(row)[-1] for at, row in rows.items() if row["records"]}
+            offsets |= {topic_partition: ends(row)[-1] for topic_partition, row in rows.items() if row["records"]}
             self.assertLessEqual(max(offsets.values()) - min(offsets.values()), 2)
         self.assertEqual(offsets, dict.fromkeys(WIDE, 3))
 
@@ -246,16 +255,16 @@ class FastFetchTests(SocketCase):
         self.append(self.here)
         self.assertTrue(self.leader.replica.roll())
         self.append(self.here, 33)
-        found = [consumer.fetch({self.here: offset}) for offset in (0, 1, 1)]
+        observed = [consumer.fetch({self.here: offset}) for offset in (0, 1, 1)]
         self.assertEqual(
-            [(ends(rows[self.here]), fast) for rows, fast in found], [([1], False), ([2], True), ([2], True)]
+            [(ends(rows[self.here]), fast) for rows, fast in observed], [([1], False), ([2], True), ([2], True)]
         )
 
     def test_a_roll_after_the_wait_has_begun(self) -> None:
         """If this failed, a consumer would get the records of whichever file has the descriptor of a closed
         segment (invariant 6)."""
         consumer = self.attached({WIDE[0]: 0})
-        replica, other = (self.leader.replicas.by_name[TopicPartition(*place)] for place in WIDE[:2])
+        replica, other = (self.leader.replicas.by_name[TopicPartition(*tp)] for tp in WIDE[:2])
         self.append(WIDE[0], 10)
         self.append(WIDE[1], 10, producer_id=5, producer_epoch=0, base_sequence=0)  # other bytes of the same size
         expected = consumer.fetch({WIDE[0]: 0})[0][WIDE[0]]["records"]
@@ -283,7 +292,7 @@ class FastFetchTests(SocketCase):
 
     def test_transactions(self) -> None:
         """If this failed, a read_committed consumer would get records of an open transaction,
-        or not hear of an abort."""
+        or not learn of an abort."""
         consumer = self.attached({self.here: 0}, isolation_level=1)
         for offset, commits in ((0, True), (2, False)):
             self.append(self.here, producer_id=5, producer_epoch=0, base_sequence=offset // 2, attributes=TRANSACTIONAL)
@@ -305,7 +314,7 @@ class FastFetchTests(SocketCase):
         self.assertEqual(consumer.fetch({self.here: 0})[0][self.here]["error_code"], errors.NOT_LEADER_OR_FOLLOWER)
 
     def test_leadership_is_lost(self) -> None:
-        """If this failed, a waiting consumer would not hear that it has to ask the next leader."""
+        """If this failed, a waiting consumer would not learn that it has to ask the next leader."""
         consumer = self.attached({self.here: 0})
         consumer.send({self.here: 0}, max_wait_ms=60_000)
         self.leader.replica.step(VOTERS[2], Vote(9, Position(8, 50)))
@@ -355,7 +364,7 @@ class FastFetchTests(SocketCase):
         self.assertEqual([consumer.fetch({WIDE[0]: 0})[1] for _ in range(2)], [False, True])
 
     def test_acls(self) -> None:
-        """If this failed, a consumer would go on reading after it has lost the permission."""
+        """If this failed, a consumer would keep reading after it has lost the permission."""
         consumer = self.attached({self.here: 0})
         self.patch(type(self.leader.broker.authorizer), "enabled", True)
         codes = {consumer.fetch({self.here: 0})[0][self.here]["error_code"] for _ in range(4)}

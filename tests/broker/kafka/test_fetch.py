@@ -1,4 +1,4 @@
-"""The long poll: what wakes it, what it costs, and what one broken partition does to the others."""
+"""Long polls: their wake-ups, their cost, and the effect of one failed partition on the others."""
 
 from __future__ import annotations
 
@@ -96,15 +96,15 @@ class FetchTestCase(SynchronousTestCase):
             self.node.replicas.by_name[TopicPartition("t", number)] = part  # type: ignore[assignment]
             self.node.replicas.groups[part.group] = part  # type: ignore[assignment]
 
-    def ask(self, offsets: dict[int, int], **more: Any) -> Any:
-        parts = [{"partition": n, "fetch_offset": at, "partition_max_bytes": 1000} for n, at in offsets.items()]
+    def ask(self, offsets: dict[int, int], **overrides: Any) -> Any:
+        parts = [{"partition": n, "fetch_offset": offset, "partition_max_bytes": 1000} for n, offset in offsets.items()]
         body = {
             "max_wait_ms": 500,
             "min_bytes": 1,
             "max_bytes": 10_000,
             "isolation_level": 0,
             "topics": [{"topic": "t", "partitions": parts}] if parts else [],
-            **more,
+            **overrides,
         }
         return self.node.ask("Fetch", 11, body)
 
@@ -134,8 +134,8 @@ class SlicedTests(FetchTestCase):
         self.patch(fetch, "SLICE_US", 1)
 
     def turns(self, count: int) -> list[int]:
-        """How many partitions are read in each of the next turns, in which no time passes."""
-        found = []
+        """Return the number of partitions read in each of the next reactor turns, in which no time passes."""
+        counts = []
         for _ in range(count):
             before = sum(part.reads for part in self.parts)
             for call in [call for call in self.clock.calls if call.time <= self.clock.seconds()]:
@@ -143,8 +143,8 @@ class SlicedTests(FetchTestCase):
                 call.called = 1
                 call.func(*call.args)
             self.node.run()
-            found.append(sum(part.reads for part in self.parts) - before)
-        return found
+            counts.append(sum(part.reads for part in self.parts) - before)
+        return counts
 
     def records(self, outcome: Any) -> list[int]:
         return [len(row["records"]) for row in self.rows(outcome).values()]
@@ -207,7 +207,7 @@ class SlicedTests(FetchTestCase):
         self.assertEqual(self.records(waiting), [1])
 
     def test_a_bug_in_a_later_turn(self) -> None:
-        """If this failed, the connection would stay paused for ever."""
+        """If this failed, the connection would stay paused indefinitely."""
         self.parts[2].error = ZeroDivisionError()
         outcome = self.ask(dict.fromkeys(range(4), 0))
         self.turns(4)
@@ -217,7 +217,7 @@ class SlicedTests(FetchTestCase):
 
 class PollTests(FetchTestCase):
     def test_many_commits_of_one_turn(self) -> None:
-        """Broken: a consumer of n partitions costs n * n reads when all of them are written to."""
+        """If this fails, a consumer of n partitions costs n * n reads when all of them are written to."""
         waiting = self.ask(dict.fromkeys(range(4), 0), min_bytes=1000)
         before = sum(p.reads for p in self.parts)
         for part in self.parts:
@@ -241,7 +241,7 @@ class PollTests(FetchTestCase):
             self.assertEqual(len(self.rows(self.ask({1: 0, 2: 0}, min_bytes=1000, max_bytes=limit))), 2)
 
     def test_a_closed_connection_waits_for_nothing(self) -> None:
-        """Broken: clients that connect, ask with a wait of days and go fill the node with polls."""
+        """If this fails, clients that connect, ask with a wait of days and go fill the node with polls."""
         waiting = self.ask({0: 0}, max_wait_ms=2**31 - 1)
         for close in list(self.connection.at_close):
             close()
@@ -251,13 +251,13 @@ class PollTests(FetchTestCase):
         self.assertNoResult(waiting)
 
     def test_no_answer_waits_for_ever(self) -> None:
-        """Broken: a user who was removed gets records of days later, by requests that were left waiting."""
+        """If this fails, a user who was removed gets records of days later, by requests that were left waiting."""
         waiting = self.ask({0: 0}, max_wait_ms=2**31 - 1)
         self.clock.advance(MAX_WAIT_MS / 1000)
         self.assertEqual(self.rows(waiting)[0]["records"], b"")
 
     def test_damage_stays_with_its_partition(self) -> None:
-        """Broken: one bad sector closes the connections of everybody who reads anything next to it."""
+        """If this fails, one bad sector closes the connections of everybody who reads anything next to it."""
         for error in (CorruptLog("rot"), OSError(5, "Input/output error")):
             for part in self.parts:
                 part.high = 1
@@ -271,31 +271,31 @@ class PollTests(FetchTestCase):
         """If this failed, clients that speak older versions would give up where a newer one tries again."""
         self.parts[0].error = OSError(5, "Input/output error")
         self.parts[0].high = 1
-        asked = {"partition": 0, "fetch_offset": 0, "partition_max_bytes": 1000}
+        request_body = {"partition": 0, "fetch_offset": 0, "partition_max_bytes": 1000}
         body = {
             "max_wait_ms": 0,
             "min_bytes": 1,
             "max_bytes": 9,
             "isolation_level": 0,
-            "topics": [{"topic": "t", "partitions": [asked]}],
+            "topics": [{"topic": "t", "partitions": [request_body]}],
         }
         for version, code in ((5, errors.NOT_LEADER_OR_FOLLOWER), (6, errors.KAFKA_STORAGE_ERROR)):
             self.assertEqual(self.rows(self.node.ask("Fetch", version, body))[0]["error_code"], code)
             _refuse(row := _row(0), DiskFull("full"), version - 2)
             self.assertEqual(row["error_code"], code)
         self.parts[1].serving = False
-        wanted = {"replica_id": -1, "topics": [{"name": "t", "partitions": [{"partition_index": 1, "timestamp": -1}]}]}
+        fields = {"replica_id": -1, "topics": [{"name": "t", "partitions": [{"partition_index": 1, "timestamp": -1}]}]}
         for version, code in ((4, errors.LEADER_NOT_AVAILABLE), (5, errors.OFFSET_NOT_AVAILABLE)):
-            (topic,) = self.successResultOf(self.node.ask("ListOffsets", version, {**wanted, "isolation_level": 0}))[
+            (topic,) = self.successResultOf(self.node.ask("ListOffsets", version, {**fields, "isolation_level": 0}))[
                 "topics"
             ]
             self.assertEqual(topic["partitions"][0]["error_code"], code)
 
     def test_a_session_tells_changes(self) -> None:
-        """Broken: an incremental answer repeats what has not changed, or leaves out what has."""
-        answer = self.ask(dict.fromkeys(range(4), 0), max_wait_ms=0, session_epoch=0)
-        self.assertEqual(sorted(self.rows(answer)), [0, 1, 2, 3])
-        known = {"session_id": answer["session_id"]}
+        """If this fails, an incremental answer repeats what has not changed, or leaves out what has."""
+        response = self.ask(dict.fromkeys(range(4), 0), max_wait_ms=0, session_epoch=0)
+        self.assertEqual(sorted(self.rows(response)), [0, 1, 2, 3])
+        known = {"session_id": response["session_id"]}
         reads = sum(p.reads for p in self.parts)
         self.assertEqual(self.rows(self.ask({}, max_wait_ms=0, session_epoch=1, **known)), {})
         self.assertEqual(sum(p.reads for p in self.parts), reads, "an idle partition was read")
@@ -324,18 +324,18 @@ class PollTests(FetchTestCase):
         self.ask({1: 0}, max_wait_ms=0)
         self.assertEqual([len(part.watchers) for part in self.parts], [0, 1, 0, 0])
 
-    def test_an_error_is_told_until_it_is_over(self) -> None:
-        """Broken: a consumer never hears that a partition it was told an error of is well again."""
-        answer = self.successResultOf(self.ask({0: 5}, session_epoch=0))
-        known = {"session_id": answer["session_id"]}
+    def test_an_error_is_repeated_until_it_ends(self) -> None:
+        """If this failed, a consumer would never learn that a partition has recovered from an error."""
+        response = self.successResultOf(self.ask({0: 5}, session_epoch=0))
+        known = {"session_id": response["session_id"]}
         for epoch in (1, 2):
             row = self.rows(self.ask({}, session_epoch=epoch, **known))[0]
             self.assertEqual(row["error_code"], errors.OFFSET_OUT_OF_RANGE)
         self.assertEqual(self.rows(self.ask({0: 0}, max_wait_ms=0, session_epoch=3, **known))[0]["error_code"], 0)
 
     def test_a_leader_that_was_replaced_sends_nobody_away(self) -> None:
-        """If this failed, a leader that was cut off would tell a consumer that its place does not exist,
-        and the consumer would begin anew, or skip what it has not read (scenario 63)."""
+        """If this failed, an isolated leader would report a valid offset as out of range, and the consumer would start
+        over or skip records (scenario 63)."""
         for wait in (0, 500):
             for replaced, code in ((False, errors.OFFSET_OUT_OF_RANGE), (True, errors.NOT_LEADER_OR_FOLLOWER)):
                 self.parts[0].replaced = replaced
@@ -347,8 +347,8 @@ class PollTests(FetchTestCase):
         epochs = {
             "topics": [{"topic": "t", "partitions": [{"partition": 0, "leader_epoch": 3, "current_leader_epoch": -1}]}]
         }
-        answer = self.successResultOf(self.node.ask("OffsetForLeaderEpoch", 4, {"replica_id": -1, **epochs}))
-        self.assertEqual(answer["topics"][0]["partitions"][0]["error_code"], errors.NOT_LEADER_OR_FOLLOWER)
+        response = self.successResultOf(self.node.ask("OffsetForLeaderEpoch", 4, {"replica_id": -1, **epochs}))
+        self.assertEqual(response["topics"][0]["partitions"][0]["error_code"], errors.NOT_LEADER_OR_FOLLOWER)
 
     def test_a_client_that_follows_another_leader_is_told(self) -> None:
         """If this failed, a consumer with old metadata would not notice that its records were replaced
@@ -360,35 +360,37 @@ class PollTests(FetchTestCase):
             self.assertEqual(refused.kafka_code, code)
 
     def test_nobody_is_a_replica_here(self) -> None:
-        """If this failed, a client that calls itself a replica would be told as much as one:
-        records that may still be lost."""
-        for version, said in ((11, {"replica_id": 2}), (15, {"replica_state": {"replica_id": 2, "replica_epoch": 1}})):
-            answer = self.node.ask("Fetch", version, {"max_wait_ms": 0, "min_bytes": 1, "topics": [], **said})
-            self.assertEqual((answer["error_code"], answer["responses"]), (errors.INVALID_REQUEST, []))
+        """If this failed, a client that claims to be a replica would get uncommitted records."""
+        for version, fields in (
+            (11, {"replica_id": 2}),
+            (15, {"replica_state": {"replica_id": 2, "replica_epoch": 1}}),
+        ):
+            response = self.node.ask("Fetch", version, {"max_wait_ms": 0, "min_bytes": 1, "topics": [], **fields})
+            self.assertEqual((response["error_code"], response["responses"]), (errors.INVALID_REQUEST, []))
 
-    def test_those_that_got_records_come_last(self) -> None:
-        """Broken: with a small max_bytes the first partition is read and the last one never."""
+    def test_partitions_that_got_records_come_last(self) -> None:
+        """If this fails, with a small max_bytes the first partition is read and the last one never."""
         for part in self.parts:
             part.high = 9
-        answer = self.ask(dict.fromkeys(range(4), 0), max_bytes=len(BATCH), session_epoch=0)
-        order = [n for n, row in self.rows(answer).items() if row["records"]]
+        response = self.ask(dict.fromkeys(range(4), 0), max_bytes=len(BATCH), session_epoch=0)
+        order = [n for n, row in self.rows(response).items() if row["records"]]
         for epoch in (1, 2, 3):
-            rows = self.rows(self.ask({}, max_bytes=len(BATCH), session_id=answer["session_id"], session_epoch=epoch))
+            rows = self.rows(self.ask({}, max_bytes=len(BATCH), session_id=response["session_id"], session_epoch=epoch))
             order += [n for n, row in rows.items() if row["records"]]
         self.assertEqual(order, [0, 1, 2, 3])
 
     def test_an_answer_is_let_go(self) -> None:
-        """Broken: what was fetched stays in memory until the collector runs, which is seldom:
+        """If this fails, what was fetched stays in memory until the collector runs, which is seldom:
         a gigabyte for one consumer."""
         gc.disable()
         self.addCleanup(gc.enable)
-        for high, more in ((0, {}), (1, {}), (0, {"session_epoch": 0}), (1, {"session_epoch": 0})):
+        for high, extra in ((0, {}), (1, {}), (0, {"session_epoch": 0}), (1, {"session_epoch": 0})):
             self.parts[0].high = high
-            outcome = self.ask({0: 0}, **more)
+            outcome = self.ask({0: 0}, **extra)
             if not high:
                 self.parts[0].publish()
                 self.node.run()
             rows = self.rows(outcome)
             alive = weakref.ref(rows[0]["records"])
             del rows, outcome
-            self.assertIsNone(alive(), (high, more))
+            self.assertIsNone(alive(), (high, extra))

@@ -27,7 +27,7 @@ TIER = "quick"
 HERE, THERE = "zone a", "zone b"
 
 
-def asked(offset: int, rack: str, **more: Any) -> dict[str, Any]:
+def asked(offset: int, rack: str, **overrides: Any) -> dict[str, Any]:
     """A Fetch of the topic's only partition."""
     part = {"partition": 0, "fetch_offset": offset, "partition_max_bytes": 10_000}
     return {
@@ -37,7 +37,7 @@ def asked(offset: int, rack: str, **more: Any) -> dict[str, Any]:
         "isolation_level": 0,
         "rack_id": rack,
         "topics": [{"topic": "t", "partitions": [part]}],
-        **more,
+        **overrides,
     }
 
 
@@ -61,13 +61,13 @@ class LeaderTests(SynchronousTestCase):
         self.node.run()
         self.node.acknowledge()
 
-    def preferred(self, offset: int = 0, rack: str = THERE, **more: Any) -> int:
-        """Who is named. Whoever is named another node gets no records."""
-        row = row_of(self.node.ask("Fetch", 11, asked(offset, rack, **more)))
+    def preferred(self, offset: int = 0, rack: str = THERE, **options: Any) -> int:
+        """Return the preferred read replica. A response that names another node has no records."""
+        row = row_of(self.node.ask("Fetch", 11, asked(offset, rack, **options)))
         self.assertEqual((row["error_code"], bool(row["records"])), (0, row["preferred_read_replica"] == -1))
         return int(row["preferred_read_replica"])
 
-    def test_who_is_sent_there(self) -> None:
+    def test_the_choice_of_a_read_replica(self) -> None:
         """If this failed, consumers would pay for traffic between zones, or be sent to a node that is no nearer."""
         self.assertEqual(self.preferred(), 2)
         self.assertEqual(self.preferred(rack=""), -1)
@@ -75,9 +75,9 @@ class LeaderTests(SynchronousTestCase):
         self.assertEqual(self.preferred(1, min_bytes=1000), 2, "it waits for records here")
 
     def test_sessions(self) -> None:
-        """If this failed, a consumer with a fetch session would never hear where to read."""
-        begun = self.node.ask("Fetch", 11, asked(0, "", session_epoch=0))
-        again = asked(0, THERE, session_epoch=1, session_id=begun["session_id"])
+        """If this failed, a consumer with a fetch session would never learn where to read."""
+        first_response = self.node.ask("Fetch", 11, asked(0, "", session_epoch=0))
+        again = asked(0, THERE, session_epoch=1, session_id=first_response["session_id"])
         self.assertEqual(row_of(self.node.ask("Fetch", 11, again))["preferred_read_replica"], 2)
 
     def test_only_where_the_records_are(self) -> None:
@@ -139,18 +139,18 @@ class Follower(ManualBroker):
 
 
 class FollowerTests(SynchronousTestCase):
-    """It has three records, of which it knows two to be committed."""
+    """A follower with three records, of which it knows two to be committed."""
 
     def setUp(self) -> None:
         self.node = Follower()
 
-    def row(self, offset: int, rack: str = HERE, **more: Any) -> dict[str, Any]:
-        answer = self.node.ask("Fetch", 11, asked(offset, rack, **more))
-        return row_of(self.successResultOf(answer) if isinstance(answer, Deferred) else answer)
+    def row(self, offset: int, rack: str = HERE, **options: Any) -> dict[str, Any]:
+        response = self.node.ask("Fetch", 11, asked(offset, rack, **options))
+        return row_of(self.successResultOf(response) if isinstance(response, Deferred) else response)
 
     def test_what_is_committed(self) -> None:
-        """If this failed, a consumer at a follower would read what may be lost,
-        or be told that its place is not there."""
+        """If this failed, a consumer at a follower would read uncommitted records,
+        or get an error for a valid offset."""
         row = self.row(0)
         self.assertEqual(
             (row["error_code"], row["high_watermark"], len(b"".join(map(bytes, row["records"])))),
@@ -169,24 +169,24 @@ class FollowerTests(SynchronousTestCase):
         self.node.commit(3)
         self.assertTrue(row_of(self.successResultOf(waiting))["records"])
 
-    def test_the_leader_is_told(self) -> None:
-        """If this failed, a leader would not know that a follower has to hear of commits at once;
-        or it would be told all the time."""
+    def test_the_leader_is_notified(self) -> None:
+        """If this failed, a leader would not know that a follower needs commits at once,
+        or the follower would repeat that constantly."""
         for _ in range(3):
             self.row(0)
-        told = [call for call in self.node.called if call[1] == "read_from"]
-        self.assertEqual(told, [("n2", "read_from", [self.node.replica.group])])
+        calls = [call for call in self.node.called if call[1] == "read_from"]
+        self.assertEqual(calls, [("n2", "read_from", [self.node.replica.group])])
 
-    def test_who_is_sent_to_the_leader(self) -> None:
+    def test_clients_that_are_sent_to_the_leader(self) -> None:
         """If this failed, old clients would stay with a node that leads no more, or get offsets of a follower."""
         for rack in ("", THERE):
             self.assertEqual(self.row(0, rack)["error_code"], errors.NOT_LEADER_OR_FOLLOWER)
         part = {"partition_index": 0, "timestamp": -1}
-        answer = self.node.ask(
+        response = self.node.ask(
             "ListOffsets", 5, {"replica_id": -1, "isolation_level": 0, "topics": [{"name": "t", "partitions": [part]}]}
         )
         self.assertEqual(
-            self.successResultOf(answer)["topics"][0]["partitions"][0]["error_code"], errors.NOT_LEADER_OR_FOLLOWER
+            self.successResultOf(response)["topics"][0]["partitions"][0]["error_code"], errors.NOT_LEADER_OR_FOLLOWER
         )
 
     def test_learners(self) -> None:

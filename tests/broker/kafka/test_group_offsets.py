@@ -21,7 +21,7 @@ TIER = "quick"
 
 
 class GroupOffsetsTests(SynchronousTestCase):
-    """A coordinator that does not hear of deletions: it has changed meanwhile, or was away."""
+    """A coordinator that has missed deletions, because it was elected later or was down."""
 
     def setUp(self) -> None:
         self.node = ManualBroker()
@@ -119,7 +119,7 @@ class GroupOffsetsTests(SynchronousTestCase):
         self.make("t", 1)
         self.assertEqual(self.fetch(), 5)
 
-    def test_who_does_not_coordinate_says_so_for_each_partition(self) -> None:
+    def test_not_coordinator_is_reported_for_each_partition(self) -> None:
         """If this failed, consumers of aiokafka would read all records again when their coordinator dies:
         they do not look further."""
         topics = [{"name": "t", "partition_indexes": [0]}]
@@ -139,8 +139,8 @@ class GroupOffsetsTests(SynchronousTestCase):
         self.without_controller()
         self.assertEqual(self.fetch(), 5)
         self.make("t", 1)
-        answer = self.call("OffsetFetch", {"topics": [{"name": "t", "partition_indexes": [0]}]})
-        self.assertEqual(answer["error_code"], errors.COORDINATOR_LOAD_IN_PROGRESS)
+        response = self.call("OffsetFetch", {"topics": [{"name": "t", "partition_indexes": [0]}]})
+        self.assertEqual(response["error_code"], errors.COORDINATOR_LOAD_IN_PROGRESS)
 
     def test_a_coordinator_that_has_not_caught_up_stores_no_offset(self) -> None:
         """The coordinator could store the ID of a deleted topic,

@@ -51,7 +51,7 @@ class TransferTests(Base):
     """The leader hands over."""
 
     def test_all_in_flight_are_refused_alike(self) -> None:
-        """If this failed, librdkafka would hear OUT_OF_ORDER_SEQUENCE_NUMBER for the second batch, begin a new epoch,
+        """If this failed, librdkafka would get OUT_OF_ORDER_SEQUENCE_NUMBER for the second batch, begin a new epoch,
         and store again what other partitions have of it."""
         self.replica.raft.transfer(N2)
         for sequence in (1, 2, 3):
@@ -83,7 +83,7 @@ class Crowded(Unlimited):
 class PendingTests(SynchronousTestCase):
     """A follower whose disk was full is elected."""
 
-    def test_what_waits_for_the_disk_is_known(self) -> None:
+    def test_a_batch_that_waits_for_the_disk_is_deduplicated(self) -> None:
         """If this failed, a retry that comes in the very turn in which there is room again would be
         stored a second time."""
         node = Three()
@@ -116,7 +116,7 @@ class PendingTests(SynchronousTestCase):
 
 
 class ConnectionTests(SynchronousTestCase):
-    """What a connection hears for the batches behind one that was refused."""
+    """The errors for a connection's batches that follow a refused one."""
 
     def setUp(self) -> None:
         folder = tempfile.TemporaryDirectory()
@@ -128,28 +128,28 @@ class ConnectionTests(SynchronousTestCase):
 
     @property
     def full(self) -> bool:
-        """As `Room` has it."""
+        """Fill the disk, as `Room` sees it."""
         return self.disk_is_full
 
-    def publish(self, *sequences: int, value: bytes = b"v", **more: Any) -> list[int]:
+    def publish(self, *sequences: int, value: bytes = b"v", **options: Any) -> list[int]:
         """The answers to one batch for each sequence number, sent together."""
         before = len(self.leader.client.answers)
         for sequence in sequences:
-            self.leader.publish(batch(sequence, value=value, **more))
+            self.leader.publish(batch(sequence, value=value, **options))
         self.leader.run()
         self.leader.acknowledge()
         answers = self.leader.client.answers[before:]
         bodies = [wire.decode_response(Api.Produce, 7, memoryview(answer))[1] for answer in answers]
         return [body["responses"][0]["partition_responses"][0]["error_code"] for body in bodies]
 
-    def refused(self, sequence: int, **more: Any) -> None:
+    def refused(self, sequence: int, **options: Any) -> None:
         """One batch meets a full disk, which then has room again."""
         self.disk_is_full = True
-        self.assertEqual(self.publish(sequence, **more), [errors.KAFKA_STORAGE_ERROR])
+        self.assertEqual(self.publish(sequence, **options), [errors.KAFKA_STORAGE_ERROR])
         self.disk_is_full = False
 
     def test_the_chain_is_refused_alike(self) -> None:
-        """If this failed, a batch behind a refused one would hear OUT_OF_ORDER_SEQUENCE_NUMBER."""
+        """If this failed, a batch behind a refused one would get OUT_OF_ORDER_SEQUENCE_NUMBER."""
         self.assertEqual(self.publish(0), [0])
         self.refused(1)
         self.assertEqual(self.publish(2, 3, 4), [errors.KAFKA_STORAGE_ERROR] * 3)
@@ -157,8 +157,8 @@ class ConnectionTests(SynchronousTestCase):
         self.assertEqual(self.leader.client.refused.rows, {})
 
     def test_a_new_producer(self) -> None:
-        """If this failed, a new producer's second batch would be stored without its first,
-        in a partition that others have written to; librdkafka then takes the first one for stored, and it is lost."""
+        """If this failed, a new producer's second batch would be stored without its first, in a partition that others
+        have written to; librdkafka then treats the first one as stored, and it is lost."""
         self.assertEqual(self.publish(0), [0])
         self.refused(0, producer=8)
         self.assertEqual(self.publish(1, 2, producer=8), [errors.KAFKA_STORAGE_ERROR] * 2)
@@ -178,7 +178,7 @@ class ConnectionTests(SynchronousTestCase):
         self.assertEqual(self.publish(0, value=b"x" * 2_000_000), [errors.MESSAGE_TOO_LARGE])
         self.assertEqual(self.publish(1), [0])
 
-    def test_nobody_is_refused_for_ever(self) -> None:
+    def test_no_producer_is_refused_permanently(self) -> None:
         """If this failed, a producer whose refused batch was stored by another leader would never get on here."""
         self.refused(0)
         self.assertEqual(self.publish(1), [errors.KAFKA_STORAGE_ERROR])
@@ -193,13 +193,13 @@ class ConnectionTests(SynchronousTestCase):
         self.assertEqual(self.publish(1, 2, 3), [0] * 3)
 
     def test_librdkafka_overtakes_its_first_batch(self) -> None:
-        """If this failed, librdkafka would take its first batch for stored, and that would be lost."""
+        """If this failed, librdkafka would treat its first batch as stored, and that would be lost."""
         self.leader.client.software = "librdkafka"
         self.assertEqual(self.publish(1, 2), [errors.NOT_ENOUGH_REPLICAS] * 2)
         self.assertEqual(self.publish(0, 1, 2), [0] * 3)
 
     def test_librdkafka_repeats_a_gap(self) -> None:
-        """If this failed, a producer that was forgotten, or whose earlier batch is gone, would retry for ever."""
+        """If this failed, a producer that was forgotten, or whose earlier batch is gone, would retry indefinitely."""
         self.leader.client.software = "librdkafka"
         self.assertEqual(self.publish(5, 6, 5, 6), [errors.NOT_ENOUGH_REPLICAS] * 2 + [0] * 2)
         self.assertEqual(self.publish(9, 9), [errors.NOT_ENOUGH_REPLICAS, errors.OUT_OF_ORDER_SEQUENCE_NUMBER])

@@ -1,4 +1,4 @@
-"""A node that stops: who still gets an answer, and how connections end."""
+"""A node's shutdown: the requests that still get a response, and how connections end."""
 
 from __future__ import annotations
 
@@ -48,8 +48,9 @@ class LastAnswersTests(SynchronousTestCase):
             while self.turns:
                 self.turns.pop(0)()
 
-    def test_what_was_taken_is_answered(self) -> None:
-        """Broken: a publish that is stored has no answer, so its producer sends it again, and it is stored twice."""
+    def test_accepted_requests_get_a_response(self) -> None:
+        """If this fails, a publish that is stored has no answer, so its producer sends it again,
+        and it is stored twice."""
         (busy, owed), (_idle, silent) = self.connect(), self.connect()
         self.ask(busy, "Heartbeat", HEARTBEAT)
         Deferred.fromCoroutine(close_connections(self.server.connections, self.clock))
@@ -61,18 +62,18 @@ class LastAnswersTests(SynchronousTestCase):
         self.assertTrue(owed.disconnecting)
 
     def test_long_waits_end(self) -> None:
-        """Broken: each consumer that waits for records, or for its group, holds up a stop."""
+        """If this fails, each consumer that waits for records, or for its group, holds up a stop."""
         connection, transport = self.connect()
         self.ask(connection, "JoinGroup", JOIN)
         Deferred.fromCoroutine(close_connections(self.server.connections, self.clock))
         self.assertEqual((len(self.asked), transport.disconnecting), (1, True))
 
-    def test_who_goes_on_asking(self) -> None:
-        """Broken: a producer that never pauses keeps a node from stopping;
+    def test_a_client_that_keeps_sending(self) -> None:
+        """If this fails, a producer that never pauses keeps a node from stopping;
         or what it sent last is carried out and not answered."""
         connection, transport = self.connect()
         self.ask(connection, "Heartbeat", HEARTBEAT)
-        done = Deferred.fromCoroutine(close_connections(self.server.connections, self.clock))
+        deferred = Deferred.fromCoroutine(close_connections(self.server.connections, self.clock))
         self.pass_time(KEEP_SERVING_S + 0.1)
         self.ask(connection, "Heartbeat", HEARTBEAT)
         self.assertEqual(len(self.asked), 1, "the second one is not looked at")
@@ -80,22 +81,22 @@ class LastAnswersTests(SynchronousTestCase):
         self.pass_time(0.1)
         self.assertTrue(transport.disconnecting)
         self.pass_time(TAKEN_S)
-        self.successResultOf(done)
+        self.successResultOf(deferred)
         self.assertEqual(len(self.asked), 1)
 
     def test_a_slow_disk(self) -> None:
         """If this failed, the last publish of a node without others would be stored and not answered,
-        or its stop would take for ever."""
+        or its stop would take indefinitely."""
         connection, transport = self.connect()
         self.ask(connection, "Heartbeat", HEARTBEAT)
-        done = Deferred.fromCoroutine(close_connections(self.server.connections, self.clock))
+        deferred = Deferred.fromCoroutine(close_connections(self.server.connections, self.clock))
         self.pass_time(DONE_S - 0.1)
-        self.assertNoResult(done)
+        self.assertNoResult(deferred)
         self.asked[0].callback({"error_code": 0})
         self.pass_time(0.05)
         self.assertTrue(transport.disconnecting)
         self.pass_time(0.05)
-        self.successResultOf(done)
+        self.successResultOf(deferred)
 
     def test_a_long_wait_does_not_hide_an_owed_response(self) -> None:
         """If this failed, a stopping node would drop a response because the same client also waits for a group."""

@@ -29,7 +29,7 @@ class HandoverTests(SynchronousTestCase):
         replica.members.transfer(successor)
         if after_vote:
             scene.wait("the leader has voted", lambda: not replica.leads, every=1)
-        began = scene.clock.now
+        started_at = scene.clock.now
 
         async def produce(_deadline):
             return await connection.call(Api.Produce, body, 2.0, 11)
@@ -37,9 +37,9 @@ class HandoverTests(SynchronousTestCase):
         (response,) = scene.do(scene.admin._ask(produce, None))
         row = response.body["responses"][0]["partition_responses"][0]
         self.assertEqual(row["error_code"], errors.NOT_LEADER_OR_FOLLOWER)
-        self.assertEqual([each["node_id"] for each in response.body["node_endpoints"]], [1, 2, 3])
+        self.assertEqual([endpoint["node_id"] for endpoint in response.body["node_endpoints"]], [1, 2, 3])
         self.assertEqual(replica._watchers, {})
-        return replica, int(successor.node[1:]), row.get("current_leader"), scene.clock.now - began
+        return replica, int(successor.node[1:]), row.get("current_leader"), scene.clock.now - started_at
 
     def test_the_response_names_the_successor(self):
         """If this failed, franz-go would pause a partition for up to five seconds when its preferred leader returns."""

@@ -31,7 +31,7 @@ class Counter:
 
 
 class LongPollTests(SynchronousTestCase):
-    """It waits for three things in two partitions."""
+    """A long poll that waits for three items in two partitions."""
 
     def setUp(self) -> None:
         self.turns: list[Callable[[], None]] = []
@@ -45,8 +45,8 @@ class LongPollTests(SynchronousTestCase):
 
     def attempt(self, last: bool) -> tuple[int, bool]:
         self.attempts.append(last)
-        found = sum(each.count for each in self.partitions)
-        return found, found >= 3
+        total = sum(partition.count for partition in self.partitions)
+        return total, total >= 3
 
     def test_a_crowd_takes_several_turns(self) -> None:
         """If this failed, one record for thousands of waiting consumers would stop the node for a second,
@@ -73,13 +73,17 @@ class LongPollTests(SynchronousTestCase):
             self.turns.pop(0)()
 
     def assert_over(self) -> None:
-        left = [each.watchers for each in self.partitions], self.connection.at_close, self.clock.getDelayedCalls()
+        left = (
+            [partition.watchers for partition in self.partitions],
+            self.connection.at_close,
+            self.clock.getDelayedCalls(),
+        )
         self.assertEqual(left, ([[], []], set(), []))
 
     def test_enough(self) -> None:
         """If this failed, a request would be tried once for each partition that moved, or answered with too little."""
-        for each in self.partitions:
-            each.add()
+        for partition in self.partitions:
+            partition.add()
         self.end_turn()
         self.assertEqual(self.attempts, [False])
         self.assertNoResult(self.outcome)

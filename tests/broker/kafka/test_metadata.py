@@ -1,4 +1,4 @@
-"""Metadata of many topics: in slices, the same as in one piece, and encoded anew only where something changed."""
+"""Metadata of many topics: building it in slices gives the same result, and only changed topics are encoded again."""
 
 from __future__ import annotations
 
@@ -54,23 +54,24 @@ class MetadataTests(SynchronousTestCase):
 
     @in_tier("gate")
     def test_all(self) -> None:
-        """Broken: a client of a large cluster misses topics, or stops the node while it is told of them."""
+        """If this fails, a client of a large cluster misses topics, or stops the node while it is told of them."""
         for version, everything in ((0, []), (1, None), (9, None), (13, None)):
-            answer = self.ask(version, everything)
-            self.assertEqual([row["name"] for row in answer["topics"]], sorted(self.state.topics.topics), version)
-            self.assertEqual({len(row["partitions"]) for row in answer["topics"]}, {2})
-            self.assertEqual(len(answer["brokers"]), 1)
+            response = self.ask(version, everything)
+            self.assertEqual([row["name"] for row in response["topics"]], sorted(self.state.topics.topics), version)
+            self.assertEqual({len(row["partitions"]) for row in response["topics"]}, {2})
+            self.assertEqual(len(response["brokers"]), 1)
 
     def test_named(self) -> None:
-        """Broken: of a long list, the names behind the first slice are lost, or their errors."""
+        """If this fails, of a long list, the names behind the first slice are lost, or their errors."""
         names = [f"t{n:03}" for n in range(MANY)] + ["nobody", "a/b"]
         rows = self.ask(9, [{"name": name} for name in names])["topics"]
         self.assertEqual([row["name"] for row in rows], names)
-        found = [row["error_code"] for row in rows]
-        self.assertEqual(found, [0] * MANY + [errors.UNKNOWN_TOPIC_OR_PARTITION, errors.INVALID_TOPIC_EXCEPTION])
+        codes = [row["error_code"] for row in rows]
+        self.assertEqual(codes, [0] * MANY + [errors.UNKNOWN_TOPIC_OR_PARTITION, errors.INVALID_TOPIC_EXCEPTION])
 
     def test_deleted_meanwhile(self) -> None:
-        """Broken: whoever asks for all topics is told of an error for one that went while the answer was made."""
+        """If this fails, whoever asks for all topics is told of an error for one that went while the answer was
+        made."""
 
         def delete() -> None:
             self.state.topics.remove(f"t{MANY - 1:03}")
@@ -79,7 +80,8 @@ class MetadataTests(SynchronousTestCase):
         self.assertEqual([row["name"] for row in rows], [f"t{n:03}" for n in range(MANY - 1)])
 
     def test_one_leader_changes(self) -> None:
-        """Broken: each change of one leader makes a node encode every topic again, for every client that asks."""
+        """If this fails, each change of one leader makes a node encode every topic again,
+        for every client that asks."""
         self.ask(9, None)
         self.assertEqual(self.topic_metadata.encoded, MANY)
         self.node.cluster.hinted([(3, 4, "n1")])
@@ -88,21 +90,21 @@ class MetadataTests(SynchronousTestCase):
         self.assertEqual([row["leader_epoch"] for row in rows[1]["partitions"]], [4, 3])
 
     def test_nothing_changed(self) -> None:
-        """Broken: ten thousand clients that ask for the same cost ten thousand encodings."""
+        """If this fails, ten thousand clients that ask for the same cost ten thousand encodings."""
         first = self.ask(9, None)
         self.assertEqual(self.ask(9, None), first)
         self.ask(9, [{"name": "t007"}])
         self.assertEqual(self.topic_metadata.encoded, MANY)
 
     def test_a_topic_is_replaced(self) -> None:
-        """Broken: a topic's new partitions, or one made again under its name, stay unknown to clients."""
+        """If this fails, a topic's new partitions, or one made again under its name, stay unknown to clients."""
         self.ask(9, None)
         self.know("t002", 3, PartitionPlacement(5, ("n1",)))
         rows = self.ask(9, None)["topics"]
         self.assertEqual((len(rows[2]["partitions"]), self.topic_metadata.encoded), (1, MANY + 1))
 
     def test_a_node_goes(self) -> None:
-        """Broken: clients go on being told of replicas on a node that is gone, or not under its id."""
+        """If this fails, clients keep being told of replicas on a node that is gone, or not under its id."""
         self.node.meet("n2")
         self.know("t000", 1, PartitionPlacement(1, ("n1", "n2")))
         offline = []
@@ -112,7 +114,8 @@ class MetadataTests(SynchronousTestCase):
         self.assertEqual(offline, [[], [2]])
 
     def test_clients_at_once(self) -> None:
-        """Broken: a hundred clients that come back at once each pay for the whole encoding, all in the same turns."""
+        """If this fails, a hundred clients that come back at once each pay for the whole encoding,
+        all in the same turns."""
         waits = [self.begin(9, None) for _ in range(3)]
         for _ in range(99):
             self.clock.advance(0.001)
@@ -121,24 +124,25 @@ class MetadataTests(SynchronousTestCase):
 
     @in_tier("gate")
     def test_others_have_their_turn(self) -> None:
-        """Broken: one topic of ten thousand partitions stops the node for as long as it takes to encode all of them."""
+        """If this fails, one topic of ten thousand partitions stops the node for as long as it takes to encode all of
+        them."""
         self.know("large", 999, *(PartitionPlacement(10_000 + n, ("n1",)) for n in range(5000)))
-        made: list[int] = []
+        units_done: list[int] = []
         rows = self.topic_metadata.encode_more
 
         def counted(*args: Any) -> int:
             units = rows(*args)
-            made.append(units)
+            units_done.append(units)
             return units
 
         self.patch(self.topic_metadata, "encode_more", counted)
         first = self.begin(9, [{"name": "large"}])
         turns = 0
         while not first.called:
-            before = sum(made)
+            before = sum(units_done)
             self.clock.turn()
             turns += 1
-            self.assertLessEqual(sum(made) - before, Pace.SLICE + 2 * PARTITION_UNITS)
+            self.assertLessEqual(sum(units_done) - before, Pace.SLICE + 2 * PARTITION_UNITS)
             other = self.begin(9, [{"name": "t000"}])
             self.assertEqual(self.successResultOf(other)["topics"].number, 1)
         self.assertGreater(turns, 5000 * PARTITION_UNITS // Pace.SLICE)
@@ -148,7 +152,7 @@ class MetadataTests(SynchronousTestCase):
 
     @in_tier("gate")
     def test_ten_thousand_unknown(self) -> None:
-        """Broken: ten thousand names in one request are answered wrongly, not at all, or in one long turn."""
+        """If this fails, ten thousand names in one request are answered wrongly, not at all, or in one long turn."""
         names = [{"name": f"nobody-{n}"} for n in range(10_000)]
         done = self.begin(9, names)
         turns = 0
@@ -160,18 +164,18 @@ class MetadataTests(SynchronousTestCase):
 
 
 class InStepTests(SynchronousTestCase):
-    """Which replicas of a partition are said to be in sync."""
+    """The replicas that are reported as in sync."""
 
     def test_a_new_disk_is_not_in_step(self) -> None:
-        """Broken: a wiped node counts before it has anything, and whoever trusts that wipes the next one."""
+        """If this fails, a wiped node counts before it has anything, and whoever trusts that wipes the next one."""
         node = ManualBroker()
         for name in ("n2", "n3"):
             node.meet(name)
         node.create("t", replicas=("n1", "n2", "n3"))
 
         def row() -> tuple[list[int], list[int]]:
-            found = TopicRows(node.cluster, node.replicas).partition(node.cluster.state.topics.topics["t"], 0)
-            return found["isr_nodes"], found["offline_replicas"]
+            entry = TopicRows(node.cluster, node.replicas).partition(node.cluster.state.topics.topics["t"], 0)
+            return entry["isr_nodes"], entry["offline_replicas"]
 
         self.assertEqual(row(), ([1, 2, 3], []))
         node.others["n2"] = "new"
@@ -182,7 +186,7 @@ class InStepTests(SynchronousTestCase):
         self.assertEqual(row(), ([1, 2], [3]))
 
     def test_a_full_disk_is_not_in_step(self) -> None:
-        """Broken: topics look well while a replica gets nothing, and another node is stopped."""
+        """If this fails, topics look well while a replica gets nothing, and another node is stopped."""
         node = ManualBroker()
         for name in ("n2", "n3"):
             node.meet(name)
@@ -222,16 +226,17 @@ class StartingTests(SynchronousTestCase):
         return outcome
 
     def test_no_answer_without_brokers(self) -> None:
-        """Broken: librdkafka hears of no broker, and never asks again:
-        whoever starts a program and its broker together waits for ever."""
+        """If this fails, librdkafka learns of no broker, and never asks again: whoever starts a program and its broker
+        together waits indefinitely."""
         waits = [self.ask([]), self.ask([{"name": "t"}]), self.ask(None)]
         self.node.clock.advance(MAX_START_WAIT_S - 0.1)
         self.assertEqual((self.ended, [wait.called for wait in waits]), (0, [False] * 3))
         self.node.clock.advance(0.2)
         self.assertEqual((self.ended, [self.successResultOf(wait) for wait in waits]), (3, [None] * 3))
 
-    def test_it_waits_for_the_cluster(self) -> None:
-        """Broken: a client that comes some milliseconds too early has to connect again, after a pause that grows."""
+    def test_a_request_waits_for_the_cluster(self) -> None:
+        """If this fails, a client that comes some milliseconds too early has to connect again,
+        after a pause that grows."""
         waiting = self.ask([])
         self.cluster.controller = self.controller
         self.cluster.become_current()
@@ -242,15 +247,15 @@ class StartingTests(SynchronousTestCase):
         )
 
     def test_nebulas_own_client(self) -> None:
-        """Broken: Nebula's client cannot ask why a node belongs to no cluster,
-        and says no more than that its connection was closed."""
+        """If this fails, Nebula's client cannot ask why a node belongs to no cluster, and says no more than that its
+        connection was closed."""
         software = {"client_software_name": "nebula", "client_software_version": "1"}
         self.node.ask("ApiVersions", 3, software)
         self.assertEqual(self.successResultOf(self.ask([]))["brokers"], [])
         self.assertEqual(self.ended, 0)
 
-    def test_nobody_leads_the_cluster(self) -> None:
-        """Broken: an administrator's program that starts during an election is told of no controller,
+    def test_no_controller_is_elected(self) -> None:
+        """If this fails, an administrator's program that starts during an election is told of no controller,
         and waits for minutes."""
         self.cluster.controller, self.cluster.caught_up = self.controller, True
         self.patch(self.cluster, "leader", lambda _group: (None, 0))

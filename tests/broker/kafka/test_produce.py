@@ -119,6 +119,6 @@ class UnknownTopicTests(Base):
         leader = self.leader()
         leader.broker.topics.first_use("__consumer_offsets")
         leader.run()
-        made = leader.cluster.state.topics.topics["__consumer_offsets"]
-        wanted = leader.settings.offsets_partitions, "compact"
-        self.assertEqual((len(made.partitions), made.configs["cleanup.policy"]), wanted)
+        topic = leader.cluster.state.topics.topics["__consumer_offsets"]
+        expected = leader.settings.offsets_partitions, "compact"
+        self.assertEqual((len(topic.partitions), topic.configs["cleanup.policy"]), expected)

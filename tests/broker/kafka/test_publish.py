@@ -1,4 +1,4 @@
-"""Publishing in process: what comes from another node is checked as what comes from a client."""
+"""Publishing in process: records from another node pass the same checks as those from a client."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class PeersPublishTests(SynchronousTestCase):
         """If this failed, a node could publish only to the partitions that it leads itself."""
         self.assertEqual(self.successResultOf(self.publish(self.leader(), batch())), {"partition": 0, "offset": 0})
 
-    def test_what_no_client_may_write(self) -> None:
+    def test_batches_that_no_client_may_write(self) -> None:
         """If this failed, a node with a fault could write what breaks the log of every replica, and its consumers."""
         leader = self.leader(**{"max.message.bytes": "500"})
         before = leader.replica.raft.end()
@@ -55,6 +55,6 @@ class PeersPublishTests(SynchronousTestCase):
         self.failureResultOf(self.publish(leader, batch(), "__consumer_offsets"), BadTopicName)
         self.assertEqual(leader.replica.raft.end(), before)
 
-    def test_what_the_topic_demands(self) -> None:
+    def test_the_topics_requirements(self) -> None:
         """If this failed, a compacted topic could get records without a key, which compaction cannot keep."""
         self.failureResultOf(self.publish(self.leader(**{"cleanup.policy": "compact"}), batch()), RecordsRefused)

@@ -25,7 +25,7 @@ ACCEPT, RELEASE = 1, 2
 
 
 class QueueTestCase(ShareGroupTestCase):
-    """With ways to set and read configs."""
+    """A test case with methods that set and read configs."""
 
     def alter(self, group: str, **configs: object) -> Any:
         """Set configs of a group, or with "" of the cluster. Returns the row of the answer."""
@@ -38,8 +38,8 @@ class QueueTestCase(ShareGroupTestCase):
 
     def shown(self, name: str) -> tuple[str, int]:
         """The value of a config of "g", and its source."""
-        asked = {"resource_type": 32, "resource_name": "g", "configuration_keys": [name]}
-        (row,) = self.ask("DescribeConfigs", 4, {"resources": [asked]})["results"][0]["configs"]
+        resource = {"resource_type": 32, "resource_name": "g", "configuration_keys": [name]}
+        (row,) = self.ask("DescribeConfigs", 4, {"resources": [resource]})["results"][0]["configs"]
         return row["value"], row["config_source"]
 
 
@@ -47,31 +47,31 @@ class DeadlyRecordTests(QueueTestCase):
     """A worker takes all that it can get, and dies whenever a deadly record is among it."""
 
     def work(self, deadly: str) -> list[list[tuple[str, int]]]:
-        """What each worker got, until nothing is left."""
+        """Return the jobs that each worker got until none was left."""
         self.beat("m", 0, ["t"])
         both = [{"partition_index": number, "acknowledgement_batches": []} for number in (0, 1)]
-        found: list[list[tuple[str, int]]] = []
-        while got := self.got(answer := self.fetch("m", 0, topics=[{"topic_id": self.topic_id, "partitions": both}])):
-            found.append(got)
+        deliveries: list[list[tuple[str, int]]] = []
+        while got := self.got(response := self.fetch("m", 0, topics=[{"topic_id": self.topic_id, "partitions": both}])):
+            deliveries.append(got)
             done = [
                 {
                     "partition_index": row["partition_index"],
                     "acknowledgement_batches": [
-                        {**each, "acknowledge_types": [ACCEPT]}
-                        for each in row["acquired_records"]
+                        {**acquired, "acknowledge_types": [ACCEPT]}
+                        for acquired in row["acquired_records"]
                         if deadly not in dict(got)
                     ],
                 }
-                for row in answer["responses"][0]["partitions"]
+                for row in response["responses"][0]["partitions"]
             ]
             self.acknowledge("m", -1, topics=[{"topic_id": self.topic_id, "partitions": done}])
-        return found
+        return deliveries
 
     def test_as_kafka(self) -> None:
         """If this failed, records that have failed often would not go out in halves, and then alone,
         as Kafka 4.3.1 gives them."""
         self.publish(*"01234567")
-        rows = [(got[0][0], got[-1][0], got[0][1]) for got in self.work("5")]
+        rows = [(batch[0][0], batch[-1][0], batch[0][1]) for batch in self.work("5")]
         first = [("0", "7", 1), ("0", "7", 2), ("0", "7", 3), ("0", "3", 4), ("4", "7", 4)]
         self.assertEqual(rows, [*first, *((value, value, 5) for value in "4567")])
 
@@ -80,7 +80,7 @@ class DeadlyRecordTests(QueueTestCase):
         self.fetch("bystander", 0, topics=[])  # the leader keeps the partition in mind
         for value in "01234567":
             self.publish(value)
-        self.assertEqual([len(got) for got in self.work("5")], [8, 8, 8, 4, 4, 1, 1, 1, 1])
+        self.assertEqual([len(batch) for batch in self.work("5")], [8, 8, 8, 4, 4, 1, 1, 1, 1])
 
     def test_one_suspect_in_a_batch(self) -> None:
         """If this failed, one record that is released again and again would slow its partition down
@@ -103,10 +103,10 @@ class DeadlyRecordTests(QueueTestCase):
             for value in values[10:14]:
                 self.publish(value)
             self.publish(*values[14:], partition=1)
-            rounds = [dict(got) for got in self.work(values[1])]
-            done = [value for got in rounds if values[1] not in got for value in got]
+            rounds = [dict(batch) for batch in self.work(values[1])]
+            done = [value for batch in rounds if values[1] not in batch for value in batch]
             self.assertEqual(sorted(done), sorted({*values} - {values[1]}), limit)
-            self.assertEqual(sum(values[1] in got for got in rounds), limit)
+            self.assertEqual(sum(values[1] in batch for batch in rounds), limit)
 
 
 class DelayTests(QueueTestCase):
@@ -147,7 +147,7 @@ class DelayTests(QueueTestCase):
 class StartTests(QueueTestCase):
     """A job is there before the first worker."""
 
-    def first(self, group: str, **more: bool) -> list[tuple[str, int]]:
+    def first(self, group: str, **overrides: bool) -> list[tuple[str, int]]:
         body = {
             "group_id": group,
             "member_id": "m",
@@ -155,10 +155,10 @@ class StartTests(QueueTestCase):
             "rack_id": None,
             "subscribed_topic_names": ["t"],
         }
-        self.ask("ShareGroupHeartbeat", 1, {**body, **more})
+        self.ask("ShareGroupHeartbeat", 1, {**body, **overrides})
         return self.got(self.fetch("m", 0, group_id=group))
 
-    def test_who_decides(self) -> None:
+    def test_the_precedence_of_start_positions(self) -> None:
         """If this failed, our client would skip early jobs, Kafka's would not begin as they do there,
         or a config would not count."""
         self.publish("early")
@@ -170,8 +170,8 @@ class StartTests(QueueTestCase):
         self.assertEqual(self.first("by default"), [("early", 1)])
 
     def test_a_leader_that_lags(self) -> None:
-        """If this failed, a slow node that has not heard of `earliest` yet would skip all that is in its
-        partitions, for good."""
+        """If this failed, a slow node that has not heard of `earliest` yet would skip all that is in its partitions,
+        permanently."""
         self.publish("early")
         self.alter("g", share_auto_offset_reset=None)
         self.beat("m", 0, ["t"])
@@ -184,7 +184,7 @@ class StartTests(QueueTestCase):
         self.node.run()
         self.assertEqual(self.got(self.successResultOf(waiting)), [("early", 1)])
 
-    def test_what_comes_while_the_group_begins(self) -> None:
+    def test_records_published_while_the_group_starts(self) -> None:
         """If this failed, a group that begins at the end would skip what was published while its first
         member waited already."""
         self.publish("early")
@@ -273,7 +273,7 @@ class WorkerTests(QueueTestCase):
         self.assertEqual((self.got(busy), busy["last_try"], busy["delivery_limit"]), ([], True, 3))
         self.assertEqual(self.got(self.fetch("idle", 0)), [("job", 3)])
 
-    def test_a_worker_is_told_that_the_dead_letter_topic_is_missing(self) -> None:
+    def test_a_worker_learns_that_the_dead_letter_topic_is_missing(self) -> None:
         """If this failed, a worker would reject jobs whose dead letters cannot be written."""
         self.config("errors.deadletterqueue.topic.name", "dlq.t")
         self.assertIn("no_dead_letter_topic", self.fetch("m", 1, last_tries=WITH_OTHERS))

@@ -1,4 +1,4 @@
-"""Quotas: whose counts, how long a client waits, and how it is told."""
+"""Quotas: the quota that applies, the throttle time, and how a client learns of it."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ class RegisterTests(SynchronousTestCase):
     """Rows, and which of them counts."""
 
     def test_the_most_exact_counts(self) -> None:
-        """Broken: a client has another quota than under Kafka, or shares it with others (KIP-13)."""
+        """If this fails, a client has another quota than under Kafka, or shares it with others (KIP-13)."""
         quotas = Quotas()
         names = {"user": ("alice", None), "client-id": ("app", None)}
         entities: list[Any] = [
@@ -32,11 +32,11 @@ class RegisterTests(SynchronousTestCase):
         for value, entity in enumerate(entities, 1):
             quotas.apply(AlterQuotas(entity, ((PRODUCED, float(value)),)))
         order = []
-        while (found := quotas.find(PRODUCED, "alice", "app")) is not None:
-            entity = entities[int(found[0]) - 1]
+        while (quota := quotas.find(PRODUCED, "alice", "app")) is not None:
+            entity = entities[int(quota[0]) - 1]
             order.append(entity)
-            self.assertEqual([kind for kind, _name in found[1]], [kind for kind, _name in entity])
-            self.assertNotIn(None, dict(found[1]).values())
+            self.assertEqual([kind for kind, _name in quota[1]], [kind for kind, _name in entity])
+            self.assertNotIn(None, dict(quota[1]).values())
             quotas.apply(AlterQuotas(entity, ((PRODUCED, None),)))
         app, alice = ("client-id", "app"), ("user", "alice")
         any_app, anybody = ("client-id", None), ("user", None)
@@ -47,7 +47,7 @@ class RegisterTests(SynchronousTestCase):
         self.assertEqual(quotas.rows, {})
 
     def test_refused_and_kept(self) -> None:
-        """Broken: a mistyped quota is taken and does nothing; or quotas are lost by a restart."""
+        """If this fails, a mistyped quota is taken and does nothing; or quotas are lost by a restart."""
         quotas = Quotas()
         for entity, key, value in (
             ((), PRODUCED, 1.0),
@@ -72,7 +72,7 @@ class LimitTests(SynchronousTestCase):
         self.node.create("t")
 
     def limit(self, key: str, value: float, entity: Any = EVERYBODY) -> None:
-        """As `kafka-configs --alter --entity-type users --entity-default` does."""
+        """Set a quota, like `kafka-configs --alter --entity-type users --entity-default`."""
         parts = [{"entity_type": kind, "entity_name": name} for kind, name in entity]
         entry = {"entity": parts, "ops": [{"key": key, "value": value, "remove": False}]}
         row = self.ask("AlterClientQuotas", 1, {"entries": [entry], "validate_only": False})["entries"][0]
@@ -81,18 +81,18 @@ class LimitTests(SynchronousTestCase):
     def ask(self, call: str, version: int, body: dict[str, Any], principal: str = "User:alice") -> Any:
         request = wire.Request(wire.NUMBERS[call], version, 1, "app", body)
         caller = Caller(self.node.client, "app", "/10.0.0.1", principal=principal)
-        answer = self.node.calls.dispatch(request, caller)
+        response = self.node.calls.dispatch(request, caller)
         self.node.run()
-        return self.successResultOf(answer) if hasattr(answer, "addCallback") else answer
+        return self.successResultOf(response) if hasattr(response, "addCallback") else response
 
     def produce(self, size: int, principal: str = "User:alice") -> int:
-        """How many milliseconds the client is told to wait."""
+        """Publish, and return the throttle time in milliseconds."""
         batch = memoryview(build_batch([(None, b"v" * size, (), 1000)]))
         data = [{"name": "t", "partition_data": [{"index": 0, "records": batch}]}]
         body = {"transactional_id": None, "acks": -1, "timeout_ms": 1000, "topic_data": data}
-        answer = self.ask("Produce", 9, body, principal)
-        self.assertEqual(answer["responses"][0]["partition_responses"][0]["error_code"], 0)
-        return int(answer["throttle_time_ms"])
+        response = self.ask("Produce", 9, body, principal)
+        self.assertEqual(response["responses"][0]["partition_responses"][0]["error_code"], 0)
+        return int(response["throttle_time_ms"])
 
     def fetch(self, principal: str = "User:alice") -> tuple[int, int]:
         """(bytes of records, milliseconds to wait)"""
@@ -104,12 +104,12 @@ class LimitTests(SynchronousTestCase):
             "isolation_level": 0,
             "topics": [{"topic": "t", "partitions": [part]}],
         }
-        answer = self.ask("Fetch", 11, body, principal)
-        chunks = [part["records"] for topic in answer["responses"] for part in topic["partitions"]]
-        return sum(len(b"".join(each)) for each in chunks), answer["throttle_time_ms"]
+        response = self.ask("Fetch", 11, body, principal)
+        chunks = [part["records"] for topic in response["responses"] for part in topic["partitions"]]
+        return sum(len(b"".join(chunk)) for chunk in chunks), response["throttle_time_ms"]
 
     def test_publishing(self) -> None:
-        """Broken: a client with a quota sends as fast as it likes; or its request is not answered at once;
+        """If this fails, a client with a quota sends as fast as it likes; or its request is not answered at once;
         or others wait with it."""
         self.limit(PRODUCED, 100_000)
         self.assertEqual([self.produce(300_000) for _ in range(3)], [0, 0, 0])
@@ -121,7 +121,7 @@ class LimitTests(SynchronousTestCase):
         self.assertEqual(self.node.client._held, 0)
 
     def test_consuming(self) -> None:
-        """Broken: a consumer with a quota reads as fast as it likes, or gets an answer that costs it minutes."""
+        """If this fails, a consumer with a quota reads as fast as it likes, or gets an answer that costs it minutes."""
         for _ in range(3):
             self.produce(40_000)
         self.limit(FETCHED, 5_000)
@@ -133,7 +133,7 @@ class LimitTests(SynchronousTestCase):
         self.assertGreater(self.fetch("User:bob")[0], 0)
 
     def test_changes_of_topics(self) -> None:
-        """Broken: one client keeps the controller busy for all others;
+        """If this fails, one client keeps the controller busy for all others;
         or an old client is told an error that it does not know."""
         self.limit(MUTATIONS, 1)
 
@@ -153,16 +153,16 @@ class LimitTests(SynchronousTestCase):
         self.assertGreater(wait, 10_000)
 
     def test_logins_are_free(self) -> None:
-        """Broken: strangers use up a quota that all share who have not logged in yet,
+        """If this fails, unauthenticated clients use up a quota that all share who have not logged in yet,
         and nobody can log in any more."""
         self.limit(TIME, 1e-9)
         for _ in range(2):
-            answer = self.ask("SaslHandshake", 1, {"mechanism": "SCRAM-SHA-256"}, "User:ANONYMOUS")
-            self.assertNotIn("throttle_time_ms", answer)
+            response = self.ask("SaslHandshake", 1, {"mechanism": "SCRAM-SHA-256"}, "User:ANONYMOUS")
+            self.assertNotIn("throttle_time_ms", response)
             self.assertEqual(self.ask("ApiVersions", 1, {}, "User:ANONYMOUS").get("throttle_time_ms", 0), 0)
 
     def test_connections(self) -> None:
-        """Broken: an address with a quota connects as often as it likes."""
+        """If this fails, an address with a quota connects as often as it likes."""
         self.limit(CONNECTIONS, 2, (("ip", "10.0.0.1"),))
         connect = self.node.broker.quotas.connect
         refused = [bool(connect("10.0.0.1")) for _ in range(30)]
@@ -170,12 +170,13 @@ class LimitTests(SynchronousTestCase):
         self.assertEqual(connect("10.0.0.2"), "")
 
     def test_spellings_of_addresses(self) -> None:
-        """Broken: a quota is stored for an address in a form in which no client ever comes, and limits nobody."""
+        """If this fails, a quota is stored for an address in a form in which no client ever comes,
+        and limits nobody."""
         self.limit(CONNECTIONS, 2, (("ip", "2001:DB8:0::1"),))
         self.limit(CONNECTIONS, 3, (("ip", "::ffff:10.0.0.1"),))
         quotas = self.node.cluster.state.access.quotas
         self.assertEqual(
-            [quotas.of_address(each) for each in ("2001:db8::1", "10.0.0.1", "::ffff:10.0.0.1")], [2, 3, 3]
+            [quotas.of_address(address) for address in ("2001:db8::1", "10.0.0.1", "::ffff:10.0.0.1")], [2, 3, 3]
         )
         parts = [{"entity_type": "ip", "match_type": 0, "match": "2001:db8:0:0::1"}]
         self.assertEqual(len(self.ask("DescribeClientQuotas", 1, {"components": parts, "strict": True})["entries"]), 1)
@@ -186,14 +187,14 @@ class LimitTests(SynchronousTestCase):
             self.assertEqual(bool(row["error_code"]), not remove)
 
     def test_filters(self) -> None:
-        """Broken: `kafka-configs --describe` shows other quotas than were asked for."""
+        """If this fails, `kafka-configs --describe` shows other quotas than were asked for."""
         self.limit(PRODUCED, 1e6, (("client-id", "app"), ("user", "alice")))
         self.limit(PRODUCED, 2e6)
 
         def found(strict: bool, *components: tuple[str, int, str | None]) -> list[float]:
             parts = [{"entity_type": kind, "match_type": match, "match": name} for kind, match, name in components]
-            answer = self.ask("DescribeClientQuotas", 1, {"components": parts, "strict": strict})
-            return sorted(row["values"][0]["value"] for row in answer["entries"])
+            response = self.ask("DescribeClientQuotas", 1, {"components": parts, "strict": strict})
+            return sorted(row["values"][0]["value"] for row in response["entries"])
 
         self.assertEqual(found(False), [1e6, 2e6])
         self.assertEqual(found(True, ("user", 2, None)), [2e6])
@@ -202,7 +203,7 @@ class LimitTests(SynchronousTestCase):
         self.assertEqual(found(False, ("user", 1, None)), [2e6])
 
     def test_without_quotas(self) -> None:
-        """Broken: every publish pays for quotas that nobody has."""
+        """If this fails, every publish pays for quotas that nobody has."""
         self.assertFalse(self.node.broker.quotas.on)
         self.produce(10)
         self.assertEqual(self.node.broker.quotas._meters, {})

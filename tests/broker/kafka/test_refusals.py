@@ -1,4 +1,4 @@
-"""Exceptions and the codes that clients hear for them."""
+"""Exceptions, and the error codes that clients get for them."""
 
 from __future__ import annotations
 
@@ -54,21 +54,21 @@ def errors_of_the_server() -> dict[str, type[NebulaError]]:
         for module in getModule(f"nebula.{package}").walkModules():
             if not module.name.endswith("__main__"):
                 module.load()
-    found, todo = dict[str, type[NebulaError]](), [NebulaError]
-    while todo:
-        for kind in todo.pop().__subclasses__():
-            todo.append(kind)
+    kinds, pending = dict[str, type[NebulaError]](), [NebulaError]
+    while pending:
+        for kind in pending.pop().__subclasses__():
+            pending.append(kind)
             if kind.__module__.split(".")[1] in SERVER:
-                found[kind.__name__] = kind
-    return found
+                kinds[kind.__name__] = kind
+    return kinds
 
 
 class CodeTests(SynchronousTestCase):
     """The table."""
 
     def test_every_error_has_a_code(self) -> None:
-        """If this failed, a client would hear "unknown server error", which most do not try again after,
-        for what passes by itself."""
+        """If this failed, a transient failure would be reported as "unknown server error",
+        which most clients do not retry."""
         known = errors_of_the_server()
         lost = {
             name
@@ -84,16 +84,16 @@ class CodeTests(SynchronousTestCase):
         with a traceback."""
         root = Path(nebula.__file__).parent
         text = "".join(path.read_text() for path in root.rglob("*.py"))
-        said = set(re.findall(r'(?:RefusedBatch|RecordsRefused|TimestampRefused)\(\s*"(\w+)"', text)) | {"corrupt"}
-        self.assertEqual(said, REASONS.keys())
+        reasons = set(re.findall(r'(?:RefusedBatch|RecordsRefused|TimestampRefused)\(\s*"(\w+)"', text)) | {"corrupt"}
+        self.assertEqual(reasons, REASONS.keys())
 
     def test_the_nearest_class_counts(self) -> None:
-        """If this failed, a producer whose clock is wrong would hear that its bytes are damaged,
-        and send them for ever."""
+        """If this failed, a producer whose clock is wrong would learn that its bytes are damaged,
+        and send them indefinitely."""
         self.assertEqual(code_of(TimestampRefused("invalid_timestamp", "late", [])), errors.INVALID_TIMESTAMP)
         self.assertEqual(code_of(GroupError(errors.ILLEGAL_GENERATION)), errors.ILLEGAL_GENERATION)
 
-    def test_a_bug_is_not_told_as_weather(self) -> None:
+    def test_a_bug_is_not_reported_as_a_transient_error(self) -> None:
         """If this failed, a bug would be answered as "not enough replicas", and nobody would find it in the log."""
         self.assertEqual(code_of(KeyError("oops")), errors.UNKNOWN_SERVER_ERROR)
         self.assertEqual(len(self.flushLoggedErrors(KeyError)), 1)

@@ -1,4 +1,4 @@
-"""Large requests of many clients at once: how much memory they get, and who waits for it."""
+"""The memory limit for concurrent large requests, and the clients that wait for it."""
 
 from __future__ import annotations
 
@@ -82,7 +82,7 @@ class RequestMemoryTests(SynchronousTestCase):
         self.assertEqual((bulk.admitted.call_count, commit.admitted.call_count), (1, 0))
 
     def test_a_request_that_waits_for_room_counts(self) -> None:
-        """If this failed, what waits for a slow partition would be without bound, for other connections go on."""
+        """If this failed, what waits for a slow partition would be without bound, for other connections continue."""
         (first, _), (second, transport) = self.client(), self.client()
         first.dataReceived(self.request[:30_000])
         first.pause_requests(self.end_turn)
@@ -108,7 +108,7 @@ class RequestMemoryTests(SynchronousTestCase):
         self.assertEqual(clients[2][1].producerState, "producing")
 
     def test_one_that_is_larger_than_all_memory(self) -> None:
-        """If this failed, a request of the largest size that is taken would wait for ever."""
+        """If this failed, a request of the largest size that is taken would wait indefinitely."""
         self.server.request_memory.limit = 1000
         for _ in range(2):
             protocol, _transport = self.client()

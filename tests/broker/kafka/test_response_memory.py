@@ -65,7 +65,8 @@ class ResponseMemoryTests(SynchronousTestCase):
         self.successResultOf(second)
 
     def test_clients_that_do_not_read(self):
-        """If this failed, they would block all other consumers, or a slow or busy one would be disconnected."""
+        """If this failed, clients that do not read would block all other consumers,
+        or a slow or busy one would be disconnected."""
         stuck, slow, busy = self.client(4 * MIB, 0), self.client(4 * MIB, 0), self.client(0, MIB)
         slow.undelivered_bytes.side_effect = lambda: (4 * MIB - int(self.clock.seconds()), 0)
         self.pass_time(STUCK_S + 2)
@@ -73,7 +74,7 @@ class ResponseMemoryTests(SynchronousTestCase):
         waiting = self.memory.wait()
         self.pass_time(2)
         self.successResultOf(waiting)
-        self.assertEqual([each.give_up.call_count for each in (stuck, slow, busy)], [1, 0, 0])
+        self.assertEqual([connection.give_up.call_count for connection in (stuck, slow, busy)], [1, 0, 0])
 
 
 class FetchTests(ApiTestCase):

@@ -34,12 +34,12 @@ class RestoredBatchTests(SynchronousTestCase):
             "timeout_ms": 1000,
             "topic_data": [{"name": "t", "partition_data": [data]}],
         }
-        answer = self.node.ask("Produce", 9, body)
-        if hasattr(answer, "addCallback"):
+        response = self.node.ask("Produce", 9, body)
+        if hasattr(response, "addCallback"):
             for _ in range(5):
                 self.node.step_on()
-            answer = self.successResultOf(answer)
-        row = answer["responses"][0]["partition_responses"][0]
+            response = self.successResultOf(response)
+        row = response["responses"][0]["partition_responses"][0]
         return row["error_code"], row["base_offset"]
 
     def log(self) -> list[tuple[int, int, int]]:
@@ -49,7 +49,7 @@ class RestoredBatchTests(SynchronousTestCase):
         return [(header.base_offset, header.end_offset, header.count) for _at, header in walk(data)]
 
     def test_offsets(self) -> None:
-        """Broken: records would come back at other offsets than groups have committed."""
+        """If this failed, records would come back at other offsets than groups have committed."""
         self.assertEqual(self.send(batch_for_restore(BATCH, 5), batch_for_restore(BATCH, 8)), (0, 8))
         far = 11 + 2 * MAX_FILLER_OFFSETS
         self.assertEqual(self.send(batch_for_restore(BATCH, far)), (0, far))
@@ -59,7 +59,7 @@ class RestoredBatchTests(SynchronousTestCase):
         ])  # fmt: skip
 
     def test_refused(self) -> None:
-        """Broken: a producer's records would land between those of the backup,
+        """If this failed, a producer's records would land between those of the backup,
         or something invalid would enter the log."""
         self.assertEqual(self.send(batch_for_restore(BATCH, 5))[0], 0)
         marker = bytearray(BATCH)
@@ -80,7 +80,7 @@ class RestoredBatchTests(SynchronousTestCase):
         self.assertEqual(self.log(), [(0, 5, 0), (5, 8, 3)])
 
     def test_the_end(self) -> None:
-        """Broken: the offsets of records that were deleted last would be given to others."""
+        """If this failed, the offsets of records that were deleted last would be given to others."""
         self.assertEqual(self.send(batch_for_restore(filler_batch(6, 7, 0), 6))[0], 0)
         self.assertEqual(self.log(), [(0, 6, 0), (6, 7, 0)])
 
@@ -91,16 +91,17 @@ class CredentialTests(SynchronousTestCase):
     def order(self, node: GuardedNode, value: str) -> int:
         config = {"name": "nebula.do/credentials", "config_operation": 0, "value": value}
         resource = {"resource_type": 4, "resource_name": "1", "configs": [config]}
-        answer = node.answered("IncrementalAlterConfigs", 1, {"resources": [resource], "validate_only": False})
-        return answer["responses"][0]["error_code"]
+        response = node.answered("IncrementalAlterConfigs", 1, {"resources": [resource], "validate_only": False})
+        return response["responses"][0]["error_code"]
 
     def told(self, node: GuardedNode) -> object:
         resource = {"resource_type": 4, "resource_name": "", "configuration_keys": ["nebula.api/credentials"]}
-        answer = node.answered("DescribeConfigs", 4, {"resources": [resource], "include_synonyms": False})
-        return json.loads(answer["results"][0]["configs"][0]["value"])
+        response = node.answered("DescribeConfigs", 4, {"resources": [resource], "include_synonyms": False})
+        return json.loads(response["results"][0]["configs"][0]["value"])
 
     def test_rights(self) -> None:
-        """Broken: who may only read configs would get what passwords are checked with, or could set it."""
+        """If this failed, a user who may only read configs would get what passwords are checked with,
+        or could set it."""
         node = GuardedNode()
         cluster = {"name": CLUSTER_NAME, "kind": Resource.CLUSTER}
         node.submit(allow(Operation.DESCRIBE, Operation.DESCRIBE_CONFIGS, Operation.ALTER_CONFIGS, **cluster))

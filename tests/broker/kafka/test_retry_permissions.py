@@ -23,7 +23,7 @@ class RetryPermissionTests(ApiTestCase):
 
     def allowed(self, topic="retry.g"):
         may, alice = self.node.broker.authorizer.may, http_caller(ALICE, "127.0.0.1")
-        return {each.name for each in Operation if may(alice, each, Resource.TOPIC, topic)}
+        return {operation.name for operation in Operation if may(alice, operation, Resource.TOPIC, topic)}
 
     def allow_work(self):
         self.allow(Operation.READ, "*", Resource.GROUP)

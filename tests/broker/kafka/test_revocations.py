@@ -1,4 +1,4 @@
-"""Which changes of the cluster withdraw a client's grant on the fast path."""
+"""The cluster changes that revoke a client's grant on the fast path."""
 
 from nebula.broker.kafka.revocations import MAX_COMPARED_RULES, GrantScope
 from nebula.cluster.access.acls import AddRules, Filter, Operation, Pattern, RemoveRules, Resource, Rule
@@ -15,8 +15,8 @@ SCOPES = {
 }
 
 
-def rule(principal=ALICE, operation=Operation.ALL, name="shop.a", *, allow=False, **more):
-    return Rule(principal, "*", operation, Resource.TOPIC, Pattern.LITERAL, name, allow)._replace(**more)
+def rule(principal=ALICE, operation=Operation.ALL, name="shop.a", *, allow=False, **options):
+    return Rule(principal, "*", operation, Resource.TOPIC, Pattern.LITERAL, name, allow)._replace(**options)
 
 
 class RevocationTests(ApiTestCase):
@@ -45,9 +45,9 @@ class RevocationTests(ApiTestCase):
             (rule("User:*", Operation.READ, "*"), ["reader", "other"]),
         ):
             remove = RemoveRules((Filter(),))
-            found = [self.concerned(AddRules((denial,))), self.concerned(remove)]
-            found += [self.concerned(AddRules((denial._replace(allow=True),))), self.concerned(remove)]
-            self.assertEqual(found, [expected, [], [], expected], denial)
+            affected = [self.concerned(AddRules((denial,))), self.concerned(remove)]
+            affected += [self.concerned(AddRules((denial._replace(allow=True),))), self.concerned(remove)]
+            self.assertEqual(affected, [expected, [], [], expected], denial)
 
     def test_many_acls_at_once(self):
         """If this failed, a large change would be compared with every client, rule by rule."""

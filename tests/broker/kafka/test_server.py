@@ -42,12 +42,12 @@ class NonsenseTests(SynchronousTestCase):
         self.warnings = LimitedWarnings(lambda: self.now)
 
     def send(self, *frames: bytes, unframed: bytes = b"") -> StringTransport:
-        """What a client's connection is after these frames."""
+        """Send these frames, and return the client's connection."""
         served: list[wire.Request] = []
         server = NodeServer(Clock(), lambda request, _caller: served.append(request))
         connection = server.buildProtocol(None)
         connection.warnings = self.warnings
-        warn = lambda text, **more: self.logged.append(text.format(**more))  # noqa: E731
+        warn = lambda text, **options: self.logged.append(text.format(**options))  # noqa: E731
         connection.log = SimpleNamespace(warn=warn)  # type: ignore[assignment]
         transport = StringTransport(peerAddress=IPv4Address("TCP", "10.0.0.3", 40000))
         connection.makeConnection(transport)
@@ -69,8 +69,8 @@ class NonsenseTests(SynchronousTestCase):
 
     def test_at_the_wrong_port(self) -> None:
         """If this failed, whoever opens the clients' port in a browser would see a reset,
-        and the log would tell of a huge frame."""
-        for sent, answered, said in (
+        and the log would report a huge frame."""
+        for sent, answered, message in (
             (b"GET / HTTP/1.1\r\nHost: a\r\n\r\n", b"HTTP/1.1 400 ", "sent HTTP, but this port does not serve HTTP"),
             (b"\x16\x03\x01\x02\0\x01", b"", "began a TLS handshake, but this port does not use TLS"),
         ):
@@ -78,7 +78,7 @@ class NonsenseTests(SynchronousTestCase):
             self.assertTrue(transport.disconnecting or transport.disconnected)
             self.assertTrue(transport.value().startswith(answered))
             self.assertEqual(b"The console is on P+3000" in transport.value(), bool(answered))
-            self.assertIn(said, self.logged.pop())
+            self.assertIn(message, self.logged.pop())
 
     @in_tier("gate")
     def test_a_flood_does_not_fill_the_log(self) -> None:
@@ -135,7 +135,7 @@ class IdleTests(SynchronousTestCase):
         for self.now in (598.0, 599.0, 631.0, 632.0):
             self.rounds.tick()
             self.assertEqual(silent.disconnecting, self.now > 631)
-        self.assertEqual([each.disconnecting for each in (waiting, late)], [False] * 2)
+        self.assertEqual([connection.disconnecting for connection in (waiting, late)], [False] * 2)
 
     def test_a_first_request_has_a_deadline(self) -> None:
         """If this failed, whoever connects and says nothing, or never ends a TLS handshake,
@@ -146,7 +146,7 @@ class IdleTests(SynchronousTestCase):
         for self.now in (10.0, 11.0):
             self.rounds.tick()
             over = self.now > 10
-            self.assertEqual([each.disconnected for each in (silent, sending, asking)], [over, over, False])
+            self.assertEqual([connection.disconnected for connection in (silent, sending, asking)], [over, over, False])
 
     def test_a_node_that_did_not_run(self) -> None:
         """If this failed, a node that hung for ten seconds would close connections whose requests it
@@ -159,7 +159,7 @@ class IdleTests(SynchronousTestCase):
 
     def test_half_a_request(self) -> None:
         """If this failed, whoever sends the beginning of a request, or a byte of it now and then,
-        would keep its memory for ever."""
+        would keep its memory indefinitely."""
         large, self.now = (1 << 20).to_bytes(4, "big"), 1.0
         trickling, sending = self.connect(VERSIONS + large), self.connect(VERSIONS + large)
         for second in range(1, 45):
@@ -174,11 +174,13 @@ class IdleTests(SynchronousTestCase):
     def test_no_more_than_there_are_descriptors_for(self) -> None:
         """If this failed, six hundred idle connections could end a node, or keep every other client out."""
         self.server.connections.maximum, self.now = 3, 1.0
-        asked = [self.connect(VERSIONS) for _ in range(2)]
+        active = [self.connect(VERSIONS) for _ in range(2)]
         silent = [self.connect() for _ in range(3)]
-        self.assertEqual([each.disconnected for each in (*asked, *silent)], [False, False, True, True, False])
-        asked += [self.connect(VERSIONS), self.connect()]
-        self.assertEqual([each.disconnected for each in asked], [False, False, False, True])
+        self.assertEqual(
+            [connection.disconnected for connection in (*active, *silent)], [False, False, True, True, False]
+        )
+        active += [self.connect(VERSIONS), self.connect()]
+        self.assertEqual([connection.disconnected for connection in active], [False, False, False, True])
         self.assertTrue(silent[-1].disconnected)
         self.assertEqual(len(self.server.connections), 3)
 
@@ -187,7 +189,9 @@ class IdleTests(SynchronousTestCase):
         self.server.connections.max_per_address, self.now = 2, 1.0
         ours = [self.connect(VERSIONS, "10.0.0.1") for _ in range(3)]
         others = [self.connect(VERSIONS, "10.0.0.2") for _ in range(2)]
-        self.assertEqual([each.disconnected for each in (*ours, *others)], [False, False, True, False, False])
+        self.assertEqual(
+            [connection.disconnected for connection in (*ours, *others)], [False, False, True, False, False]
+        )
         ours[0].protocol.connectionLost()
         self.assertFalse(self.connect(VERSIONS, "10.0.0.1").disconnected)
 
@@ -198,7 +202,7 @@ class IdleTests(SynchronousTestCase):
         newcomer = self.connect(b"", "10.0.0.1")
         flood = [self.connect(b"", f"10.0.0.{number % 2 + 2}") for number in range(40)]
         self.assertFalse(newcomer.disconnected)
-        self.assertEqual([each.disconnected for each in flood].count(False), 3)
+        self.assertEqual([connection.disconnected for connection in flood].count(False), 3)
 
 
 class UntakenTests(SynchronousTestCase):
@@ -237,16 +241,16 @@ class UntakenTests(SynchronousTestCase):
 
     def test_an_idle_client(self) -> None:
         """If this failed, one lost probe would end the connection of an idle client,
-        or who takes no answer would hold memory."""
+        or a user who takes no answer would hold memory."""
         longest, first, between, probes = (
             clients.UNTAKEN_MS,
-            *(dict(KEEPALIVE)[each] for each in (TCP_KEEPIDLE, TCP_KEEPINTVL, TCP_KEEPCNT)),
+            *(dict(KEEPALIVE)[option] for option in (TCP_KEEPIDLE, TCP_KEEPINTVL, TCP_KEEPCNT)),
         )
         self.assertGreater(longest, 1000 * (first + between * probes))
         server = NodeServer(Clock(), lambda *_: None)
         connection, limits = clients.ClientProtocol(server), list[int]()
-        told = SimpleNamespace(setsockopt=lambda *given: limits.append(given[2]))
-        connection.transport = SimpleNamespace(socket=told)
+        fake_socket = SimpleNamespace(setsockopt=lambda *args: limits.append(args[2]))
+        connection.transport = SimpleNamespace(socket=fake_socket)
         rounds = connection_limits.IdleClients([connection], 600.0, Clock())
         for waiting in (0, 10, 20, 0, 0):
             connection.pending_bytes = waiting
@@ -290,7 +294,7 @@ class PauseTests(SynchronousTestCase):
         return {"throttle_time_ms": 0, "responses": [{"topic": "t", "partitions": [row]}]}
 
     def test_no_more_than_fits(self) -> None:
-        """Broken: some hundred fetches in one read keep the node from everybody else for seconds,
+        """If this fails, some hundred fetches in one read keep the node from everybody else for seconds,
         and cost it its leaderships."""
         self.assertEqual(self.looked_at, [0, 1])
         self.turns.pop()()
@@ -308,7 +312,7 @@ class PauseTests(SynchronousTestCase):
         self.assertFalse(self.transport.disconnecting)
 
     def test_the_end_of_the_connection(self) -> None:
-        """Broken: what a client had asked for is looked up for nobody."""
+        """If this failed, the node would keep working on the requests of a closed connection."""
         self.connection.connectionLost()
         while self.turns:
             self.turns.pop()()

@@ -53,7 +53,8 @@ class SessionTests(SynchronousTestCase):
         self.assertEqual(caught.exception.kafka_code, code)
 
     def test_epochs(self) -> None:
-        """Broken: a request that was lost or came twice goes unnoticed, and the two sides mean different partitions."""
+        """If this fails, a request that was lost or came twice goes unnoticed,
+        and the two sides mean different partitions."""
         number = self.begin(a=[0])
         self.assertTrue(self.sessions.of(body(1, number), 11)[1])
         self.refused(errors.INVALID_FETCH_SESSION_EPOCH, 1, number)
@@ -71,7 +72,7 @@ class SessionTests(SynchronousTestCase):
         self.assertTrue(self.sessions.of(body(1, number), 11)[1])
 
     def test_added_changed_forgotten(self) -> None:
-        """Broken: a consumer goes on getting what it has unsubscribed from, or never gets what it has added."""
+        """If this fails, a consumer keeps getting what it has unsubscribed from, or never gets what it has added."""
         number = self.begin(a=[0, 1])
         more = body(1, number, {"a": [1], "b": [0]}, forgotten={"a": [0, 7]})
         more["topics"][0]["partitions"][0]["fetch_offset"] = 9
@@ -86,14 +87,14 @@ class SessionTests(SynchronousTestCase):
         self.assertEqual((session.size, self.sessions.size), (2, 2))
 
     def test_the_last_partition_gone(self) -> None:
-        """Broken: a session of nothing waits for nothing for ever."""
+        """If this failed, a session without partitions would wait indefinitely."""
         number = self.begin(a=[0])
         gone = body(1, number, forgotten={"a": [0], "unheard": [0]})
         self.assertEqual(self.sessions.of(gone, 11)[0], None)
         self.assertEqual((len(self.sessions), self.sessions.size), (0, 0))
 
-    def test_ended_and_begun_anew(self) -> None:
-        """Broken: every reconnect of a consumer leaves a session behind."""
+    def test_a_session_is_closed_and_recreated(self) -> None:
+        """If this fails, every reconnect of a consumer leaves a session behind."""
         number = self.begin(a=[0, 1, 2])
         again, _ = self.sessions.of(body(0, number, {"a": [0]}), 11)
         assert again is not None
@@ -103,7 +104,7 @@ class SessionTests(SynchronousTestCase):
         self.assertEqual((len(self.sessions), self.sessions.size), (0, 0))
 
     def test_no_place(self) -> None:
-        """Broken: clients that come and go make the node grow (sarama and Burrow did)."""
+        """If this fails, clients that come and go make the node grow (sarama and Burrow did)."""
         first, second = self.begin(a=[0]), self.begin(a=[0])
         self.assertEqual(self.begin(a=[0]), 0)
         self.clock.advance(EVICTION_S + 1)
@@ -113,7 +114,7 @@ class SessionTests(SynchronousTestCase):
         self.assertEqual((len(self.sessions), self.sessions.evicted), (2, 1))
 
     def test_larger_ones_go_before_old_ones(self) -> None:
-        """Broken: a consumer of many partitions names them all, every time, because one of few came first."""
+        """If this fails, a consumer of many partitions names them all, every time, because one of few came first."""
         numbers = [self.begin(a=[0]), self.begin(a=[0, 1])]
         self.clock.advance(EVICTION_S / 2 + 1)
         for epoch in (1, 2):
@@ -125,7 +126,7 @@ class SessionTests(SynchronousTestCase):
         self.refused(errors.FETCH_SESSION_ID_NOT_FOUND, 3, numbers[0])
 
     def test_partitions_are_bounded(self) -> None:
-        """Broken: two sessions of a million partitions each cost a gigabyte."""
+        """If this fails, two sessions of a million partitions each cost a gigabyte."""
         self.assertEqual(self.begin(a=list(range(11))), 0)
         number = self.begin(a=list(range(8)))
         self.assertEqual(self.begin(a=[0, 1, 2]), 0)

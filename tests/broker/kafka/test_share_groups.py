@@ -27,7 +27,7 @@ class CallsTests(ShareGroupTestCase):
     # ── members ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def test_members(self) -> None:
-        """Broken: members of a share group do not hear where to read, or only one of them does."""
+        """If this fails, members of a share group do not learn where to read, or only one of them does."""
         joined = self.beat("a", 0, ["t"])
         self.assertEqual((joined["error_code"], joined["heartbeat_interval_ms"]), (0, 5000), joined)
         self.assertEqual(joined["assignment"]["topic_partitions"], [{"topic_id": self.topic_id, "partitions": [0, 1]}])
@@ -45,7 +45,8 @@ class CallsTests(ShareGroupTestCase):
         self.assertEqual(self.beat("a", -1)["member_epoch"], -1)
 
     def test_one_epoch_for_a_new_topic(self) -> None:
-        """Broken: with an assignment interval, a new topic and its share state each take an epoch, unlike in Kafka."""
+        """If this fails, with an assignment interval, a new topic and its share state each take an epoch,
+        unlike in Kafka."""
         self.config("share.assignment.interval.ms", "10000")
         epoch = self.beat("a", 0, ["later"])["member_epoch"]
         self.node.create("later")
@@ -57,7 +58,7 @@ class CallsTests(ShareGroupTestCase):
         self.assertEqual((assigned["member_epoch"], len(assigned["assignment"]["topic_partitions"])), (epoch + 1, 1))
 
     def test_upgrade(self) -> None:
-        """Broken: a share group begins while some node cannot read what it writes."""
+        """If this fails, a share group begins while some node cannot read what it writes."""
         self.node.cluster.state.level = SECOND
         self.assertEqual(self.beat("a", 0, ["t"])["error_code"], errors.UNSUPPORTED_VERSION)
         self.assertEqual(self.fetch("a", 0)["error_code"], errors.UNSUPPORTED_VERSION)
@@ -73,7 +74,7 @@ class CallsTests(ShareGroupTestCase):
     # ── records ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def test_queue(self) -> None:
-        """Broken: a record is given to two members, or to nobody after one has released it."""
+        """If this fails, a record is given to two members, or to nobody after one has released it."""
         self.beat("a", 0, ["t"])
         self.publish("one", "two", "three")
         self.assertEqual(self.got(self.fetch("a", 0)), [("one", 1), ("two", 1), ("three", 1)])
@@ -85,7 +86,7 @@ class CallsTests(ShareGroupTestCase):
         self.assertEqual(self.got(self.fetch("a", 2)), [("four", 1)])
 
     def test_sessions(self) -> None:
-        """Broken: a request that comes twice counts twice, or what a member had is held after it has gone."""
+        """If this fails, a request that comes twice counts twice, or what a member had is held after it has gone."""
         self.beat("a", 0, ["t"])
         self.publish("one", "two")
         self.assertEqual(self.fetch("a", 1)["error_code"], errors.SHARE_SESSION_NOT_FOUND)
@@ -102,7 +103,7 @@ class CallsTests(ShareGroupTestCase):
         self.assertEqual(self.got(self.fetch("c", 0)), [("two", 3)])
 
     def test_waiting(self) -> None:
-        """Broken: a member hears of new, released or expired records only with its next request."""
+        """If this fails, a member learns of new, released or expired records only with its next request."""
         self.beat("a", 0, ["t"])
         self.publish("one")
         self.assertEqual(self.got(self.fetch("a", 0)), [("one", 1)])
@@ -122,8 +123,8 @@ class CallsTests(ShareGroupTestCase):
         self.assertEqual(self.got(self.successResultOf(waits)), [("two", 1)])
 
     def test_enough_bytes(self) -> None:
-        """Broken: a member that wants large answers gets many small ones, or nothing where less is there;
-        or it keeps from others what it waits with."""
+        """If this fails, a member that wants large answers gets many small ones, or nothing where less is there; or it
+        keeps from others what it waits with."""
         self.beat("a", 0, ["t"])
         self.publish("one")
         size = len(self.fetch("a", 0)["responses"][0]["partitions"][0]["records"][0])
@@ -149,7 +150,7 @@ class CallsTests(ShareGroupTestCase):
         self.assertEqual(len(self.got(self.successResultOf(waits))), 2, "more would not fit")
 
     def test_before_the_group(self) -> None:
-        """Broken: records are given out before the group has a state, and its answers are lost."""
+        """If this fails, records are given out before the group has a state, and its answers are lost."""
         self.publish("one")
         self.assertEqual(self.got(self.fetch("a", 0)), [])
         waits = self.begin("ShareFetch", 2, self.request("a", 1, max_wait_ms=10_000))
@@ -160,12 +161,12 @@ class CallsTests(ShareGroupTestCase):
         self.assertEqual(self.got(self.successResultOf(waits)), [("one", 1)])
 
     def test_records_and_time(self) -> None:
-        """Broken: a member that wants two records gets a whole batch, or cannot ask for more time."""
+        """If this fails, a member that wants two records gets a whole batch, or cannot ask for more time."""
         self.beat("a", 0, ["t"])
         self.publish("one", "two", "three")
-        got = self.fetch("a", 0, share_acquire_mode=1, max_records=2)
-        self.assertEqual(self.got(got), [("one", 1), ("two", 1)])
-        self.assertEqual(got["acquisition_lock_timeout_ms"], 30_000)
+        response = self.fetch("a", 0, share_acquire_mode=1, max_records=2)
+        self.assertEqual(self.got(response), [("one", 1), ("two", 1)])
+        self.assertEqual(response["acquisition_lock_timeout_ms"], 30_000)
         nothing = dict.fromkeys(("max_wait_ms", "min_bytes", "max_bytes", "max_records"), 0)
         self.assertEqual(self.fetch("a", 1, (0, 0, [4]), is_renew_ack=True)["error_code"], errors.INVALID_REQUEST)
         self.assertEqual(self.acknowledge("a", 1, (0, 0, [4])), [errors.INVALID_REQUEST])
@@ -176,7 +177,7 @@ class CallsTests(ShareGroupTestCase):
         self.assertEqual(self.got(self.fetch("b", 0)), [("two", 2), ("three", 1)])
 
     def test_retention(self) -> None:
-        """Broken: a group waits for ever for records that were deleted."""
+        """If this fails, a group waits indefinitely for records that were deleted."""
         self.beat("a", 0, ["t"])
         self.publish("one")
         self.publish("two")
@@ -188,14 +189,15 @@ class CallsTests(ShareGroupTestCase):
 
     def letters(self) -> list[Any]:
         replica = self.node.replicas.by_name[TopicPartition("dlq.t", 0)]
-        found = []
+        records = []
         for chunk in replica.read(0, 1 << 20):
-            for at, _header in walk(chunk):
-                found += read_records(chunk, at)
-        return found
+            for position, _header in walk(chunk):
+                records += read_records(chunk, position)
+        return records
 
     def test_dead_letters(self) -> None:
-        """Broken: what a group gives up is gone without a trace, or stays because nobody can write its letter."""
+        """If this fails, what a group gives up is gone without a trace,
+        or stays because nobody can write its letter."""
         self.node.create("dlq.t", 1, errors_deadletterqueue_group_enable="true")
         self.config("errors.deadletterqueue.topic.name", "dlq.t")
         self.beat("a", 0, ["t"])
@@ -207,9 +209,9 @@ class CallsTests(ShareGroupTestCase):
         for _ in range(5):
             self.node.step_on()
         first, second = self.letters()
-        told = {name.removeprefix("__dlq.errors."): bytes(value) for name, value in first.headers}
+        headers = {name.removeprefix("__dlq.errors."): bytes(value) for name, value in first.headers}
         self.assertEqual(
-            told,
+            headers,
             {
                 "topic": b"t",
                 "partition": b"0",
@@ -239,7 +241,7 @@ class CallsTests(ShareGroupTestCase):
         would leave no letter."""
         self.reject_all("small", "x" * 5000, "small too", max_message_bytes="2000")
         letters = self.letters()
-        self.assertEqual([each.value and bytes(each.value) for each in letters], [b"small", None, b"small too"])
+        self.assertEqual([letter.value and bytes(letter.value) for letter in letters], [b"small", None, b"small too"])
         self.assertEqual(bytes(dict(letters[1].headers)["__dlq.errors.offset"]), b"1")
         self.assertIn(b"max.message.bytes", bytes(dict(letters[1].headers)["__dlq.errors.copy.error"]))
 
@@ -247,8 +249,8 @@ class CallsTests(ShareGroupTestCase):
         """If this failed, a compacted dead letter topic would refuse jobs without a key,
         or delete letters as tombstones."""
         self.reject_all("small", "x" * 5000, cleanup_policy="compact", max_message_bytes="2000")
-        found = [(bytes(each.key), bytes(each.value)) for each in self.letters()]
-        self.assertEqual(found, [(b"g:t:0:0", b"small"), (b"g:t:0:1", b"")])
+        letters = [(bytes(letter.key), bytes(letter.value)) for letter in self.letters()]
+        self.assertEqual(letters, [(b"g:t:0:0", b"small"), (b"g:t:0:1", b"")])
 
     def test_refused_letters_wait(self) -> None:
         """If this failed, a topic that refuses every letter would lose them,
@@ -276,7 +278,9 @@ class CallsTests(ShareGroupTestCase):
         self.node.create("dlq.t", 1, errors_deadletterqueue_group_enable="true")
         for _ in range(30):
             self.node.step_on(0.1)
-        self.assertEqual([bytes(dict(each.headers)["__dlq.errors.offset"]) for each in self.letters()], [b"0", b"1"])
+        self.assertEqual(
+            [bytes(dict(letter.headers)["__dlq.errors.offset"]) for letter in self.letters()], [b"0", b"1"]
+        )
         self.assertEqual((self.offsets("t"), self.node.shares.blocked_dead_letters()), ([("t", 2, 0)], []))
 
     def test_letters_wait_for_their_topic(self) -> None:
@@ -289,13 +293,13 @@ class CallsTests(ShareGroupTestCase):
         self.node.cluster.state.topics.set_configs("dlq.t", {"errors.deadletterqueue.group.enable": "true"})
         for _ in range(30):
             self.node.step_on(0.1)
-        self.assertEqual([bytes(each.value) for each in self.letters()], [b"one"])
+        self.assertEqual([bytes(letter.value) for letter in self.letters()], [b"one"])
         self.assertEqual(self.offsets("t"), [("t", 1, 0)])
 
     # ── where the group is ────────────────────────────────────────────────────────────────────────────────────────────
 
     def test_offsets(self) -> None:
-        """Broken: nobody can say how far a share group is behind, or let it begin elsewhere."""
+        """If this fails, nobody can say how far a share group is behind, or let it begin elsewhere."""
         self.assertEqual(self.offsets(), [])
         self.beat("a", 0, ["t"])
         self.publish("one", "two", "three")
@@ -308,8 +312,8 @@ class CallsTests(ShareGroupTestCase):
         self.assertEqual(self.ask("AlterShareGroupOffsets", 0, alter)["error_code"], errors.NON_EMPTY_GROUP)
         self.fetch("a", -1)
         self.beat("a", -1)
-        answer = self.ask("AlterShareGroupOffsets", 0, alter)
-        self.assertEqual(answer["responses"][0]["partitions"][0]["error_code"], 0, answer)
+        response = self.ask("AlterShareGroupOffsets", 0, alter)
+        self.assertEqual(response["responses"][0]["partitions"][0]["error_code"], 0, response)
         self.assertEqual(self.offsets("t"), [("t", 2, 1)])
         self.beat("a", 0, ["t"])
         self.assertEqual(self.got(self.fetch("a", 0)), [("three", 1)])
@@ -323,7 +327,8 @@ class CallsTests(ShareGroupTestCase):
         self.assertEqual(len(self.got(self.fetch("a", 0))), 3)
 
     def test_an_unavailable_state_is_not_an_unread_partition(self) -> None:
-        """Broken: `group lag` omits some of a queue's partitions, and reports too small a backlog with status 0."""
+        """If this fails, `group lag` omits some of a queue's partitions,
+        and reports too small a backlog with status 0."""
         node, states = self.node, self.node.shares.states
         lag = LagWatch(node.groups, states, node.cluster, node.replicas, node, node.clock)
         self.beat("a", 0, ["t"])
@@ -339,7 +344,8 @@ class CallsTests(ShareGroupTestCase):
         self.assertIsNone(self.successResultOf(lag.of_group(node.groups.shard("g").groups["g"], ())))
 
     def test_seen_by_people(self) -> None:
-        """Broken: nobody notices that a queue grows, that its members are too slow, or that they give records up."""
+        """If this fails, nobody notices that a queue grows, that its members are too slow,
+        or that they give records up."""
         node = self.node
         lag = LagWatch(node.groups, node.shares.states, node.cluster, node.replicas, node, node.clock)
         self.beat("a", 0, ["t"])
@@ -347,8 +353,16 @@ class CallsTests(ShareGroupTestCase):
         self.fetch("a", 0, share_acquire_mode=1, max_records=5)
         self.assertEqual(self.acknowledge("a", 1, (0, 3, [2, 1, 1, 3])), [0])
         counts = {labels[-1]: value for name, labels, value in node.shares.samples() if name == "nebula_group_records"}
-        wanted = {"acquired": 5, "released": 1, "accepted": 2, "rejected": 1, "given_up": 1, "renewed": 0, "expired": 0}
-        self.assertEqual(counts, wanted)
+        expected = {
+            "acquired": 5,
+            "released": 1,
+            "accepted": 2,
+            "rejected": 1,
+            "given_up": 1,
+            "renewed": 0,
+            "expired": 0,
+        }
+        self.assertEqual(counts, expected)
         self.assertIn(("nebula_group_records_out", ("g", "t"), 1), [*node.shares.samples()])
         other = {"topic_id": self.topic_id, "partitions": [{"partition_index": 1, "acknowledgement_batches": []}]}
         self.fetch("b", 0, topics=[other])
@@ -357,15 +371,15 @@ class CallsTests(ShareGroupTestCase):
         lag.rows()
         node.run()
         self.assertIn(("nebula_group_lag_records", ("g", "t", "0"), 3), [*lag.samples()])
-        told = GroupReports(node.groups, lag, node.clock.wall_ms).describe("g")
-        assert told is not None
-        self.assertEqual((told["lag"], told["topics"]["t"]), (3, (3, 0.0)))
-        parts = [(row["partition"], row["committed"], row["lag"], row["member"]) for row in told["partitions"]]
+        description = GroupReports(node.groups, lag, node.clock.wall_ms).describe("g")
+        assert description is not None
+        self.assertEqual((description["lag"], description["topics"]["t"]), (3, (3, 0.0)))
+        parts = [(row["partition"], row["committed"], row["lag"], row["member"]) for row in description["partitions"]]
         self.assertEqual(parts, [(0, 0, 3, None), (1, 0, 0, None)])
-        self.assertEqual([row["lag"] for row in told["members"]], [None], "the work is nobody's alone")
+        self.assertEqual([row["lag"] for row in description["members"]], [None], "the work is nobody's alone")
 
     def test_deleted(self) -> None:
-        """Broken: a group that was deleted and made again goes on where the old one was,
+        """If this fails, a group that was deleted and made again continues where the old one was,
         or an idle one loses its place."""
         self.beat("a", 0, ["t"])
         self.publish("one")
@@ -385,8 +399,8 @@ class CallsTests(ShareGroupTestCase):
         self.assertEqual(self.got(self.fetch("a", 0)), [("one", 1)])
 
     def test_deleted_topic(self) -> None:
-        """Broken: a group remembers topics for ever that were deleted,
-        or goes on in the middle of one that was made again."""
+        """If this fails, a group remembers topics indefinitely that were deleted,
+        or continues in the middle of one that was made again."""
         self.beat("a", 0, ["t"])
         self.publish("one")
         self.fetch("a", 0)
@@ -398,7 +412,8 @@ class CallsTests(ShareGroupTestCase):
         self.assertEqual(self.node.shares.states.shards()[0].states, {})
 
     def test_one_epoch_for_a_deleted_topic(self) -> None:
-        """Broken: a member is assigned a deleted topic once more, until the coordinator removes its share state."""
+        """If this fails, a member is assigned a deleted topic once more,
+        until the coordinator removes its share state."""
         epoch = self.beat("a", 0, ["t"])["member_epoch"]
         self.node.submit(DeleteTopic("t"))
         first = self.beat("a", epoch)
@@ -408,7 +423,8 @@ class CallsTests(ShareGroupTestCase):
         self.assertEqual(self.beat("a", epoch + 1)["member_epoch"], epoch + 1)
 
     def test_other_groups(self) -> None:
-        """Broken: members of other protocols take a share group over, and its place is lost; or the other way round."""
+        """If this fails, members of other protocols take a share group over, and its place is lost;
+        or the other way round."""
         self.beat("a", 0, ["t"])
         self.beat("a", -1)
         joining = {
@@ -439,7 +455,7 @@ class CallsTests(ShareGroupTestCase):
         self.assertEqual(self.offsets("t"), [("t", 0, 2)])
 
     def test_next_leader(self) -> None:
-        """Broken: a fail-over loses what was out, gives again what was answered for, or forgets the members."""
+        """If this fails, a fail-over loses what was out, gives again what was answered for, or forgets the members."""
         self.beat("a", 0, ["t"])
         epoch = self.beat("b", 0, ["t"])["member_epoch"]
         self.publish("one", "two", "three")
@@ -460,4 +476,4 @@ class CallsTests(ShareGroupTestCase):
         self.patch(dead_letters, "READ", 1)
         self.publish("zero")
         self.reject_all("one", "two", "three")  # offsets 0 to 2
-        self.assertEqual([each.value for each in self.letters()], [b"zero", b"one", b"two"])
+        self.assertEqual([letter.value for letter in self.letters()], [b"zero", b"one", b"two"])

@@ -26,8 +26,8 @@ class TransactionTests(ShareGroupTestCase):
 
     def transaction(self, name: str, *values: str) -> dict[str, Any]:
         """Publish records in a transaction that stays open."""
-        made = self.ask("InitProducerId", 5, {"transactional_id": name, "transaction_timeout_ms": 60_000})
-        number, epoch = made["producer_id"], made["producer_epoch"]
+        producer = self.ask("InitProducerId", 5, {"transactional_id": name, "transaction_timeout_ms": 60_000})
+        number, epoch = producer["producer_id"], producer["producer_epoch"]
         records = [(None, value.encode(), (), 1000) for value in values]
         batch = build_batch(
             records, producer_id=number, producer_epoch=epoch, base_sequence=0, attributes=TRANSACTIONAL
@@ -43,7 +43,7 @@ class TransactionTests(ShareGroupTestCase):
             self.node.step_on()
 
     def test_committed_only(self) -> None:
-        """Broken: members work on what was never committed, miss what was committed late,
+        """If this fails, members work on what was never committed, miss what was committed late,
         or get it in another order."""
         self.publish("before")
         first, second = self.transaction("x", "aborted"), self.transaction("y", "committed")
@@ -64,7 +64,7 @@ class TransactionTests(ShareGroupTestCase):
         self.assertEqual(self.offsets("t"), [("t", 6, 0)], "markers and aborted records are nobody's work")
 
     def test_enough_committed(self) -> None:
-        """Broken: a member that waits for much gets an empty answer, because a large transaction was aborted."""
+        """If this fails, a member that waits for much gets an empty answer, because a large transaction was aborted."""
         self.publish("one")
         size = len(self.fetch("a", 0)["responses"][0]["partitions"][0]["records"][0])
         waits = self.begin("ShareFetch", 2, self.request("a", 1, min_bytes=2 * size, max_wait_ms=60_000))
@@ -75,7 +75,7 @@ class TransactionTests(ShareGroupTestCase):
         self.assertEqual(self.got(self.successResultOf(waits)), [("two", 1), ("three", 1)])
 
     def test_much_aborted(self) -> None:
-        """Broken: behind many aborted records, a member waits its whole time for those that are there."""
+        """If this fails, behind many aborted records, a member waits its whole time for those that are there."""
         self.patch(share_delivery, "MAX_READS", 1)
         self.publish("one")
         self.fetch("a", 0)
@@ -101,11 +101,11 @@ class DeletionTests(ShareGroupTestCase):
         self.beat("a", 0, ["t"])
 
     def delete(self, before: int) -> None:
-        """As retention and DeleteRecords do it."""
+        """Delete records, like retention and DeleteRecords."""
         self.node.replicas.by_name[TopicPartition("t", 0)].follow_start(before)
 
     def test_out_and_new(self) -> None:
-        """Broken: a group waits for answers about records that are gone, or counts them as work that is left."""
+        """If this fails, a group waits for answers about records that are gone, or counts them as work that is left."""
         for value in ("one", "two", "three", "four", "five", "six"):
             self.publish(value)
         self.assertEqual(len(self.got(self.fetch("a", 0, share_acquire_mode=1, max_records=3))), 3)
@@ -121,7 +121,7 @@ class DeletionTests(ShareGroupTestCase):
         self.assertEqual(self.offsets("t"), [("t", 6, 0)])
 
     def test_room(self) -> None:
-        """Broken: as many records are out as may be, they are deleted,
+        """If this fails, as many records are out as may be, they are deleted,
         and nobody gets new ones before the locks run out."""
         self.config("share.partition.max.record.locks", "100")
         self.publish(*map(str, range(100)))
@@ -134,8 +134,8 @@ class DeletionTests(ShareGroupTestCase):
         self.node.step_on()
         self.assertEqual(self.got(self.successResultOf(waits)), [("new", 1)])
 
-    def test_nobody_reads(self) -> None:
-        """Broken: the lag of a group whose workers are stopped counts what was deleted."""
+    def test_a_group_without_members(self) -> None:
+        """If this fails, the lag of a group whose workers are stopped counts what was deleted."""
         self.publish("one", "two", "three", "four")
         self.fetch("a", 0)
         self.assertEqual(self.acknowledge("a", 1, (1, 2, [1])), [0])

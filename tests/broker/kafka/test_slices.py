@@ -41,12 +41,13 @@ class SliceTests(SynchronousTestCase):
         return CALLS[Api.DescribeGroups].rows.in_slices(Turns(self.clock), request, call)
 
     def test_short_ones_are_one_call(self) -> None:
-        """Broken: every request pays for the long ones."""
+        """If this fails, every request pays for the long ones."""
         self.assertEqual(len(self.ask(100)["groups"]), 100)
         self.assertEqual(self.sizes, [100])
 
     def test_long_ones_leave_room(self) -> None:
-        """Broken: one request of ten thousand names stops every other client, and perhaps an election, for a second."""
+        """If this fails, one request of ten thousand names stops every other client, and perhaps an election,
+        for a second."""
         done: Deferred[Any] = self.ask(250)
         self.assertEqual(self.sizes, [100])
         self.clock.turn()
@@ -59,7 +60,8 @@ class SliceTests(SynchronousTestCase):
         self.assertEqual([row["group_id"] for row in rows], [str(n) for n in range(250)])
 
     def test_a_slice_that_waits(self) -> None:
-        """Broken: slices that wait for something, as metadata does, come out in the wrong order or not at all."""
+        """If this fails, slices that wait for something, as metadata does,
+        come out in the wrong order or not at all."""
         waits: list[Deferred[Any]] = []
 
         def call(body: dict[str, Any]) -> Deferred[Any]:
@@ -74,7 +76,7 @@ class SliceTests(SynchronousTestCase):
         self.assertEqual(self.successResultOf(done)["groups"].number, 150)
 
     def test_an_answer_that_grows_too_large(self) -> None:
-        """Broken: one request for everything, a hundred times over, takes the node's memory."""
+        """If this fails, one request for everything, a hundred times over, takes the node's memory."""
         self.patch(slices, "MAX_BYTES", 1000)
         with capturedLogs() as events:
             self.failureResultOf(self.end(self.ask(450)), CloseConnection)
@@ -102,17 +104,17 @@ class ManyPartitionsTests(SynchronousTestCase):
         """If this failed, each question about a topic with thousands of partitions would stop its nodes for a
         tenth of a second."""
         self.patch(Pace, "SLICE", 40)
-        found = []
+        durations = []
         for size in (20, 200):
             node = ManualBroker(data_dir=".")
             node.create("t", size)
             for _ in range(10):
                 node.step_on()
             ends = [{"name": "t", "partitions": [{"partition_index": n, "timestamp": -1} for n in range(size)]}]
-            asked = (
+            requests = (
                 ("Metadata", 9, {"topics": [{"name": "t"}]}),
                 ("DescribeLogDirs", 4, {"topics": None}),
                 ("ListOffsets", 5, {"topics": ends}),
             )
-            found.append([self.longest(node, *each) for each in asked])
-        self.assertEqual([many < 3 * few for few, many in zip(*found, strict=True)], [True] * 3, found)
+            durations.append([self.longest(node, *request) for request in requests])
+        self.assertEqual([many < 3 * few for few, many in zip(*durations, strict=True)], [True] * 3, durations)

@@ -1,5 +1,5 @@
-"""The calls of the streams protocol (KIP-1071): the application's own topics,
-and what the other calls say of such groups."""
+"""The APIs of the streams protocol (KIP-1071): an application's internal topics,
+and its group in other APIs' responses."""
 
 from __future__ import annotations
 
@@ -44,8 +44,14 @@ WHOLE = {
 DESCRIBE = {"group_ids": ["g"], "include_authorized_operations": False}
 
 
-def beat(member_id: str, epoch: int, **more: Any) -> dict[str, Any]:
-    return {**(WHOLE if epoch == 0 else BRIEF), "group_id": "g", "member_id": member_id, "member_epoch": epoch, **more}
+def beat(member_id: str, epoch: int, **overrides: Any) -> dict[str, Any]:
+    return {
+        **(WHOLE if epoch == 0 else BRIEF),
+        "group_id": "g",
+        "member_id": member_id,
+        "member_epoch": epoch,
+        **overrides,
+    }
 
 
 class StreamsCallsTests(SynchronousTestCase):
@@ -57,26 +63,29 @@ class StreamsCallsTests(SynchronousTestCase):
         self.node.create("t", 2)
 
     def ask(self, call: str, version: int, body: dict[str, Any]) -> Any:
-        done = maybeDeferred(self.node.ask, call, version, body)
+        deferred = maybeDeferred(self.node.ask, call, version, body)
         self.node.run()
-        return self.successResultOf(done)
+        return self.successResultOf(deferred)
 
-    def beat(self, member_id: str, epoch: int, **more: Any) -> Any:
-        return self.ask("StreamsGroupHeartbeat", 0, beat(member_id, epoch, **more))
+    def beat(self, member_id: str, epoch: int, **options: Any) -> Any:
+        return self.ask("StreamsGroupHeartbeat", 0, beat(member_id, epoch, **options))
 
     def test_life(self) -> None:
-        """Broken: applications with `group.protocol=streams` do not begin, because nobody creates their topics."""
+        """If this fails, applications with `group.protocol=streams` do not begin,
+        because nobody creates their topics."""
         joined = self.beat("a", 0, user_endpoint={"host": "h", "port": 80})
         self.assertEqual((joined["error_code"], joined["member_epoch"], joined["active_tasks"]), (0, 2, []))
         self.assertEqual([row["status_code"] for row in joined["status"]], [3])
         self.node.step_on(2)
         topic = self.node.cluster.topic("log")
         self.assertEqual((len(topic.partitions), topic.own), (2, {"cleanup.policy": "compact"}))
-        told = self.beat("a", 2)
-        self.assertEqual((told["status"], told["active_tasks"]), ([], [{"subtopology_id": "0", "partitions": [0, 1]}]))
-        (place,) = told["partitions_by_user_endpoint"]
+        response = self.beat("a", 2)
         self.assertEqual(
-            (place["user_endpoint"], place["active_partitions"]),
+            (response["status"], response["active_tasks"]), ([], [{"subtopology_id": "0", "partitions": [0, 1]}])
+        )
+        (endpoint,) = response["partitions_by_user_endpoint"]
+        self.assertEqual(
+            (endpoint["user_endpoint"], endpoint["active_partitions"]),
             ({"host": "h", "port": 80}, [{"topic": "t", "partitions": [0, 1]}]),
         )
         (group,) = self.ask("StreamsGroupDescribe", 0, DESCRIBE)["groups"]
@@ -98,7 +107,7 @@ class StreamsCallsTests(SynchronousTestCase):
         )
 
     def test_task_offsets(self) -> None:
-        """Broken: Kafka Streams 4.4 cannot join, because version 1 of its heartbeat always has task offsets."""
+        """If this fails, Kafka Streams 4.4 cannot join, because version 1 of its heartbeat always has task offsets."""
         offsets = [{"subtopology_id": "0", "partition": 0, "offset": 7}]
         joined = self.ask("StreamsGroupHeartbeat", 1, beat("a", 0, task_offsets=offsets, task_end_offsets=[]))
         self.assertEqual(
@@ -108,16 +117,16 @@ class StreamsCallsTests(SynchronousTestCase):
         self.assertFalse(joined.get("topology_description_required"))  # the client would call an API that is not served
 
     def test_the_description_of_the_topology(self) -> None:
-        """Broken: a tool that asks for the description is told that it did not ask (KIP-1331)."""
+        """If this fails, a tool that asks for the description is told that it did not ask (KIP-1331)."""
         self.beat("a", 0)
-        for wanted, status in ((False, 0), (True, 1)):
-            (group,) = self.ask("StreamsGroupDescribe", 1, {**DESCRIBE, "include_topology_description": wanted})[
+        for include, status in ((False, 0), (True, 1)):
+            (group,) = self.ask("StreamsGroupDescribe", 1, {**DESCRIBE, "include_topology_description": include})[
                 "groups"
             ]
             self.assertEqual((group["topology_description_status"], group["assignor_name"]), (status, "sticky"))
 
-    def test_why_a_group_is_not_deleted(self) -> None:
-        """Broken: version 3 of DeleteGroups cannot be encoded,
+    def test_the_reason_for_a_refused_deletion(self) -> None:
+        """If this fails, version 3 of DeleteGroups cannot be encoded,
         or a message without information hides the client's own."""
         self.beat("a", 0)
         self.beat("a", 0, group_id="empty")
@@ -132,14 +141,14 @@ class StreamsCallsTests(SynchronousTestCase):
         self.assertIsNone(kept["error_message"])
 
     def test_a_topic_that_cannot_be_created(self) -> None:
-        """Broken: an application waits for ever for its topics, and nobody says why."""
+        """If this fails, an application waits indefinitely for its topics, and nobody says why."""
         log = {**LOG, "topic_configs": [{"key": "cleanup.policy", "value": "burn"}]}
         topology = {"epoch": 0, "subtopologies": [{**PART, "state_changelog_topics": [log]}]}
         (status,) = self.beat("a", 0, topology=topology)["status"]
         self.assertIn("Internal topics are missing: log; Creation failed: log (Invalid value", status["status_detail"])
 
     def test_one_group_has_one_kind(self) -> None:
-        """Broken: a consumer joins an application's group, and takes partitions from its tasks."""
+        """If this fails, a consumer joins an application's group, and takes partitions from its tasks."""
         self.beat("a", 0)
         consumer = {
             "group_id": "g", "member_id": "c", "member_epoch": 0, "instance_id": None, "rack_id": None,
@@ -152,16 +161,16 @@ class StreamsCallsTests(SynchronousTestCase):
         self.assertEqual(self.beat("a", 0, group_id="other")["error_code"], errors.GROUP_ID_NOT_FOUND)
 
     def test_while_a_cluster_is_upgraded(self) -> None:
-        """Broken: nodes of an earlier release coordinate groups whose records they do not know."""
+        """If this fails, nodes of an earlier release coordinate groups whose records they do not know."""
         self.node.cluster.state.level = SECOND
         self.assertEqual(self.beat("a", 0)["error_code"], errors.UNSUPPORTED_VERSION)
 
 
 class StreamsRightsTests(SynchronousTestCase):
-    """What somebody needs who runs an application."""
+    """The permissions that a Streams application needs."""
 
     def test_creating_topics(self) -> None:
-        """Broken: who may join a group can create topics."""
+        """If this fails, a user who may join a group can create topics."""
         node = GuardedNode(group_initial_delay=0.0)
         node.create(TOPIC)
         node.create("t", 2)
@@ -178,20 +187,20 @@ class StreamsRightsTests(SynchronousTestCase):
             }
             node.answered("CreateAcls", 3, {"creations": [row]}, "User:admin")
 
-        def told() -> Any:
+        def heartbeat() -> Any:
             return node.answered("StreamsGroupHeartbeat", 0, beat("a", 0))
 
-        self.assertEqual(told()["error_code"], errors.GROUP_AUTHORIZATION_FAILED)
+        self.assertEqual(heartbeat()["error_code"], errors.GROUP_AUTHORIZATION_FAILED)
         allow(Operation.READ, Resource.GROUP, "g")
-        self.assertEqual(told()["error_code"], errors.TOPIC_AUTHORIZATION_FAILED)
+        self.assertEqual(heartbeat()["error_code"], errors.TOPIC_AUTHORIZATION_FAILED)
         for name in ("t", "log"):
             allow(Operation.DESCRIBE, Resource.TOPIC, name)
         allow(Operation.WRITE, Resource.TOPIC, "log")
         allow(Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
-        self.assertIn("Unauthorized to CREATE on topics log.", told()["status"][0]["status_detail"])
+        self.assertIn("Unauthorized to CREATE on topics log.", heartbeat()["status"][0]["status_detail"])
         node.step_on(2)
         self.assertEqual(node.cluster.topic("log"), None)
         allow(Operation.CREATE, Resource.TOPIC, "log")
-        told()
+        heartbeat()
         node.step_on(2)
         self.assertNotEqual(node.cluster.topic("log"), None)

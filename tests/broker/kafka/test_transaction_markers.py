@@ -29,24 +29,25 @@ class MarkerTests(TransactionTestCase):
         write(self.replica, record(HANGING, 0, epoch=3))
         self.node.run()
 
-    def mark(self, *places: tuple[str, int], number: int = HANGING, epoch: int = 3, term: int = 1) -> list[int]:
+    def mark(self, *partitions: tuple[str, int], number: int = HANGING, epoch: int = 3, term: int = 1) -> list[int]:
         """Abort a producer's transaction in these partitions; the error of each."""
         marker = {
             "producer_id": number,
             "producer_epoch": epoch,
             "transaction_result": False,
             "coordinator_epoch": term,
-            "topics": [{"name": topic, "partition_indexes": [index]} for topic, index in places],
+            "topics": [{"name": topic, "partition_indexes": [index]} for topic, index in partitions],
         }
-        answer: Any = self.ask("WriteTxnMarkers", 1, {"markers": [marker]})
-        (row,) = answer["markers"]
+        response: Any = self.ask("WriteTxnMarkers", 1, {"markers": [marker]})
+        (row,) = response["markers"]
         self.assertEqual(
-            (row["producer_id"], [topic["name"] for topic in row["topics"]]), (number, [name for name, _ in places])
+            (row["producer_id"], [topic["name"] for topic in row["topics"]]), (number, [name for name, _ in partitions])
         )
         return [part["error_code"] for topic in row["topics"] for part in topic["partitions"]]
 
     def test_a_hanging_transaction(self) -> None:
-        """If this failed, `kafka-transactions abort` would not help readers that wait behind a transaction for ever."""
+        """If this failed, `kafka-transactions abort` would not help readers that wait behind a transaction
+        indefinitely."""
         self.add(0)
         self.assertEqual(self.publish(b"good"), 0)
         self.end()
@@ -69,9 +70,9 @@ class MarkerTests(TransactionTestCase):
         self.patch(TransactionShard, "still_leads", lambda _shard: succeed(False))
         self.assertEqual((self.mark(("t", 0)), stable(self.replica)), ([errors.COORDINATOR_NOT_AVAILABLE], 0))
 
-    def test_what_is_refused(self) -> None:
-        """If this failed, a slip of an operator would end another transaction than was meant,
-        or nobody would hear of it."""
+    def test_refused_markers(self) -> None:
+        """If this failed, a mistake of an operator would end another transaction than was meant,
+        or nobody would learn of it."""
         unknown = errors.UNKNOWN_TOPIC_OR_PARTITION
         self.assertEqual(
             self.mark(("t", 0), ("t", 7), ("u", 0), epoch=2), [errors.INVALID_PRODUCER_EPOCH, unknown, unknown]
@@ -96,10 +97,10 @@ class HiddenIdTests(SynchronousTestCase):
 
         everything = allow(Operation.DESCRIBE, name="*", kind=kind)
         denials = [
-            allow(each, name=f"{each.name}-", kind=kind, pattern=Pattern.PREFIXED, allow=False)
-            for each in (Operation.WRITE, Operation.ALL)
+            allow(operation, name=f"{operation.name}-", kind=kind, pattern=Pattern.PREFIXED, allow=False)
+            for operation in (Operation.WRITE, Operation.ALL)
         ]
         self.assertEqual(
-            [code_after(each) for each in (everything, *denials)],
+            [code_after(rule) for rule in (everything, *denials)],
             [errors.TRANSACTIONAL_ID_NOT_FOUND] * 2 + [errors.TRANSACTIONAL_ID_AUTHORIZATION_FAILED],
         )

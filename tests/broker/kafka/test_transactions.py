@@ -52,18 +52,18 @@ class TransactionTestCase(SynchronousTestCase):
     def producer(self) -> dict[str, Any]:
         return {"transactional_id": NAME, "producer_id": self.number, "producer_epoch": self.epoch}
 
-    def init(self, **more: Any) -> Any:
-        return self.ask("InitProducerId", 5, {"transactional_id": NAME, "transaction_timeout_ms": 60_000, **more})
+    def init(self, **overrides: Any) -> Any:
+        return self.ask("InitProducerId", 5, {"transactional_id": NAME, "transaction_timeout_ms": 60_000, **overrides})
 
-    def begin(self, **more: Any) -> None:
-        answer = self.init(**more)
-        self.assertEqual(answer["error_code"], 0)
-        self.number, self.epoch, self.sequence = answer["producer_id"], answer["producer_epoch"], 0
+    def begin(self, **options: Any) -> None:
+        response = self.init(**options)
+        self.assertEqual(response["error_code"], 0)
+        self.number, self.epoch, self.sequence = response["producer_id"], response["producer_epoch"], 0
 
     def add(self, *partitions: int) -> list[int]:
         body = {**self.producer, "topics": [{"name": "t", "partitions": [*partitions]}]}
-        answer = self.ask("AddPartitionsToTxn", 3, {f"v3_and_below_{name}": value for name, value in body.items()})
-        (topic,) = answer["results_by_topic_v3_and_below"]
+        response = self.ask("AddPartitionsToTxn", 3, {f"v3_and_below_{name}": value for name, value in body.items()})
+        (topic,) = response["results_by_topic_v3_and_below"]
         return [row["partition_error_code"] for row in topic["results_by_partition"]]
 
     def batch(self, value: bytes, partition: int = 0, *, plain: bool = False) -> dict[str, Any]:
@@ -97,34 +97,34 @@ class TransactionTestCase(SynchronousTestCase):
         for _ in range(5):
             self.node.step_on()
 
-    def end(self, committed: bool = True, version: int | None = None, **more: Any) -> int:
+    def end(self, committed: bool = True, version: int | None = None, **overrides: Any) -> int:
         """End the transaction; the markers are there when this returns."""
         version = version or (5 if self.newer else 4)
-        answer = self.ask("EndTxn", version, {**self.producer, "committed": committed, **more})
-        if not answer["error_code"] and version >= 5:
-            self.number, self.epoch, self.sequence = answer["producer_id"], answer["producer_epoch"], 0
+        response = self.ask("EndTxn", version, {**self.producer, "committed": committed, **overrides})
+        if not response["error_code"] and version >= 5:
+            self.number, self.epoch, self.sequence = response["producer_id"], response["producer_epoch"], 0
         self.settle()
-        return answer["error_code"]
+        return response["error_code"]
 
-    def commit_offset(self, offset: int, *, version: int | None = None, **more: Any) -> int:
+    def commit_offset(self, offset: int, *, version: int | None = None, **overrides: Any) -> int:
         if not self.newer:
             self.assertEqual(self.ask("AddOffsetsToTxn", 3, {**self.producer, "group_id": GROUP})["error_code"], 0)
         part = {"partition_index": 0, "committed_offset": offset, "committed_metadata": ""}
-        body = {**self.producer, "group_id": GROUP, "generation_id": -1, "member_id": "", **more}
+        body = {**self.producer, "group_id": GROUP, "generation_id": -1, "member_id": "", **overrides}
         topic = {"topic_id": bytes.fromhex(self.node.cluster.topic("t").topic_id)} if version == 6 else {"name": "t"}
         body["topics"] = [{**topic, "partitions": [part]}]
-        answer = self.ask("TxnOffsetCommit", version or (5 if self.newer else 3), body)
-        return answer["topics"][0]["partitions"][0]["error_code"]
+        response = self.ask("TxnOffsetCommit", version or (5 if self.newer else 3), body)
+        return response["topics"][0]["partitions"][0]["error_code"]
 
     def offset(self, *, stable: bool = False) -> tuple[int, int]:
-        """What the group has committed, and the error."""
+        """Return the group's committed offset and the error code."""
         topics = [{"name": "t", "partition_indexes": [0]}]
         row = self.ask("OffsetFetch", 7, {"group_id": GROUP, "topics": topics, "require_stable": stable})
         part = row["topics"][0]["partitions"][0]
         return part["committed_offset"], part["error_code"]
 
     def read(self, partition: int = 0) -> list[bytes]:
-        """What a reader of committed records gets."""
+        """Return the records that a read_committed consumer gets."""
         part = {"partition": partition, "fetch_offset": 0, "partition_max_bytes": 1 << 20}
         row = self.ask(
             "Fetch",
@@ -137,18 +137,20 @@ class TransactionTestCase(SynchronousTestCase):
                 "topics": [{"topic": "t", "partitions": [part]}],
             },
         )["responses"][0]["partitions"][0]
-        listed = [(each["first_offset"], each["producer_id"]) for each in row["aborted_transactions"]]
+        listed = [
+            (transaction["first_offset"], transaction["producer_id"]) for transaction in row["aborted_transactions"]
+        ]
         aborted: set[int] = set()
-        found = []
+        values = []
         for chunk in row["records"] or ():
-            for at, header in walk(chunk):
+            for position, header in walk(chunk):
                 aborted |= {number for first, number in listed if first <= header.base_offset}
                 if header.is_control:
                     aborted.discard(header.producer_id)
                     listed = [each for each in listed if each[0] > header.base_offset]
                 elif header.producer_id not in aborted:
-                    found += [record.value or b"" for record in read_records(chunk, at)]
-        return found
+                    values += [record.value or b"" for record in read_records(chunk, position)]
+        return values
 
     def state(self) -> Any:
         return self.ask("DescribeTransactions", 0, {"transactional_ids": [NAME]})["transaction_states"][0]
@@ -161,7 +163,12 @@ class CompleteTests(TransactionTestCase):
         """The states in the coordinator's log, batch by batch."""
         replica = self.node.transactions.shard(NAME).replica
         chunks = dict.fromkeys(bytes(replica.read(offset, 1)[0]) for offset in range(replica.high_watermark))
-        batches = [read_records(chunk, at) for chunk in chunks for at, header in walk(chunk) if not header.is_control]
+        batches = [
+            read_records(chunk, position)
+            for chunk in chunks
+            for position, header in walk(chunk)
+            if not header.is_control
+        ]
         return [[read_value(bytes(record.value)).status.label for record in batch] for batch in batches]
 
     def commit(self) -> None:
@@ -177,8 +184,8 @@ class CompleteTests(TransactionTestCase):
         self.commit()
         self.add(0)
         self.end(False)
-        wanted = [["Ongoing"], ["PrepareCommit"], ["CompleteCommit", "Ongoing"], ["PrepareAbort"], ["CompleteAbort"]]
-        self.assertEqual(self.logged(), [["Empty"], *wanted])
+        expected = [["Ongoing"], ["PrepareCommit"], ["CompleteCommit", "Ongoing"], ["PrepareAbort"], ["CompleteAbort"]]
+        self.assertEqual(self.logged(), [["Empty"], *expected])
 
     def test_it_is_lost(self) -> None:
         """If this failed, a coordinator's death right after the markers would leave its transaction
@@ -196,7 +203,7 @@ class CompleteTests(TransactionTestCase):
 
 
 class OlderDialectTests(TransactionTestCase):
-    """As librdkafka and aiokafka speak."""
+    """The transaction protocol of librdkafka and aiokafka."""
 
     def test_all_or_nothing(self) -> None:
         """If this failed, readers would get half a transaction, or an aborted one."""
@@ -212,7 +219,7 @@ class OlderDialectTests(TransactionTestCase):
         self.assertEqual((self.publish(b"c"), self.end(False), self.read()), (0, 0, [b"a"]))
 
     def test_a_partition_that_was_not_added(self) -> None:
-        """If this failed, its records would never get a marker, and readers would wait for ever."""
+        """If this failed, its records would never get a marker, and readers would wait indefinitely."""
         self.add(0)
         self.assertEqual(self.publish(b"a", 1), errors.TRANSACTION_ABORTABLE)
         self.assertEqual(self.publish(b"a", 1, version=9), errors.INVALID_TXN_STATE)
@@ -265,8 +272,8 @@ class OlderDialectTests(TransactionTestCase):
         answered: list[Deferred[None]] = []
         enter = self.node.transactions.enter
 
-        async def late(*asked: Any) -> Any:
-            listed = await enter(*asked)
+        async def late(*args: Any) -> Any:
+            listed = await enter(*args)
             answered.append(Deferred())
             if len(answered) == 1:
                 await answered[0]
@@ -287,12 +294,12 @@ class OlderDialectTests(TransactionTestCase):
         shard = self.node.transactions.shard(NAME)
         self.patch(shard.replica, "confirmed", lambda: fail(NotLeading("another node leads")))
         for add in (True, False):
-            asked = self.node.transactions._entered(NAME, self.number, self.epoch, [("t", 0)], add)
-            self.assertEqual(self.successResultOf(asked), errors.NOT_COORDINATOR)
+            pending = self.node.transactions._entered(NAME, self.number, self.epoch, [("t", 0)], add)
+            self.assertEqual(self.successResultOf(pending), errors.NOT_COORDINATOR)
         self.assertEqual((self.end(), self.end(), self.end(producer_epoch=9)), (0, *[errors.NOT_COORDINATOR] * 2))
 
     def test_another_producer(self) -> None:
-        """If this failed, a program that was replaced would go on writing."""
+        """If this failed, a program that was replaced would keep writing."""
         self.add(0)
         self.publish(b"a")
         old = self.producer
@@ -318,7 +325,7 @@ class OlderDialectTests(TransactionTestCase):
 
 
 class NewerDialectTests(TransactionTestCase):
-    """As Java's clients speak since version 4 (KIP-890)."""
+    """The transaction protocol of Java's clients since version 4 (KIP-890)."""
 
     newer = True
 
@@ -340,15 +347,15 @@ class NewerDialectTests(TransactionTestCase):
         self.assertEqual(self.read(), [b"a", b"b"])
 
     def test_the_next_one_at_once(self) -> None:
-        """If this failed, a producer would hear errors whenever it is quicker than the markers."""
+        """If this failed, a producer would get errors whenever it is quicker than the markers."""
         self.publish(b"a")
-        answer = self.ask("EndTxn", 5, {**self.producer, "committed": True})
-        self.epoch, self.sequence = answer["producer_epoch"], 0
+        response = self.ask("EndTxn", 5, {**self.producer, "committed": True})
+        self.epoch, self.sequence = response["producer_epoch"], 0
         self.assertEqual((self.publish(b"b"), self.read()), (0, [b"a"]))
 
 
 class TimeTests(TransactionTestCase):
-    """What happens without requests."""
+    """Timeouts and other changes that need no request."""
 
     def test_too_late(self) -> None:
         """If this failed, one crashed producer would stop all readers of committed records."""
@@ -507,15 +514,15 @@ class OffsetTests(TransactionTestCase):
 
 
 class ListTests(TransactionTestCase):
-    """What `kafka-transactions list` and `describe` get."""
+    """The responses to `kafka-transactions list` and `describe`."""
 
-    def listed(self, version: int = 2, **more: Any) -> Any:
-        body = {"state_filters": [], "producer_id_filters": [], "duration_filter": -1, **more}
-        answer = self.ask("ListTransactions", version, body)
-        return answer["error_code"] or [row["transactional_id"] for row in answer["transaction_states"]]
+    def listed(self, version: int = 2, **overrides: Any) -> Any:
+        body = {"state_filters": [], "producer_id_filters": [], "duration_filter": -1, **overrides}
+        response = self.ask("ListTransactions", version, body)
+        return response["error_code"] or [row["transactional_id"] for row in response["transaction_states"]]
 
     def test_filters(self) -> None:
-        """If this failed, people would not find the transaction that holds their readers up."""
+        """If this failed, users would not find the transaction that holds their readers up."""
         self.add(1)
         self.wall += 5000
         self.init(transactional_id="other.7")
@@ -525,25 +532,25 @@ class ListTests(TransactionTestCase):
         self.assertEqual((self.listed(duration_filter=4999), self.listed(duration_filter=5000)), ([NAME], []))
         self.assertEqual(self.state()["topics"], [{"topic": "t", "partitions": [1]}])
 
-    def test_what_old_clients_may_not_add(self) -> None:
+    def test_partitions_that_old_clients_may_not_add(self) -> None:
         """If this failed, a producer could hold up all groups' offsets, or be told a code that it does not know."""
         body = {**self.producer, "topics": [{"name": name, "partitions": [0]} for name in (OFFSETS, "t")]}
-        answer = self.ask("AddPartitionsToTxn", 3, {f"v3_and_below_{name}": value for name, value in body.items()})
+        response = self.ask("AddPartitionsToTxn", 3, {f"v3_and_below_{name}": value for name, value in body.items()})
         codes = [
-            row["results_by_partition"][0]["partition_error_code"] for row in answer["results_by_topic_v3_and_below"]
+            row["results_by_partition"][0]["partition_error_code"] for row in response["results_by_topic_v3_and_below"]
         ]
         self.assertEqual(codes, [errors.TOPIC_AUTHORIZATION_FAILED, errors.OPERATION_NOT_ATTEMPTED])
         offsets = [
             {"name": "t", "partitions": [{"partition_index": 0, "committed_offset": 1, "committed_metadata": None}]}
         ]
         for version, code in ((3, errors.INVALID_TXN_STATE), (4, errors.TRANSACTION_ABORTABLE)):
-            answer = self.ask("TxnOffsetCommit", version, {**self.producer, "group_id": GROUP, "topics": offsets})
-            self.assertEqual(answer["topics"][0]["partitions"][0]["error_code"], code)
+            response = self.ask("TxnOffsetCommit", version, {**self.producer, "group_id": GROUP, "topics": offsets})
+            self.assertEqual(response["topics"][0]["partitions"][0]["error_code"], code)
 
     def test_patterns(self) -> None:
         """If this failed, a pattern would find other ids than in Kafka, or one client's could stop the node."""
         self.init(transactional_id="other.7")
-        for pattern, found in (
+        for pattern, expected in (
             ("other.*", ["other.7"]),
             (r"other\.7", ["other.7"]),
             ("o.*r.*7", ["other.7"]),
@@ -556,24 +563,24 @@ class ListTests(TransactionTestCase):
             ("x|y", [NAME]),
             ("(a", errors.INVALID_REGULAR_EXPRESSION),
         ):
-            self.assertEqual(self.listed(transactional_id_pattern=pattern), found, pattern)
+            self.assertEqual(self.listed(transactional_id_pattern=pattern), expected, pattern)
 
 
 class GuardTests(SynchronousTestCase):
     """The coordinators' topic."""
 
-    def test_it_is_made_once(self) -> None:
+    def test_the_topic_is_created_once(self) -> None:
         """If this failed, the first producer with a transactional id would wait for a topic that nobody makes."""
         node = ManualBroker()
-        found = node.ask("FindCoordinator", 4, {"key_type": 1, "coordinator_keys": [NAME]})
+        response = node.ask("FindCoordinator", 4, {"key_type": 1, "coordinator_keys": [NAME]})
         for _ in range(20):
             node.step_on()
-        (row,) = self.successResultOf(found)["coordinators"]
+        (row,) = self.successResultOf(response)["coordinators"]
         self.assertEqual((row["error_code"], row["node_id"]), (0, 1))
         self.assertIn(TopicPartition(STATES, 0), node.replicas.by_name)
 
     def test_before_all_nodes_know_transactions(self) -> None:
-        """If this failed, a node that has just started would end programs for good that use transactions."""
+        """If this failed, a node that has just started would end programs permanently that use transactions."""
         node = ManualBroker()
         self.patch(node.cluster, "finalized", lambda _level: False)
         for caught_up, code in ((True, errors.UNSUPPORTED_VERSION), (False, errors.COORDINATOR_NOT_AVAILABLE)):
@@ -581,8 +588,8 @@ class GuardTests(SynchronousTestCase):
             answer = node.ask("FindCoordinator", 3, {"key_type": 1, "key": NAME})
             for _ in range(15):
                 node.step_on()
-            found = self.successResultOf(answer) if isinstance(answer, Deferred) else answer
-            self.assertEqual(found["error_code"], code)
+            response = self.successResultOf(answer) if isinstance(answer, Deferred) else answer
+            self.assertEqual(response["error_code"], code)
 
     def test_offsets_before_there_are_groups(self) -> None:
         """If this failed, the first offsets that librdkafka sends in a transaction would wait for a topic
@@ -590,8 +597,8 @@ class GuardTests(SynchronousTestCase):
         node = ManualBroker()
         node.create(STATES)
         body = {"transactional_id": NAME, "producer_id": 1, "producer_epoch": 0, "group_id": GROUP}
-        answer = node.ask("AddOffsetsToTxn", 3, body)
+        response = node.ask("AddOffsetsToTxn", 3, body)
         for _ in range(5):
             node.step_on()
-        self.assertEqual(self.successResultOf(answer)["error_code"], errors.INVALID_PRODUCER_ID_MAPPING)
+        self.assertEqual(self.successResultOf(response)["error_code"], errors.INVALID_PRODUCER_ID_MAPPING)
         self.assertIn(TopicPartition(OFFSETS, 0), node.replicas.by_name)

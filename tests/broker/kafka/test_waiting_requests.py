@@ -62,7 +62,7 @@ class PlainTests(SocketCase):
         """Send numbered records. A close arrives together with them."""
         batches = [bytes(batch(b"%06d" % (self.sent + number) + bytes(size))) for number in range(count)]
         self.sent += count
-        self.write(b"".join(self.client.request(records=each, acks=acks) for each in batches), close)
+        self.write(b"".join(self.client.request(records=batch, acks=acks) for batch in batches), close)
         self.turn(4)
 
     def stored(self):
@@ -80,11 +80,11 @@ class PlainTests(SocketCase):
         held = len(self.server.connections), self.server.budget.waiting, self.server.request_memory.bytes
         self.assertEqual(held, (0, 0, 0))
 
-    def wait_for_budget(self, **more):
+    def wait_for_budget(self, **options):
         """Fill the budget, and close the client behind further requests."""
         for _ in range(10):
             self.send(1, 12_000)
-        self.send(3, 12_000, close=True, **more)
+        self.send(3, 12_000, close=True, **options)
         self.assertEqual((self.leader.replica.end.offset, self.server.budget.waiting), (13, 1))
 
     def test_behind_the_budget(self):
@@ -178,7 +178,7 @@ class TlsTests(PlainTests):
         memory, other = self.server.request_memory, self.server.buildProtocol(None)
         memory.admit(other, memory.limit - 25_000)
         first, second = (bytes(batch(b"%06d" % number + bytes(size))) for number, size in ((3, 30_000), (4, 20_000)))
-        self.write(b"".join(self.client.request(records=each, acks=0) for each in (first, second)), close=True)
+        self.write(b"".join(self.client.request(records=records, acks=0) for records in (first, second)), close=True)
         self.turn(4)
         memory.release(other)
         self.assert_stored(5)

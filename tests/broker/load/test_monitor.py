@@ -95,7 +95,7 @@ class LoadTests(ApiTestCase):
         """If this failed, offset commits would wait behind bulk data, or bulk data would delay heartbeats."""
         self.pass_time(2, unsent=10**6)
         routes = (N2, self.offsets.group), (N3, self.offsets.group), (N2, self.records.group)
-        self.assertEqual([self.congestion.is_urgent(*each) for each in routes], [True, False, False])
+        self.assertEqual([self.congestion.is_urgent(*route) for route in routes], [True, False, False])
         catch_up = self.patch(self.offsets.raft.lead.peers[N2], "in_flight", 10**6)
         self.assertFalse(self.congestion.is_urgent(*routes[0]))
         catch_up.restore()

@@ -68,28 +68,30 @@ class SourcePartition:
             self.append(batch_of(record, **fields))
 
     def truncate(self, end):
-        self.batches, self.end = {base: each for base, each in self.batches.items() if base < end}, end
+        self.batches, self.end = {base: batch for base, batch in self.batches.items() if base < end}, end
 
     def read(self, offset):
-        found = (each for each in self.batches.values() if offset < read_header(each).end_offset <= self.stable_end)
-        return memoryview(b"".join(found))
+        candidates = (
+            batch for batch in self.batches.values() if offset < read_header(batch).end_offset <= self.stable_end
+        )
+        return memoryview(b"".join(candidates))
 
     def offset(self, when, isolation=0):
         return self.start if when == EARLIEST else self.stable_end if isolation == COMMITTED else self.end
 
-    def respond(self, api, asked):
+    def respond(self, api, partition_row):
         """This partition's row in a response."""
-        if asked["current_leader_epoch"] != self.epoch:
+        if partition_row["current_leader_epoch"] != self.epoch:
             return {"error_code": errors.FENCED_LEADER_EPOCH, "records": None}
         if api == wire.NUMBERS["ListOffsets"]:
-            return {"error_code": 0, "offset": self.offset(asked["timestamp"])}
+            return {"error_code": 0, "offset": self.offset(partition_row["timestamp"])}
         if api == wire.NUMBERS["OffsetForLeaderEpoch"]:
-            epoch, end = self.epoch_end or (asked["leader_epoch"], self.end)
+            epoch, end = self.epoch_end or (partition_row["leader_epoch"], self.end)
             return {"error_code": 0, "leader_epoch": epoch, "end_offset": end}
-        is_outside = not self.start <= asked["fetch_offset"] <= self.end
+        is_outside = not self.start <= partition_row["fetch_offset"] <= self.end
         return {
             "error_code": errors.OFFSET_OUT_OF_RANGE if is_outside else self.fetch_error,
-            "records": self.read(asked["fetch_offset"]),
+            "records": self.read(partition_row["fetch_offset"]),
             "high_watermark": self.end,
             "last_stable_offset": self.stable_end,
             "log_start_offset": self.start,
@@ -119,8 +121,8 @@ class Source:
 
     def create(self, name, *records, **configs):
         """Create a topic, and return its partition. In the names of configs "_" stands for "."."""
-        named = {key.replace("_", "."): value for key, value in configs.items()}
-        self.topics[name] = SourceTopic(bytes([len(self.topics) + 1]) * 16, [log := SourcePartition()], named)
+        configs_by_name = {key.replace("_", "."): value for key, value in configs.items()}
+        self.topics[name] = SourceTopic(bytes([len(self.topics) + 1]) * 16, [log := SourcePartition()], configs_by_name)
         log.publish(*records)
         return log
 
@@ -174,21 +176,24 @@ class SourceCore:
         if self._clock:  # a round never runs within the call that starts it
             await pause(self._clock)
         topics = [
-            {"name": name, "topic_id": each.id, "error_code": each.error}
-            | {"partitions": [describe(*pair) for pair in enumerate(each.partitions)]}
-            for name, each in self._source("refresh").topics.items()
+            {"name": name, "topic_id": topic.id, "error_code": topic.error}
+            | {"partitions": [describe(*pair) for pair in enumerate(topic.partitions)]}
+            for name, topic in self._source("refresh").topics.items()
         ]
         self.metadata.topics.clear()
         brokers = [{"node_id": 1, "host": "127.0.0.1", "port": 1}]
         self.metadata.take({"brokers": brokers, "cluster_id": self.source.cluster_id, "topics": topics})
 
     async def call(self, api, body, _timeout, _version):
-        def respond(topic, asked):
-            name, number = topic.get("topic") or topic["name"], asked.get("partition", asked.get("partition_index"))
-            row = self._partition("call", name, number).respond(api, asked)
+        def respond(topic, partition_row):
+            name, number = (
+                topic.get("topic") or topic["name"],
+                partition_row.get("partition", partition_row.get("partition_index")),
+            )
+            row = self._partition("call", name, number).respond(api, partition_row)
             return {**topic, "partitions": [{"partition": number, "partition_index": number, **row}]}
 
-        topics = [respond(topic, asked) for topic in body["topics"] for asked in topic["partitions"]]
+        topics = [respond(topic, partition_row) for topic in body["topics"] for partition_row in topic["partitions"]]
         return SimpleNamespace(body={"topics": topics, "responses": topics})
 
     async def any_node(self, _api, _body, _deadline):
@@ -277,7 +282,7 @@ class ManualMirrorCase(SynchronousTestCase):
             budget=node.broker.budget,
         )
         self.mirrors.serve_peers()
-        self.operations = {each.name: each for each in self.mirrors.operations()}
+        self.operations = {operation.name: operation for operation in self.mirrors.operations()}
         self.addCleanup(lambda: self.result(self.mirrors.stopping()))
 
     def run_for(self, seconds):
@@ -335,8 +340,8 @@ class ManualMirrorCase(SynchronousTestCase):
     def verify(self, *accept, records=True):
         request = ReportRequest(json.dumps({"name": "old", "job": 1, "accept": accept, "records": records}), None)
         for _ in range(30):
-            if found := self.result(self.operations["mirror/verify/"].build(request))["verification"]:
-                return found
+            if verification := self.result(self.operations["mirror/verify/"].build(request))["verification"]:
+                return verification
         self.fail("the verification does not end")
 
     def status(self):
@@ -349,7 +354,7 @@ class ManualMirrorCase(SynchronousTestCase):
         return "\n".join(self.status()["notes"])
 
     def problems(self):
-        return "\n".join(each["text"] for each in self.mirrors.problems())
+        return "\n".join(problem["text"] for problem in self.mirrors.problems())
 
     def assert_obstacles(self, *patterns):
         """The status has one obstacle for each regular expression, and no other."""
@@ -378,7 +383,7 @@ class ManualMirrorCase(SynchronousTestCase):
         if replica.log_start < replica.high_watermark:
             found, _offsets = self.result(read_committed(replica, replica.log_start, replica.high_watermark))
         records = (record for _header, batch in found for record in read_records(batch))
-        return {each.offset: b"=".join(filter(None, (each.key, each.value))).decode() for each in records}
+        return {record.offset: b"=".join(filter(None, (record.key, record.value))).decode() for record in records}
 
     def add_partition(self, *records):
         """Add a partition to the source's topic `orders`, and return it."""

@@ -58,12 +58,12 @@ class Side:
 
     def mirror(self, *words: str) -> str:
         """Run `nebula mirror`, which must succeed. Return all its output."""
-        ran = self.run("mirror", *words)
-        assert ran.code == 0, ran
-        return ran.out + ran.err
+        result = self.run("mirror", *words)
+        assert result.code == 0, result
+        return result.out + result.err
 
     def status(self, name: str) -> dict[str, Any]:
-        return next(each for each in self.client.report("mirrors")["mirrors"] if each["name"] == name)
+        return next(mirror for mirror in self.client.report("mirrors")["mirrors"] if mirror["name"] == name)
 
     def partition(self, name: str, topic: str) -> dict[str, Any]:
         """The status of a topic's first partition. :raises IndexError: it is not mirrored."""
@@ -71,7 +71,9 @@ class Side:
 
     def problems(self) -> str:
         """The texts of the mirrors' health problems."""
-        return " ".join(each["text"] for each in self.client.report("cluster")["troubles"] if each["kind"] == "mirror")
+        return " ".join(
+            problem["text"] for problem in self.client.report("cluster")["troubles"] if problem["kind"] == "mirror"
+        )
 
 
 class Pair(contextlib.ExitStack):

@@ -1,4 +1,4 @@
-"""Which ACLs, users, quotas and group configs a mirror adds, changes and removes."""
+"""The ACLs, users, quotas and group configs that a mirror adds, changes and removes."""
 
 import json
 
@@ -22,7 +22,7 @@ LOCK, LIMIT = "share.record.lock.duration.ms", "share.delivery.count.limit"
 
 
 def rules(*acls):
-    return {parse_rule(acl_fields(each)) for each in acls}
+    return {parse_rule(acl_fields(acl)) for acl in acls}
 
 
 def credential(user, salt, mechanism="SCRAM-SHA-256"):
@@ -96,7 +96,10 @@ class AclTests(ManualMirrorCase):
 
 class UserTests(ManualMirrorCase):
     def salts(self):
-        return {user: [each.salt for each in row.values()] for user, row in self.state.access.users.credentials.items()}
+        return {
+            user: [credential.salt for credential in row.values()]
+            for user, row in self.state.access.users.credentials.items()
+        }
 
     def add_here(self, user, salt):
         self.node.submit(parse_credential(json.dumps(credential(user, salt))))

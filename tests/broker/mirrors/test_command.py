@@ -54,7 +54,7 @@ class FollowingTests(SynchronousTestCase):
         pair = self.enterContext(Pair()).start()
         old, new = pair.old.client, pair.new.client
         writer = pair.old.broker.client(transactional_id="t")
-        place = TopicPartition("orders", 0)
+        tp = TopicPartition("orders", 0)
         ClusterAccess(old).set_configs(None, {"log.retention.ms": "-1"})
         old.create_topic("orders", 1, configs={"segment.bytes": 4096, "write.caching": True})
         old.create_topic("private", 1)
@@ -62,14 +62,14 @@ class FollowingTests(SynchronousTestCase):
         old.delete_records("orders", 0, 3)
         for value in ("committed", "aborted"):
             transact(writer, "orders", value)
-        ClusterAccess(old).commit("billing", {place: CommittedOffset(5, "a note")})
+        ClusterAccess(old).commit("billing", {tp: CommittedOffset(5, "a note")})
         registry(pair.old.broker, SUBJECT, {"schema": '"string"'})
         pair.new.mirror("create", "old", "--topics", "orders.*|_schemas")
         pair.wait_for_copy("orders")
-        own = {name: each.value for name, each in new.topic_configs("orders").items() if each.source == 1}
+        own = {name: config.value for name, config in new.topic_configs("orders").items() if config.source == 1}
         source_id = old.describe_topic("orders").id.hex()
         self.assertEqual(own, {"segment.bytes": "4096", "retention.ms": "-1", "nebula.mirror": f"old/{source_id}"})
-        eventually("the group follows", lambda: ClusterAccess(new).commits("billing") == {place: (5, "a note")})
+        eventually("the group follows", lambda: ClusterAccess(new).commits("billing") == {tp: (5, "a note")})
         pair.wait_for_copy("_schemas")
         self.assertEqual(registry(pair.new.broker, f"{SUBJECT}/latest"), registry(pair.old.broker, f"{SUBJECT}/latest"))
         with self.assertRaises(HTTPError) as refused:
@@ -90,9 +90,9 @@ class FollowingTests(SynchronousTestCase):
 
         with writer.transaction():
             writer.publish("orders", "t", "open", partition=0)
-            ClusterAccess(old).commit("billing", {place: CommittedOffset(old.offsets("orders")[0][1])})
+            ClusterAccess(old).commit("billing", {tp: CommittedOffset(old.offsets("orders")[0][1])})
             held = old.offsets("orders")[0][1] - 1
-            eventually("the group stops at the mirror's end", lambda: new.group_offsets("billing") == {place: held})
+            eventually("the group stops at the mirror's end", lambda: new.group_offsets("billing") == {tp: held})
             eventually("the status says so", lambda: "transactions are open" in pair.new.mirror("status", "old"))
             self.assertIn("transactions are open", pair.new.run("mirror", "promote", "old", "--wait", "0").err)
             with old.consume("orders", group="billing", auto_commit=False) as member:
@@ -119,7 +119,7 @@ class FollowingTests(SynchronousTestCase):
         new.reset_group("billing", "orders", "latest", partitions=[0])
         pair.old.mirror("create", "new")
         pair.wait_for_copy("orders")
-        eventually("the group follows back", lambda: old.group_offsets("billing") == {place: end + 1})
+        eventually("the group follows back", lambda: old.group_offsets("billing") == {tp: end + 1})
         eventually(
             "the other topic is named",
             lambda: "topic orders2 is not mirrored: it exists here with other" in pair.old.problems(),
@@ -155,27 +155,27 @@ class FollowingTests(SynchronousTestCase):
         consumers restart."""
         pair = self.enterContext(Pair()).start()
         old, new = pair.old.client, pair.new.client
-        place = TopicPartition("orders", 0)
+        tp = TopicPartition("orders", 0)
         old.create_topic("orders", 1)
         publish(old, "orders", 6)
         old.reset_group("billing", "orders", 2)
         pair.new.mirror("create", "old")
-        eventually("the group follows", lambda: new.group_offsets("billing") == {place: 2})
+        eventually("the group follows", lambda: new.group_offsets("billing") == {tp: 2})
         with new.consume("orders", group="billing") as member:
             self.assertEqual([next(member).offset for _ in range(4)], [2, 3, 4, 5])
             member.commit()
         old.reset_group("witness", "orders", 1)
         eventually("a round has passed", lambda: new.group_offsets("witness"))
-        self.assertEqual(new.group_offsets("billing"), {place: 6})
+        self.assertEqual(new.group_offsets("billing"), {tp: 6})
         old.reset_group("billing", "orders", 0)
-        eventually("a reset at the source follows", lambda: new.group_offsets("billing") == {place: 0})
+        eventually("a reset at the source follows", lambda: new.group_offsets("billing") == {tp: 0})
 
     def test_the_way_back_after_a_failover(self) -> None:
         """If this failed, the former cluster would lack records of a compacted topic,
         or keep a group beyond its offset at the source."""
         pair = self.enterContext(Pair()).start()
         old, new = pair.old.client, pair.new.client
-        place = TopicPartition("orders", 0)
+        tp = TopicPartition("orders", 0)
         old.create_topic("orders", 1)
         old.create_topic("table", 1, configs={"cleanup.policy": "compact"})
         for topic in ("orders", "table"):
@@ -199,21 +199,21 @@ class FollowingTests(SynchronousTestCase):
         pair.old.mirror("create", "new")
         pair.wait_for_copy("orders")
         eventually("the table is refused", lambda: "topic table is not mirrored: it exists" in pair.old.problems())
-        eventually("the group follows back", lambda: old.group_offsets("billing") == {place: 1})
+        eventually("the group follows back", lambda: old.group_offsets("billing") == {tp: 1})
 
     def test_a_backup_has_who_wrote_an_offset(self) -> None:
         """If this failed, a restored group would stay ahead of a source that has gone back,
         or would lose its progress here."""
         pair = self.enterContext(Pair()).start()
-        old, place, kept = pair.old.client, TopicPartition("orders", 0), str(pair.folder / "kept")
+        old, tp, kept = pair.old.client, TopicPartition("orders", 0), str(pair.folder / "kept")
         old.create_topic("orders", 1)
         publish(old, "orders", 9)
         for group in ("copied", "moved"):
-            ClusterAccess(old).commit(group, {place: StoredOffset(5, "")})
+            ClusterAccess(old).commit(group, {tp: StoredOffset(5, "")})
         pair.new.mirror("create", "old")
         eventually(
             "the groups follow",
-            lambda: all(pair.new.client.group_offsets(g) == {place: 5} for g in ("copied", "moved")),
+            lambda: all(pair.new.client.group_offsets(g) == {tp: 5} for g in ("copied", "moved")),
         )
         pair.new.client.reset_group("moved", "orders", 7)
         self.assertEqual(pair.new.run("backup", "create", kept).code, 0)
@@ -222,9 +222,9 @@ class FollowingTests(SynchronousTestCase):
         self.assertEqual(nebula("backup", "restore", kept, "-b", restored.bootstrap).code, 0)
         cluster = ClusterAccess(restored.client())
         eventually(
-            "the group goes back", lambda: cluster.stored_offsets("copied") == {place: (2, "", 2, OffsetWriter.MIRROR)}
+            "the group goes back", lambda: cluster.stored_offsets("copied") == {tp: (2, "", 2, OffsetWriter.MIRROR)}
         )
-        self.assertEqual(cluster.stored_offsets("moved"), {place: (7, "", 5, OffsetWriter.CLIENT)})
+        self.assertEqual(cluster.stored_offsets("moved"), {tp: (7, "", 5, OffsetWriter.CLIENT)})
 
     def test_compaction_by_default(self) -> None:
         """If this failed, the cluster's log.cleanup.policy would delete mirrored records,
@@ -249,9 +249,9 @@ class FollowingTests(SynchronousTestCase):
 
         def check_refused(obstacle: str) -> None:
             eventually("the status says so", lambda: f"{obstacle} [topics]" in pair.new.mirror("status", "old"))
-            ran = pair.new.run("mirror", "verify", "old")
-            self.assertEqual(ran.code, 1)
-            self.assertIn(f"{obstacle} [topics]", ran.out)
+            result = pair.new.run("mirror", "verify", "old")
+            self.assertEqual(result.code, 1)
+            self.assertIn(f"{obstacle} [topics]", result.out)
 
         old.create_topic("orders", 1)
         publish(old, "orders", 3)
@@ -408,6 +408,6 @@ class AccessTests(SynchronousTestCase):
             (("promote", "old"), "there is no mirror 'old'"),
             (("delete", "old", "--yes"), "there is no mirror 'old'"),
         ):
-            ran = pair.new.run("mirror", *words)
-            self.assertEqual((ran.code, text in ran.err), (1, True), ran)
+            result = pair.new.run("mirror", *words)
+            self.assertEqual((result.code, text in result.err), (1, True), result)
         self.assertIn("no mirrors", pair.new.mirror("status"))

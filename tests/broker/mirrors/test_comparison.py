@@ -27,22 +27,22 @@ class ObstacleTests(SynchronousTestCase):
             self.assertRaises(MirrorRefused, parse_mirror_request, text)
 
     def test_each_line_has_its_kind(self):
-        """If this failed, a command would not set a fence again, or would advise --accept in vain."""
-        found = Comparison(0.0, True)
-        found.add("lag", "it lags", "orders")
-        found.add("fence", NOT_FENCED, "orders")
-        for status in ({"obstacle_details": found.blocking_details()}, {"obstacles": found.blocking()}):
-            kinds = [(each["kind"], each["is_acceptable"]) for each in obstacle_details(status)]
+        """If this failed, a command would not set a fence again, or would advise --accept needlessly."""
+        comparison = Comparison(0.0, True)
+        comparison.add("lag", "it lags", "orders")
+        comparison.add("fence", NOT_FENCED, "orders")
+        for status in ({"obstacle_details": comparison.blocking_details()}, {"obstacles": comparison.blocking()}):
+            kinds = [(obstacle["kind"], obstacle["is_acceptable"]) for obstacle in obstacle_details(status)]
             self.assertEqual(kinds, [("lag", True), ("fence", False)])
         for number in range(MAX_LINES):
-            found.add("configs", f"config {number} differs")
+            comparison.add("configs", f"config {number} differs")
         last = {"kind": "", "text": "and 2 more obstacles", "is_acceptable": False}
-        self.assertEqual(found.blocking_details()[MAX_LINES:], [last])
+        self.assertEqual(comparison.blocking_details()[MAX_LINES:], [last])
 
     def test_stillness_counts_until_a_round_begins(self):
         """If this failed, a slow round would count as time in which the source stood still."""
         stillness = Stillness("producers", "moved")
-        for began, ended, value, expected in (
+        for started_at, ended, value, expected in (
             (0, 1, "a", ["checking"]),
             (STILL_S, 9, "a", ["checking"]),
             (1 + STILL_S, 9, "a", []),
@@ -50,16 +50,16 @@ class ObstacleTests(SynchronousTestCase):
             (9 + STILL_S, 20, "b", ["producers"]),
             (10 + STILL_S, 20, "b", []),
         ):
-            stillness.observe({"orders": value}, ended, found := Comparison(began, True))
-            self.assertEqual([each.kind for each in found.obstacles], expected, began)
+            stillness.observe({"orders": value}, ended, comparison := Comparison(started_at, True))
+            self.assertEqual([obstacle.kind for obstacle in comparison.obstacles], expected, started_at)
 
     def test_an_acceptance_names_one_kind_and_one_subject(self):
         """If this failed, --accept would cover topics with similar names, or other differences of its topic."""
-        found = Comparison(0, True)
+        comparison = Comparison(0, True)
         for kind, topic in ("lag", "order"), ("lag", "orders"), ("lag", "orders2"), ("starts", "orders"):
-            found.add(kind, "differs", topic)
+            comparison.add(kind, "differs", topic)
         self.assertEqual(
-            found.blocking(["lag:orders"]), ["differs: order and orders2 [lag]", "differs: orders [starts]"]
+            comparison.blocking(["lag:orders"]), ["differs: order and orders2 [lag]", "differs: orders [starts]"]
         )
 
     def test_a_comparison_clears_only_the_state_that_it_saw(self):
@@ -75,12 +75,12 @@ class ObstacleTests(SynchronousTestCase):
             (4, 0, False, "losses checking"),
             (4, 1, False, "losses checking"),
         ):
-            found = Comparison(0, True)
+            comparison = Comparison(0, True)
             if is_behind:
-                found.add("lag", "behind")
-            losses.report(topic, ORDERS, (end, loss_ms), found, ())
-            losses.end_round(found)
-            self.assertEqual(" ".join(each.kind for each in found.obstacles), expected)
+                comparison.add("lag", "behind")
+            losses.report(topic, ORDERS, (end, loss_ms), comparison, ())
+            losses.end_round(comparison)
+            self.assertEqual(" ".join(obstacle.kind for obstacle in comparison.obstacles), expected)
             self.successResultOf(losses.compare(lambda _group: succeed((end, ""))))
 
 
@@ -103,7 +103,7 @@ class LogRangeTests(SynchronousTestCase):
         self.successResultOf(
             comparison.compare(self.client.cluster.metadata.topics, {ORDERS: row}, {ORDERS: log}, found)
         )
-        return " ".join(each.kind for each in found.obstacles)
+        return " ".join(obstacle.kind for obstacle in found.obstacles)
 
     def test_only_an_equal_and_settled_log_passes(self):
         """If this failed, a partition would be promoted with other offsets than the source's, or on outdated
@@ -201,7 +201,7 @@ class PolledJobTests(SynchronousTestCase):
         self.assertEqual([self.successResultOf(self.poll()) for _ in range(2)], ["equal", None])
         self.clock.advance(LEASE_S - WAIT_S)
         self.jobs.tick()
-        self.assertEqual([each.called for each in self.started], [True, True])
+        self.assertEqual([pending.called for pending in self.started], [True, True])
 
     def test_the_number_of_jobs_is_limited(self):
         """If this failed, clients could start any number of comparisons."""
@@ -212,5 +212,5 @@ class PolledJobTests(SynchronousTestCase):
         polls = [ensureDeferred(self.jobs.poll(key, wait)) for key in range(MAX_JOBS + 1)]
         self.assertIn("in progress", self.failureResultOf(polls.pop(), MirrorRefused).getErrorMessage())
         self.jobs.tick(0.0)
-        for each in polls:
-            self.assertIn("cancelled", self.failureResultOf(each, MirrorRefused).getErrorMessage())
+        for poll in polls:
+            self.assertIn("cancelled", self.failureResultOf(poll, MirrorRefused).getErrorMessage())

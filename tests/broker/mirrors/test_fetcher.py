@@ -1,4 +1,4 @@
-"""Copying records: their offsets, the log start, losses, divergence, and what the status says of each."""
+"""Copying records: offsets, the log start, losses, divergence, and the status for each."""
 
 from types import SimpleNamespace
 
@@ -67,7 +67,7 @@ class CopyTests(ManualMirrorCase):
         self.assertEqual(self.status()["skipped_records"], 0)
 
     def test_a_corrupt_batch_is_not_copied(self):
-        """If this failed, corruption at the source would be stored, or would stop the partition for good."""
+        """If this failed, corruption at the source would be stored, or would stop the partition permanently."""
         self.follow()
         self.log.publish("d=4")
         self.log.batches[3][-2] ^= 1
@@ -90,8 +90,8 @@ class CopyTests(ManualMirrorCase):
         """If this failed, the next leader could not check the log's last epoch with the source."""
         self.follow()
         submit = self.node.cluster.submit
-        self.node.cluster.submit = lambda each: (
-            fail(NotLeading()) if isinstance(each, SetMirroredLogs) else submit(each)
+        self.node.cluster.submit = lambda command: (
+            fail(NotLeading()) if isinstance(command, SetMirroredLogs) else submit(command)
         )
         self.log.epoch += 1
         self.log.publish("d=4")
@@ -129,7 +129,7 @@ class CopyTests(ManualMirrorCase):
         self.follow()
         ((header, batch),), _offsets = self.result(read_committed(self.replica("table"), 0, 1))
         self.assertGreaterEqual(header.base_timestamp, START_MS + 90_000)
-        self.assertEqual([each.timestamp for each in read_records(batch)], [START_MS])
+        self.assertEqual([record.timestamp for record in read_records(batch)], [START_MS])
 
     def test_an_uncommitted_append_is_not_counted(self):
         """If this failed, a mirror would be promoted with records that a crash can still take."""
@@ -165,7 +165,7 @@ class CopyTests(ManualMirrorCase):
         slow = self.patch(
             type(self.replica()),
             "await_batches",
-            lambda _replica, *asked: download.addCallback(lambda _none: ensureDeferred(read(*asked))),
+            lambda _replica, *args: download.addCallback(lambda _none: ensureDeferred(read(*args))),
         )
         self.log.publish("d=4")
         self.run_for(2)
@@ -353,7 +353,7 @@ class DivergenceTests(ManualMirrorCase):
         self.assertFalse(self.promote())
 
     def test_a_shorter_source(self):
-        """If this failed, a mirror would go on, or delete its records, after the source has lost its tail."""
+        """If this failed, a mirror would continue, or delete its records, after the source has lost its tail."""
         self.follow()
         self.log.truncate(2)
         self.assert_stops("truncated to offset 2, and the mirror ends at 3")

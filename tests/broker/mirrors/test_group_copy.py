@@ -440,7 +440,7 @@ class QueueTests(GroupCase):
         self.assert_obstacles(r"jobs \[members\]", r"members here.*\[offsets\]")
 
     def test_inexact_positions_are_obstacles(self):
-        """If this failed, a promotion would skip or repeat jobs without a word."""
+        """If this failed, a promotion would skip or repeat jobs silently."""
         self.set_at_source(4)
         self.follow(groups=".*")
         self.assertEqual(self.position(), (3,))

@@ -69,27 +69,32 @@ def read(bootstrap: str, topic: str, partitions: int) -> RecordsByPlace:
         {"bootstrap.servers": bootstrap, "log_level": 0, "isolation.level": "read_committed", **settings}
     )
     consumer.assign([Place(topic, number, -2) for number in range(partitions)])
-    found: RecordsByPlace = {}
+    records: RecordsByPlace = {}
     ended = set()
 
     def has_ended() -> bool:
-        for each in consumer.consume(5000, 0.2):
-            if each.error() is None:
-                found[each.partition(), each.offset()] = each.key(), each.value(), each.headers(), each.timestamp()
-            elif each.error().code() == KafkaError._PARTITION_EOF:
-                ended.add(each.partition())
+        for record in consumer.consume(5000, 0.2):
+            if record.error() is None:
+                records[record.partition(), record.offset()] = (
+                    record.key(),
+                    record.value(),
+                    record.headers(),
+                    record.timestamp(),
+                )
+            elif record.error().code() == KafkaError._PARTITION_EOF:
+                ended.add(record.partition())
         return len(ended) == partitions
 
     try:
         eventually(f"{topic} is read to its end", has_ended, PATIENT_S)
     finally:
         consumer.close()
-    return found
+    return records
 
 
-def latest(found: RecordsByPlace) -> dict[bytes, tuple[Any, ...]]:
+def latest(records: RecordsByPlace) -> dict[bytes, tuple[Any, ...]]:
     """The last record of each key, with its partition and offset."""
-    return {record[0]: (place, record) for place, record in sorted(found.items())}
+    return {record[0]: (position, record) for position, record in sorted(records.items())}
 
 
 class Shop(threading.Thread):

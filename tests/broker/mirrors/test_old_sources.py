@@ -55,11 +55,11 @@ class FormatTests(SynchronousTestCase):
         for magic in (0, 1):
             for codec in (0, 1, 3):
                 data = memoryview(message_set(magic, codec, offsets))
-                found = [record for _header, batch in source_batches(data) for record in read_records(batch)]
+                records = [record for _header, batch in source_batches(data) for record in read_records(batch)]
                 expected = [
                     (n, 1000 + n if magic else -1, b"k%d" % n, None if n == 8 else b"v" * 100, ()) for n in offsets
                 ]
-                self.assertEqual(found, expected, (magic, codec))
+                self.assertEqual(records, expected, (magic, codec))
 
     def test_cut_off_and_corrupt(self) -> None:
         """If this failed, the cut-off end of a response would be an error,
@@ -67,15 +67,15 @@ class FormatTests(SynchronousTestCase):
         first, second = message_set(1, 0, [0]), message_set(1, 1, [1, 2])
         for size in range(len(second)):
             self.assertEqual(len(list(source_batches(memoryview(first + second[:size])))), 1)
-        for at in range(12, len(second)):
+        for index in range(12, len(second)):
             changed = second.copy()
-            changed[at] ^= 1
+            changed[index] ^= 1
             self.assertRaises(InvalidBatch, list, source_batches(memoryview(changed)))
 
 
 class EpochTests(SynchronousTestCase):
     def test_check(self) -> None:
-        """If this failed, a log that ends at 10 in epoch 3 would go on after a divergence,
+        """If this failed, a log that ends at 10 in epoch 3 would continue after a divergence,
         or would stop without one."""
         for found, compacted in (((3, 10), False), ((3, 99), False), ((-1, -1), False), ((2, 12), True)):
             check_epoch(3, 10, found, 5, compacted)
@@ -85,7 +85,7 @@ class EpochTests(SynchronousTestCase):
 
     def test_topics_get_ids(self) -> None:
         """If this failed, an upgrade of the source to Kafka 2.8 would stop every topic,
-        or a re-created topic would go on."""
+        or a re-created topic would continue."""
         ids = (b"", bytes(16), b"a" * 16, b"b" * 16)
         other = [(old, new) for old in ids for new in ids if not is_same_topic({MIRROR: f"old/{old.hex()}"}, new)]
         self.assertEqual(other, [ids[2:], ids[:1:-1]])
@@ -93,13 +93,13 @@ class EpochTests(SynchronousTestCase):
 
 class ConfigTests(SynchronousTestCase):
     def test_inherited_limits(self) -> None:
-        """If this failed, a promoted topic would refuse records that its source has accepted, without a word."""
-        given = {
+        """If this failed, a promoted topic would refuse records that its source has accepted silently."""
+        configs = {
             "max.message.bytes": 100 << 20,
             "message.timestamp.difference.max.ms": 2**63 - 1,
             "cleanup.policy": "archive",
         }
-        copied = copied_configs({key: Config(key, str(value), True, False, 4) for key, value in given.items()}, {})
+        copied = copied_configs({key: Config(key, str(value), True, False, 4) for key, value in configs.items()}, {})
         self.assertEqual(
             copied.own, {"max.message.bytes": str(64 << 20), "message.timestamp.after.max.ms": str(2**63 - 1)}
         )
@@ -115,10 +115,10 @@ class ConfigTests(SynchronousTestCase):
     def test_long_lists(self) -> None:
         """If this failed, notes or obstacles would be dropped without a trace, or would fill the screen."""
         self.assertEqual(limited(["a"] * 110, "note")[99:], ["a", "and 10 more notes"])
-        found = Comparison(0.0, True)
+        comparison = Comparison(0.0, True)
         for number in range(1000):
-            found.add_partition("lag", "behind", TopicPartition(f"t{number % 2}", number))
-        (line,) = found.blocking(["lag:t0"])
+            comparison.add_partition("lag", "behind", TopicPartition(f"t{number % 2}", number))
+        (line,) = comparison.blocking(["lag:t0"])
         self.assertRegex(line, r"^behind: (t1-\d+(, | and )){9}491 more \[lag\]$")
 
 
@@ -147,7 +147,8 @@ class FakeBroker:
         """Fetch partitions that are named like "a0"."""
         self._seconds, self._response = seconds, response
         wanted = {
-            TopicPartition(name[0], int(name[1])): WantedPartition(b"", 1, at, False) for name, at in offsets.items()
+            TopicPartition(name[0], int(name[1])): WantedPartition(b"", 1, offset, False)
+            for name, offset in offsets.items()
         }
         return Deferred.fromCoroutine(self.session.fetch(wanted, 500, 0.0))
 
@@ -168,7 +169,7 @@ def response(**row: Any) -> list[dict[str, Any]]:
 
 class FetchTests(SynchronousTestCase):
     def test_sessions_and_order(self) -> None:
-        """If this failed, every poll would name every partition, a busy topic would come first for ever,
+        """If this failed, every poll would name every partition, a busy topic would come first indefinitely,
         or a lost session would stall."""
         broker = FakeBroker()
         broker.fetch({"a0": 0, "b0": 0, "a1": 0})

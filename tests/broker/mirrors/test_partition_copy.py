@@ -20,16 +20,16 @@ TIER = "quick"
 
 
 def batch(offset: int, *values: bytes | None, codec: int = 0, key: bytes = b"k") -> bytearray:
-    made = build_batch([(key, value, (), 1000) for value in values], codec=codec)
-    stamp(made, offset, offset + 1)
-    return made
+    batch = build_batch([(key, value, (), 1000) for value in values], codec=codec)
+    stamp(batch, offset, offset + 1)
+    return batch
 
 
 def compare(*source: bytearray, compacted: bool = False, start: int = 0) -> TailComparison:
     """Compare these batches with a log whose last records are a and b at offsets 5 and 6, and that ends at 9."""
     tail = TailComparison(batch(5, b"a", b"b"), 0, 9, compacted)
-    for each in source:
-        tail.add(read_header(each), each)
+    for source_batch in source:
+        tail.add(read_header(source_batch), source_batch)
     tail.finish(start)
     return tail
 
@@ -53,7 +53,7 @@ class ComparisonTests(SynchronousTestCase):
             self.assertRaises(Diverged, compare, *source, compacted=True)
 
     def test_a_marker_in_the_place_of_a_record(self) -> None:
-        """If this failed, a compacted topic would go on although its source has a marker or an aborted record at a
+        """If this failed, a compacted topic would continue although its source has a marker or an aborted record at a
         committed offset."""
         tail = TailComparison(batch(5, b"a", b"b"), 0, 9, True)
         tail.add(read_header(batch(5, b"emptied by compaction"))._replace(count=0), None)
@@ -66,7 +66,7 @@ class ResponseTests(SynchronousTestCase):
         """If this failed, a mirror would store corrupt bytes, or fail on a response that is cut off."""
         first, second = batch(0, b"a"), batch(1, b"b")
         for size in range(len(second)):
-            self.assertEqual([each for _header, each in source_batches(memoryview(first + second[:size]))], [first])
+            self.assertEqual([batch for _header, batch in source_batches(memoryview(first + second[:size]))], [first])
         second[-1] ^= 1
         self.assertRaises(InvalidBatch, list, source_batches(memoryview(first + second)))
 
@@ -81,12 +81,12 @@ def response(kinds: list[str]) -> bytearray:
         offset += kind == "gap"
         epoch += kind == "epoch"
         fields = {"producer_id": 7, "producer_epoch": 1, "base_sequence": offset} if kind in KINDS[1:3] else {}
-        made = build_batch(
+        batch = build_batch(
             [(b"k", b"v", (), offset)] * 2, attributes=TRANSACTIONAL * (kind == "transactional"), **fields
         )
-        made = bytearray(filler_batch(offset, offset + 2, 0)) if kind == "empty" else made
-        stamp(made, offset, epoch)
-        data += made
+        batch = bytearray(filler_batch(offset, offset + 2, 0)) if kind == "empty" else batch
+        stamp(batch, offset, epoch)
+        data += batch
         offset += 2
     return data
 
@@ -119,8 +119,8 @@ class JoiningTests(SynchronousTestCase):
     def test_only_new_batches_are_joined(self) -> None:
         """If this failed, small batches would be copied slowly,
         or the mirror's last one would not be compared by itself."""
-        found = source_batches(memoryview(response(["idempotent"] * 5)), (), Position(9, 3))
-        self.assertEqual([header.end_offset for header, _batches in found], [2, 4, 10])
+        batches = source_batches(memoryview(response(["idempotent"] * 5)), (), Position(9, 3))
+        self.assertEqual([header.end_offset for header, _batches in batches], [2, 4, 10])
 
     def test_corruption(self) -> None:
         """If this failed, a corrupt batch would get a valid checksum when it loses its producer."""

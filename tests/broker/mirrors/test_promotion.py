@@ -81,8 +81,10 @@ class LogTests(MirrorCase):
         self.assertEqual(self.refused(), "not being copied: table-0 [stopped]")
         (row,) = self.get(self.new.status())["partitions"]
         self.assertEqual(row["reason"], "the source was truncated to offset 1, and the mirror ends at 2")
-        found = self.get(self.new.verify("stopped", records=True))
-        self.assertEqual(found["obstacles"], ["records differ: table-0 (only the mirror has the record at offset 1)"])
+        verification = self.get(self.new.verify("stopped", records=True))
+        self.assertEqual(
+            verification["obstacles"], ["records differ: table-0 (only the mirror has the record at offset 1)"]
+        )
 
     def test_the_start_follows_only_the_source(self) -> None:
         """If this failed, retention or a client would delete records that the source has,
@@ -172,7 +174,7 @@ class LogTests(MirrorCase):
         self.assertEqual(lag(), (False, []))
 
     def test_a_log_that_starts_inside_an_open_transaction(self) -> None:
-        """If this failed, a partition whose source has not diverged would stop for good."""
+        """If this failed, a partition whose source has not diverged would stop permanently."""
         self.fill("orders", 0)
         writer = self.old.connect(transactional_id="t")
 

@@ -45,7 +45,7 @@ class ScheduleTests(ManualMirrorCase):
 
     def corrections(self):
         self.assertFalse(is_being_promoted(self.configs(SCHEDULES)))
-        return [each for offset, each in self.records(SCHEDULES).items() if offset >= self.schedules.end]
+        return [record for offset, record in self.records(SCHEDULES).items() if offset >= self.schedules.end]
 
     def test_a_delivered_schedule_is_removed(self):
         """If this failed, a record would be delivered twice, or a pending schedule would be deleted."""

@@ -59,7 +59,7 @@ class FailureTests(SynchronousTestCase):
         sources = Path(self.enterContext(tempfile.TemporaryDirectory()), "sources.toml")
         sources.write_text(f'[old]\nbrokers = "{source.bootstrap}"\n')
         mirror = self.enterContext(ProcessCluster(3, settings={"SOURCES_FILE": str(sources)}))
-        old, new = (self.enterContext(NebulaClient(each.bootstrap, timeout=120)) for each in (source, mirror))
+        old, new = (self.enterContext(NebulaClient(cluster.bootstrap, timeout=120)) for cluster in (source, mirror))
         writer = self.enterContext(NebulaClient(source.bootstrap, timeout=120, transactional_id="t"))
         old.create_topic("orders", 2)
         self.assertEqual(nebula("mirror", "create", "old", "-b", mirror.bootstrap).code, 0)
@@ -72,9 +72,9 @@ class FailureTests(SynchronousTestCase):
             eventually(
                 "it is copied", lambda: "orders" in new.topics() and new.offsets("orders") == old.offsets("orders"), 120
             )
-            found = records(new, "orders")
-            self.assertLess(committed.items(), found.items())
-            committed.update(found)
+            received = records(new, "orders")
+            self.assertLess(committed.items(), received.items())
+            committed.update(received)
 
         follow()
         leader = source.leader_of("orders", 0)
@@ -87,11 +87,11 @@ class FailureTests(SynchronousTestCase):
         mirror.wipe(leader)
         follow()
         mirror.restart(leader)
-        places = [TopicPartition("orders", number) for number in range(2)]
+        partitions = [TopicPartition("orders", number) for number in range(2)]
 
         def has_healed() -> bool:
             publish(old, "orders", 2)
-            return [len(each.isr) for each in new.quorums(places).values()] == [3, 3] and not old.moving()
+            return [len(quorum.isr) for quorum in new.quorums(partitions).values()] == [3, 3] and not old.moving()
 
         eventually("the new disk votes", has_healed, 120)
         follow()
@@ -117,7 +117,9 @@ class TierTests(SynchronousTestCase):
         tiered = {"remote.storage.enable": True, "local.retention.ms": 1, "nebula.tier.upload.ms": 1000}
         pair.new.client.alter_topic_configs("orders", tiered)
         replica = next(
-            each for each in pair.new.broker.cluster.node.replicas.by_name.values() if each.name == "orders-0"
+            other_replica
+            for other_replica in pair.new.broker.cluster.node.replicas.by_name.values()
+            if other_replica.name == "orders-0"
         )
         eventually("no record is local", lambda: replica.local_start == 10)
         pair.new.stop()

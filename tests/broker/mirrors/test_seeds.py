@@ -18,10 +18,10 @@ class MirrorTests(SynchronousTestCase):
     def test_seeds_hold(self) -> None:
         """Some order of losses at the source and faults in the mirror would end in a wrong promotion,
         or in none without a reason."""
-        seen = Counter()
+        counts = Counter()
         for seed in SEEDS:
             world = WORLDS["mirrors"](seed)
             world.run()
-            seen += world.seen
+            counts += world.seen
         expected = ("promoted", "lost tails", "trims", "compactions", "verifications")
-        self.assertEqual([what for what in expected if not seen[what]], [])
+        self.assertEqual([feature for feature in expected if not counts[feature]], [])

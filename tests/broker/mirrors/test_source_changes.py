@@ -21,7 +21,7 @@ class MoveTests(SynchronousTestCase):
         """If this failed, a reassignment or an election would shift, repeat or drop mirrored records."""
         pair = self.enterContext(Pair(nodes=3)).start()
         old, new = pair.old.client, pair.new.client
-        place = TopicPartition("orders", 0)
+        tp = TopicPartition("orders", 0)
         old.create_topic("orders", 1)
         publish(old, "orders", 5)
         pair.new.mirror("create", "old")
@@ -33,7 +33,7 @@ class MoveTests(SynchronousTestCase):
             return not new.moving() and new.describe_topic("orders", offsets=False).partitions[0].leader in nodes
 
         for nodes in ([2], [1, 3]):
-            new.move_replicas({place: nodes})
+            new.move_replicas({tp: nodes})
             eventually(f"the partition is on {nodes}", lambda nodes=nodes: has_moved(nodes))
             self.assertLessEqual(committed.items(), (committed := records(new, "orders")).items())
         pair.new.mirror("promote", "old")

@@ -1,4 +1,4 @@
-"""The sources file: what it refuses, and secured sources that are reached with a client certificate or a password."""
+"""The sources file: invalid contents, and secured sources that need a client certificate or a password."""
 
 from __future__ import annotations
 

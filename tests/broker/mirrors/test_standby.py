@@ -50,7 +50,7 @@ class QueueTests(SynchronousTestCase):
             jobs.commit()
         pair.new.mirror("create", "old")
         self.assertIn("the positions of 1 share group", pair.new.mirror("promote", "old"))
-        positions = [ClusterAccess(each).share_positions("mailers") for each in (old, new)]
+        positions = [ClusterAccess(client).share_positions("mailers") for client in (old, new)]
         self.assertEqual((positions[1], positions[1][JOBS].start), (positions[0], 1))
         new.publish("jobs", None, "new")
         self.assertEqual(take(new, 1), ["new"])
@@ -86,7 +86,9 @@ class QueueTests(SynchronousTestCase):
 
         def wait_for(expected):
             def has_configs():
-                return expected == {key: each.value for key, each in new.group_configs("q").items() if not each.default}
+                return expected == {
+                    key: config.value for key, config in new.group_configs("q").items() if not config.default
+                }
 
             eventually(str(expected), has_configs)
 
@@ -118,7 +120,7 @@ class QueueTests(SynchronousTestCase):
                 self.assertEqual(next(jobs).text(), expected)
                 jobs.commit()
             site.client.reset_group("mailers", "jobs", "latest")
-        self.assertEqual([(each.name, each.kind) for each in site.client.groups()], [("mailers", "share")])
+        self.assertEqual([(group.name, group.kind) for group in site.client.groups()], [("mailers", "share")])
 
     def test_a_consumer_keeps_its_group(self):
         """If this failed, a stray worker could delete the offsets of a consumer that assigns partitions itself."""
@@ -146,7 +148,7 @@ class AccessTests(SynchronousTestCase):
         for user in ("alice", "bob", "carol"):
             old.set_password(user, PASSWORD)
         new.set_password("carol", "only at the standby")
-        old.add_acls([Acl("User:bob", each, "cluster") for each in ("describe", "describe-configs")])
+        old.add_acls([Acl("User:bob", operation, "cluster") for operation in ("describe", "describe-configs")])
         self.enterContext(mock.patch.dict(os.environ, NEBULA_USER="admin", NEBULA_PASSWORD_FILE=str(password)))
         before = new.report("credentials")
         pair.new.mirror("create", "old", "--access")
@@ -154,7 +156,7 @@ class AccessTests(SynchronousTestCase):
         self.assertNotIn("lacks `alter`", pair.new.mirror("status", "old"))
         pair.new.mirror("create", "old", "--users")
         eventually("a note", lambda: "lacks `alter` on the cluster" in pair.new.mirror("status", "old"))
-        old.add_acls([Acl("User:bob", each, "cluster") for each in ("alter", "alter-configs")])
+        old.add_acls([Acl("User:bob", operation, "cluster") for operation in ("alter", "alter-configs")])
 
         def is_copied():
             copied = [row for row in old.report("credentials") if row[0] not in ("admin", "carol")]
@@ -197,9 +199,9 @@ class FenceTests(SynchronousTestCase):
         self.pair.wait_for_copy("gone")
         self.old.delete_topic("gone")
         eventually("an obstacle", lambda: "deleted or hidden" in self.pair.new.mirror("status", "old"))
-        ran = self.pair.new.run("mirror", "promote", "old", "--fence", "--wait", "0")
-        self.assertEqual((ran.code, self.old.topic_configs("jobs")[FENCED].value), (1, "false"), ran)
+        result = self.pair.new.run("mirror", "promote", "old", "--fence", "--wait", "0")
+        self.assertEqual((result.code, self.old.topic_configs("jobs")[FENCED].value), (1, "false"), result)
         with mock.patch("nebula.broker.mirrors.fencing.FENCED", "unknown.config"):
-            ran = self.pair.new.run("mirror", "promote", "old", "--fence", "--now")
-        self.assertIn("only a Nebula source", " ".join(ran.err.split()))
-        self.assertEqual((ran.code, self.pair.new.status("old")["state"]), (1, "active"))
+            result = self.pair.new.run("mirror", "promote", "old", "--fence", "--now")
+        self.assertIn("only a Nebula source", " ".join(result.err.split()))
+        self.assertEqual((result.code, self.pair.new.status("old")["state"]), (1, "active"))

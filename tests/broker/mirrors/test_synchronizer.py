@@ -245,7 +245,7 @@ class FenceTests(ManualMirrorCase):
         self.follow(topics="orders|foreign")
         for withdraw, own in ((False, {FENCED: "true", FENCED_BY: self.mirrors.cluster_id}), (True, {})):
             self.order("fence", withdraw=withdraw)
-            self.assertEqual([each.configs for each in self.source.topics.values()], [own, foreign, {}])
+            self.assertEqual([topic.configs for topic in self.source.topics.values()], [own, foreign, {}])
         self.assertEqual(list(self.configs("foreign")), [MIRROR])
         self.assertIn(f"{FENCED}: foreign", self.notes())
 
@@ -285,8 +285,8 @@ class VerificationTests(ManualMirrorCase):
     def difference(self, *records):
         """The result of comparing with a source that has these records; None is a gap."""
         self.log.truncate(0)
-        self.log.publish(*(each or "gap" for each in records))
-        self.log.batches = {offset: each for offset, each in self.log.batches.items() if records[offset]}
+        self.log.publish(*(record or "gap" for record in records))
+        self.log.batches = {offset: batch for offset, batch in self.log.batches.items() if records[offset]}
         return "".join(line.removeprefix("records differ: orders-0 ") for line in self.verify()["obstacles"])
 
     def test_each_record_is_compared(self):

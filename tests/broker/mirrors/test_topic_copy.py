@@ -1,4 +1,4 @@
-"""Which topics a mirror creates or adopts, and which configs it gives them."""
+"""The topics that a mirror creates or adopts, and their configs."""
 
 from nebula.broker.mirrors import topic_copy
 from nebula.broker.mirrors.calls import check_continuation
@@ -108,13 +108,13 @@ class ConfigTests(TopicCase):
     def test_configs_follow_the_source(self):
         """If this failed, a promoted topic would have other retention than its source, or lose its own replication
         settings."""
-        there = self.source.topics["orders"]
-        there.configs = {"retention.ms": "5000000", "segment.ms": "9000000", "min.insync.replicas": "2"}
+        source_topic = self.source.topics["orders"]
+        source_topic.configs = {"retention.ms": "5000000", "segment.ms": "9000000", "min.insync.replicas": "2"}
         self.follow()
-        origin = {MIRROR: f"old/{there.id.hex()}"}
+        origin = {MIRROR: f"old/{source_topic.id.hex()}"}
         self.assertEqual(self.configs(), {"retention.ms": "5000000", "segment.ms": "9000000", **origin})
         self.node.submit(EditConfigs("topic", "orders", (("min.insync.replicas", "set", "1"),)))
-        there.configs, there.id = {"retention.ms": "-1"}, bytes(16)
+        source_topic.configs, source_topic.id = {"retention.ms": "-1"}, bytes(16)
         self.next_round()
         self.assertEqual(self.configs(), {"retention.ms": "-1", "min.insync.replicas": "1", **origin})
         self.assert_obstacles()
@@ -203,14 +203,14 @@ class AdoptionTests(TopicCase):
     def test_topics_in_use_are_not_adopted(self):
         """If this failed, two writers would fill one topic, or two mirrors would follow each other."""
         self.node.submit(SetMirror("second", "id", "", "", False, 0))
-        here = {
+        topics = {
             "wide": {"partitions": 2},
             "restoring": {"nebula_restoring": "true"},
             "taken": {MIRROR: "second/"},
             "loop": {},
             "busy": {},
         }
-        for name, options in here.items():
+        for name, options in topics.items():
             self.node.create(name, **options)
             self.source.create(name, "a=1")
         self.source.topics["loop"].configs[MIRROR] = "new/"

@@ -56,10 +56,10 @@ class ClockTests(SynchronousTestCase):
         return succeed(now if method == "time" else {"now": {"at": now - 0.25}, "age": 0.25})
 
     def found(self) -> tuple[int, int]:
-        """By how many seconds the node's time is wrong, and its doubt."""
+        """Return the error of the node's clock in seconds, and its uncertainty."""
         return round(self.clock.wall_ms() / 1000 - self.now()), round(self.clock.doubt_ms() / 1000)
 
-    def test_who_is_right(self) -> None:
+    def test_the_majority_decides(self) -> None:
         """If this failed, a minority would set a node's time,
         or a node would be sure of a time that no majority has."""
         for own, others, expected in (
@@ -95,7 +95,7 @@ class ClockTests(SynchronousTestCase):
         self.assertEqual(self.found(), (0, 0))
 
     def test_all_are_set(self) -> None:
-        """If this failed, nodes whose clocks were all corrected would go on by the wrong time for long."""
+        """If this failed, nodes whose clocks were all corrected would continue by the wrong time for long."""
         self.begin(DAY, n2=DAY, n3=DAY)
         self.own = 0
         self.tick(1)
@@ -103,7 +103,7 @@ class ClockTests(SynchronousTestCase):
         self.tick(1)
         self.assertEqual(self.found(), (0, 0))
 
-    def test_before_anybody_is_heard(self) -> None:
+    def test_before_any_peer_has_responded(self) -> None:
         """If this failed, a node that starts with a wrong clock would delete by it at once."""
         self.begin(0, n2=0, n3=0)
         clock = ClusterClock("n1", self.reactor, self.reactor.seconds, lambda: self.now() + 10 * DAY)
@@ -155,20 +155,20 @@ class WholeNodeTests(SynchronousTestCase):
             orders = scene.create("orders", retention_ms=str(7 * DAY * 1000))
             scene.publish(orders, 5)
             leader = scene.leader_of(orders)
-            for wrong_by, said in ((10 * DAY, "10 days ahead of"), (-2 * DAY, "2 days behind")):
+            for wrong_by, message in ((10 * DAY, "10 days ahead of"), (-2 * DAY, "2 days behind")):
                 leader.machine.wrong_by = wrong_by
                 scene.run_for(3)
                 scene.publish(orders, 5)
                 self.assertEqual(scene.leader("orders").log_start, 0)
                 self.assertApproximates(leader.node.wall_ms() / 1000, EPOCH_S + scene.clock.now, 1)
                 self.assertEqual(
-                    [each["text"] for each in leader.node.health_checks.all()],
-                    [f"The clock of {leader.name} is {said} the others."],
+                    [problem["text"] for problem in leader.node.health_checks.all()],
+                    [f"The clock of {leader.name} is {message} the others."],
                 )
             self.assertEqual(scene.leader("orders").high_watermark, 15)
 
     def test_records_without_a_time(self) -> None:
-        """If this failed, a leader whose clock is behind would take new records for old, by the time of their file."""
+        """If this failed, a leader whose clock is behind would treat new records as old, by the time of their file."""
         with Scene() as scene:
             scene.do(scene.admin.create_topic("logs", 1, 3, {"retention.ms": str(7 * DAY * 1000)}))
             scene.wait("a node leads", lambda: scene.leader("logs") and scene.leader("logs").serving)

@@ -247,5 +247,5 @@ class FenceTests(AssessmentCase):
         nodes, other = self.assessment.assess_nodes(), health_problem("clock", "n1", "Late.", "")
         fence = {**health_problem("mirror", "t", "Fenced.", ""), "fence": True}
         for problems, expected in ([fence], ("Fenced.", True)), ([fence, other], ("Late.", None)):
-            found = self.assessment.verdict(nodes, problems, [])
-            self.assertEqual((found["status"], found["text"], found.get("only_fences")), ("warn", *expected))
+            outcome = self.assessment.verdict(nodes, problems, [])
+            self.assertEqual((outcome["status"], outcome["text"], outcome.get("only_fences")), ("warn", *expected))

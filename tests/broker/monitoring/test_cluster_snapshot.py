@@ -1,4 +1,4 @@
-"""ClusterSnapshot: what its readers find between two rounds of reports."""
+"""`ClusterSnapshot` between two rounds of reports."""
 
 from types import SimpleNamespace
 
@@ -10,7 +10,7 @@ TIER = "quick"
 
 
 class ClusterSnapshotTests(SynchronousTestCase):
-    def test_a_removed_node_is_no_longer_heard_when_its_news_are_dropped(self):
+    def test_a_removed_node_is_dropped_with_its_reports(self):
         """If this failed, `doctor` would fail with a KeyError just after a node's removal."""
         state = SimpleNamespace(nodes={name: SimpleNamespace(node_id=int(name[1])) for name in ("n1", "n2")})
         snapshot = ClusterSnapshot("n1", lambda: state, lambda: 0.0, lambda _name: True)

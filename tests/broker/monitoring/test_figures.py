@@ -22,8 +22,8 @@ class FigureTests(SynchronousTestCase):
         self.now = 0
         history = TrafficHistory(Mock(by_name=dict(enumerate(replicas))), Mock(counts=[]), Clock(), lambda: self.now)
         for self.now, records in ((10, 50), (10, 50), (30, 0)):
-            for each in replicas:
-                each.statistics().produced.records, each.statistics().fetched.records = records, 2 * records
+            for replica in replicas:
+                replica.statistics().produced.records, replica.statistics().fetched.records = records, 2 * records
             history.take_sample()
         self.assertEqual(history.since(1), [(3, 0, 0, None)])
         self.assertEqual(
@@ -45,9 +45,9 @@ class FigureTests(SynchronousTestCase):
 
     def test_settings(self):
         """If this failed, nodes would seem to differ in their own addresses, or in the names of their settings."""
-        given = {"advertise": "a:1 b:2", "peers": "n2:c:3", "lanes": "false"}
-        facts = constant_facts(load_settings({"node": "n1", **given}, {}), [])
-        self.assertEqual((facts["settings"], facts["all"].keys() & given), (given, {"lanes"}))
+        values = {"advertise": "a:1 b:2", "peers": "n2:c:3", "lanes": "false"}
+        facts = constant_facts(load_settings({"node": "n1", **values}, {}), [])
+        self.assertEqual((facts["settings"], facts["all"].keys() & values), (values, {"lanes"}))
 
     def test_a_join_token_is_hidden(self):
         """If this failed, every user of the console could join a node to the cluster."""
@@ -60,7 +60,7 @@ class FigureTests(SynchronousTestCase):
         observer, events = Observer("n1", None, None, lambda: [lambda: [("a", (), 1)] * 50_000]), []
         self.assertEqual(len([*observer.samples()]), 50_000)
         stop = observer.listen(events.append)
-        for what in ("alive", "dead"):
-            observer.gossiped("n2", what)
+        for status in ("alive", "dead"):
+            observer.gossiped("n2", status)
             stop()
-        self.assertEqual([each["type"] for each in events], ["alive"])
+        self.assertEqual([event["type"] for event in events], ["alive"])

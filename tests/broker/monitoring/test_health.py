@@ -1,4 +1,4 @@
-"""Readiness, with a node made of stand-ins: what is asked of whom, and what is made of the answers."""
+"""Readiness of a node with fake components: the requests to peers, and the evaluation of their responses."""
 
 from __future__ import annotations
 
@@ -94,29 +94,29 @@ class ReadinessTests(StandIn):
         )
 
     def test_ready(self) -> None:
-        """Broken: a node that has everything is kept out of service."""
+        """If this fails, a node that has everything is kept out of service."""
         self.assertEqual(self.successResultOf(self.health.ready()), [])
         self.assertEqual(self.calls, [("n2", "ends", [1, 2])])
 
     def test_behind(self) -> None:
-        """Broken: a node is called ready while records that are committed are not on its disk."""
+        """If this fails, a node is called ready while records that are committed are not on its disk."""
         self.replicas[2].end_offset = 7
-        asked = self.health.ready()
+        pending = self.health.ready()
         self.clock.pump([GRACE_S / 10] * 9)
-        self.assertNoResult(asked)
+        self.assertNoResult(pending)
         self.clock.pump([GRACE_S / 10] * 2)
-        self.assertEqual(self.successResultOf(asked), ["not caught up: t-2 (3 records behind)"])
+        self.assertEqual(self.successResultOf(pending), ["not caught up: t-2 (3 records behind)"])
 
     def test_a_start_with_many_replicas(self) -> None:
         """If this failed, each probe would go through thousands of replicas twenty times,
         and keep the node from opening them."""
         topic = self.cluster.state.topics.topics["t"]
         placement = topic.partitions[0]
-        looked_at: list[int] = []
+        checked: list[int] = []
         wrong = self.health._non_voting_reason
 
         def counted(group: int) -> str:
-            looked_at.append(group)
+            checked.append(group)
             return wrong(group)
 
         self.health._non_voting_reason = counted  # type: ignore[method-assign]
@@ -125,19 +125,19 @@ class ReadinessTests(StandIn):
             *topic.partitions,
             *(SimpleNamespace(**{**vars(placement), "group": group}) for group in missing),
         )
-        asked = self.health.ready()
-        looked_at.clear()
+        pending = self.health.ready()
+        checked.clear()
         self.clock.pump([GRACE_S / 10] * 9)
-        self.assertNoResult(asked)
-        self.assertEqual(looked_at, [199] * 9)
+        self.assertNoResult(pending)
+        self.assertEqual(checked, [199] * 9)
         self.clock.advance(GRACE_S)
-        (line,) = self.successResultOf(asked)
+        (line,) = self.successResultOf(pending)
         self.assertTrue(
             line.startswith("not open on this node") and line.endswith(f"and {100 - MAX_NAMED_REPLICAS} more"), line
         )
 
-    def test_what_is_on_its_way_is_no_lag(self) -> None:
-        """Broken: under load no node is ever ready."""
+    def test_records_in_flight_are_no_lag(self) -> None:
+        """If this fails, under load no node is ever ready."""
         self.replicas[2].end_offset = 9
         first, second = self.health.ready(), self.health.ready()
         self.clock.advance(0.06)
@@ -147,15 +147,15 @@ class ReadinessTests(StandIn):
         self.assertEqual(len(self.calls), 1)
 
     def lasting(self) -> list[str]:
-        """What is missing even after a while."""
-        asked = self.health.ready()
+        """Return the problems that remain after the grace period."""
+        pending = self.health.ready()
         self.clock.pump([GRACE_S / 10] * 9)
-        self.assertNoResult(asked)
+        self.assertNoResult(pending)
         self.clock.pump([GRACE_S / 10] * 2)
-        return self.successResultOf(asked)
+        return self.successResultOf(pending)
 
     def test_no_leader(self) -> None:
-        """Broken: a node that is cut off takes itself for ready; or its answer names thousands of partitions."""
+        """If this fails, a node that is cut off treats itself as ready; or its answer names thousands of partitions."""
         self.leaders[1] = None
         self.assertEqual(self.lasting(), ["no leader: t-1"])
         self.replicas.update({group: Replica(f"t-{group}", group, 0) for group in range(3, 1000)})
@@ -167,19 +167,19 @@ class ReadinessTests(StandIn):
         """If this failed, each probe would ask for thousands of leaders twenty times, and hold up their elections."""
         self.replicas.update({group: Replica(f"t-{group}", group, 0) for group in range(3, 1000)})
         self.leaders = dict.fromkeys(self.replicas)
-        looked_at: list[int] = []
-        self.cluster.live_leader = lambda group: looked_at.append(group) or (self.leaders[group], 1)
+        checked: list[int] = []
+        self.cluster.live_leader = lambda group: checked.append(group) or (self.leaders[group], 1)
         self.lasting()
-        self.assertLess(len(looked_at), 2 * len(self.replicas))
+        self.assertLess(len(checked), 2 * len(self.replicas))
 
     def test_metrics(self) -> None:
         """If this failed, the alert for partitions that take no records would never fire."""
         name = "nebula_partitions_without_leader"
-        self.assertEqual([each for each in self.health.samples() if each[0] == name], [])
+        self.assertEqual([sample for sample in self.health.samples() if sample[0] == name], [])
         self.replicas[0] = Replica("controller", 0, 0)
         self.leaders = dict.fromkeys(self.replicas)
-        found = [each[1:] for each in self.health.samples() if each[0] == name]
-        self.assertEqual(found, [(("controller",), 1), (("t",), 2)])
+        samples = [sample[1:] for sample in self.health.samples() if sample[0] == name]
+        self.assertEqual(samples, [(("controller",), 1), (("t",), 2)])
 
     def test_partitions_of_a_node_that_is_down(self) -> None:
         """If this failed, no alert would fire for a partition whose only replica is on a node that is down."""
@@ -190,13 +190,14 @@ class ReadinessTests(StandIn):
         self.assertIn(("nebula_partitions_without_leader", ("alone",), 1), list(self.health.samples()))
 
     def test_the_controller_comes_first(self) -> None:
-        """Broken: that the whole cluster has no leader is hidden behind "and 18 more", if its log was opened last."""
+        """If this fails, that the whole cluster has no leader is hidden behind "and 18 more",
+        if its log was opened last."""
         self.replicas[0] = Replica("controller", 0, 0)
         self.leaders = dict.fromkeys(self.replicas)
         self.assertEqual(self.lasting(), ["no leader: controller, t-1, t-2"])
 
-    def test_why_there_is_no_leader(self) -> None:
-        """Broken: who has to bring a partition back is not told which node to start,
+    def test_the_reason_for_a_missing_leader(self) -> None:
+        """If this fails, a user who has to bring a partition back is not told which node to start,
         or that its disk is another one."""
         self.leaders[1] = None
         self.others["n2"] = "new"
@@ -205,43 +206,43 @@ class ReadinessTests(StandIn):
         self.assertIn("n2 (unreachable)", self.lasting()[0])
 
     def test_while_another_node_is_restarted(self) -> None:
-        """Broken: each restart in the cluster makes all other nodes unready for a moment,
-        and an orchestrator takes them out of service."""
+        """If this fails, each restart in the cluster makes all other nodes unready for a moment, and an orchestrator
+        takes them out of service."""
         self.leaders[1] = None
         self.answer = lambda *_: fail(PeerGone("n2 closed the connection before it responded"))
-        asked = self.health.ready()
+        pending = self.health.ready()
         self.clock.pump([GRACE_S / 10] * 5)
-        self.assertNoResult(asked)
+        self.assertNoResult(pending)
         self.leaders[1] = "n1"
         self.answer = lambda _method, params: succeed([[group, 10] for group in params])
         self.clock.advance(GRACE_S / 10)
-        self.assertEqual(self.successResultOf(asked), [])
+        self.assertEqual(self.successResultOf(pending), [])
 
     def test_damage(self) -> None:
-        """Broken: a rolling restart goes on to the next node while this one lacks records."""
+        """If this fails, a rolling restart continues to the next node while this one lacks records."""
         self.replicas[1].stopped = True
         self.replicas[2].quarantine = Position(1, 9)
-        asked = self.health.ready()
+        pending = self.health.ready()
         self.clock.pump([GRACE_S / 10] * 12)
-        lines = self.successResultOf(asked)
+        lines = self.successResultOf(pending)
         self.assertEqual([line.split(":")[-1] for line in lines], [" t-1", " t-0"])
 
     def test_a_new_disk_that_does_not_vote_yet(self) -> None:
-        """Broken: the next node's disk is taken while this one's is being filled, and the majority is gone."""
+        """If this fails, the next node's disk is taken while this one's is being filled, and the majority is gone."""
         old = (Voter("n1", "old"), VOTERS[1])
         self.replicas[2].members.voters = old
-        asked = self.health.ready()
+        pending = self.health.ready()
         self.clock.pump([GRACE_S / 10] * 12)
-        self.assertEqual(self.successResultOf(asked), ["not a voter yet: t-1"])
+        self.assertEqual(self.successResultOf(pending), ["not a voter yet: t-1"])
         del self.replicas[1]  # not opened yet, or not to be opened
-        asked = self.health.ready()
+        pending = self.health.ready()
         self.clock.pump([GRACE_S / 10] * 5)
         self.replicas[1], self.replicas[2] = Replica("t-1", 1, 10), Replica("t-2", 2, 10)
         self.clock.advance(GRACE_S / 10)
-        self.assertEqual(self.successResultOf(asked), [])
+        self.assertEqual(self.successResultOf(pending), [])
 
     def test_a_leader_that_does_not_answer(self) -> None:
-        """Broken: a peer that hangs makes the probe fail with a traceback, or pass."""
+        """If this fails, a peer that hangs makes the probe fail with a traceback, or pass."""
         self.answer = lambda *_: fail(PeerGone("n2 did not respond within 10 s"))
         (line,) = self.lasting()
         self.assertIn("n2 did not report", line)
@@ -254,7 +255,7 @@ class ReadinessTests(StandIn):
         return str(line)
 
     def test_before_and_after(self) -> None:
-        """Broken: a node is given work before it has joined, while it stops, or after its disk died."""
+        """If this fails, a node is given work before it has joined, while it stops, or after its disk died."""
         self.cluster.caught_up = False
         self.assertIn("registered", self.missing())
         self.cluster.formed = False
@@ -266,7 +267,7 @@ class ReadinessTests(StandIn):
         self.health.stopping()
         self.assertIn("stopping", self.missing())
 
-    def test_what_a_leader_answers(self) -> None:
-        """Broken: a node that does not lead says how far a partition is."""
+    def test_a_leaders_response(self) -> None:
+        """If this fails, a node that does not lead says how far a partition is."""
         self.replicas[2].serving = True
         self.assertEqual(led_high_watermarks(self.held, [1, 2, 3]), [(2, 10)])

@@ -67,10 +67,11 @@ class TroubleTests(SynchronousTestCase):
             self.troubles.tick()
             self.now += CHECK_INTERVAL_S
             self.free -= taken_each_hour * CHECK_INTERVAL_S / HOUR
-        return [each["text"] for each in self.troubles.all()]
+        return [problem["text"] for problem in self.troubles.all()]
 
     def test_the_pace_of_a_disk(self) -> None:
-        """If this failed, a burst of some minutes would wake somebody, or a disk that is full by the morning nobody."""
+        """If this failed, a burst of a few minutes would raise an alert,
+        or a disk that will be full by morning would not."""
         self.assertEqual(self.after(HOUR / 2, 100), [])
         self.assertEqual(
             self.after(HOUR / 2, 100), ["The disk of n1 (30%) is filling up: at this rate it will be full in 7 hours."]
@@ -83,7 +84,7 @@ class TroubleTests(SynchronousTestCase):
             Damage("bills-0", state, "a bad sector") for state in ("closed", "only copy", "repairing", "quarantined")
         ]
         self.assertEqual(self.after(0)[0], "The replica of bills-0 on n1 is closed: a bad sector.")
-        self.assertEqual([each["status"] for each in self.troubles.all()], ["bad", "bad", "warn", "warn"])
+        self.assertEqual([problem["status"] for problem in self.troubles.all()], ["bad", "bad", "warn", "warn"])
 
     def test_an_unwritable_share_state_is_a_bad_problem(self):
         """If this failed, `doctor` would say that everything works while a queue stores no acknowledgements."""
@@ -94,7 +95,7 @@ class TroubleTests(SynchronousTestCase):
 
     def test_a_transaction(self) -> None:
         """If this failed, a producer that is always in some transaction would be said to hang,
-        or a new leader would count anew."""
+        or a new leader would start over."""
         self.open.add(7, 100)
         self.assertEqual(self.after(HANGING_TRANSACTION_S), [], "its leader tells of it")
         self.replica.serving = True
@@ -105,7 +106,7 @@ class TroubleTests(SynchronousTestCase):
         self.open.open[7] = 200
         self.assertEqual(self.after(HANGING_TRANSACTION_S / 2), [])
 
-    def test_who_reads(self) -> None:
+    def test_unread_groups(self) -> None:
         """If this failed, a group would be called unread that is up to date, has just restarted,
         or commits without members."""
         now_ms, late = 10 * HOUR * 1000, [PartitionLag("g", "t", 0, 5, 8, 2.0 * HOUR)]

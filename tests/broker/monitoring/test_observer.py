@@ -17,11 +17,11 @@ TIER = "quick"
 
 
 class ObserverTests(SynchronousTestCase):
-    """Without a node."""
+    """The observer without a node."""
 
-    def test_why_nobody_leads(self) -> None:
-        """Broken: a process that was killed is told to have been silent for "inf s", which nobody understands,
-        and no JSON can have."""
+    def test_the_reason_for_a_missing_leader(self) -> None:
+        """If this fails, a process that was killed is told to have been silent for "inf s",
+        which nobody understands, and no JSON can have."""
         silence = {"n1": float("inf"), "n2": 0.25, "n3": None}
         observer = Observer("n4", silence.get, Mock(), tuple)
         replica = Mock(leader=None, leads=False, term=2)
@@ -34,7 +34,8 @@ class ObserverTests(SynchronousTestCase):
         self.assertEqual(fields, [(True, None), (False, 0.25), (None, None)])
 
     def test_a_record_in_the_turn_of_the_election(self) -> None:
-        """Broken: where a publish waits for the new leader, nobody is told that the change of leaders is over."""
+        """If this fails, where a publish waits for the new leader,
+        nobody is told that the change of leaders is over."""
         node, observer = ManualHost(), Observer("n1", lambda _name: None, Mock(), tuple)
         replica = node.open(1, place=TopicPartition("t", 0))
         node.run()
@@ -51,8 +52,8 @@ class ObserverTests(SynchronousTestCase):
             node.run()
             self.assertEqual([observer.recent[-1][key] for key in ("type", "offset")], ["publishes", end])
 
-    def test_a_rebalance_is_told_twice(self) -> None:
-        """Broken: nobody sees whether a rebalance came to an end."""
+    def test_the_start_and_end_of_a_rebalance_are_reported(self) -> None:
+        """If this fails, nobody sees whether a rebalance came to an end."""
         observer = Observer("n1", lambda _name: None, Mock(), tuple)
         row = Rebalance("g", 0.0, 3, 2, Cause.OTHER, "why")
         observer.rebalanced(row)

@@ -1,5 +1,4 @@
-"""Partitions judged by made-up replicas, and what is made of that:
-letters, a verdict, and whether a node may be stopped."""
+"""Partition health from fake replica reports: the status letters, the verdict, and whether a node may be stopped."""
 
 from __future__ import annotations
 
@@ -29,33 +28,33 @@ from nebula.broker.services.problems import health_problem
 TIER = "quick"
 
 NODES = ("n1", "n2", "n3")
-PLACES = {name: place for place, name in enumerate(NODES)}
+PLACES = {name: rank for rank, name in enumerate(NODES)}
 HERE = ExpectedPartition("orders-3", "orders", 3, 7, NODES)
 UP = [NodeAssessment(name, "up") for name in NODES]
 
 
-def replica(role: str = "follower", **more: Any) -> ReplicaRow:
+def replica(role: str = "follower", **options: Any) -> ReplicaRow:
     """A replica with 100 records, all of them committed."""
     matches = (("n1", 100), ("n3", 100)) if role == "leader" else ()
     row = ReplicaRow(7, role, 5, "n2", 100, 100, 0, 10, (0, 0), (0, 0), NODES, matches, True)
-    return row._replace(**more)
+    return row._replace(**options)
 
 
 def health(place: ExpectedPartition = HERE, before: int | None = None, **rows: ReplicaRow | None) -> PartitionHealth:
-    """Of a partition that n2 leads, but for what is said here. None: its node is not heard."""
-    told = {"n1": replica(), "n2": replica("leader"), "n3": replica(), **rows}
-    heard = {name: row for name, row in told.items() if row is not None}
-    return assess_health(place, heard, heard, {} if before is None else {"n2": before})
+    """Assess a partition that n2 leads, with these overrides. None stands for a node that does not report."""
+    reports = {"n1": replica(), "n2": replica("leader"), "n3": replica(), **rows}
+    reports_received = {name: row for name, row in reports.items() if row is not None}
+    return assess_health(place, reports_received, reports_received, {} if before is None else {"n2": before})
 
 
 class PartitionHealthTests(SynchronousTestCase):
-    """What is made of replicas' words."""
+    """The assessment of replicas' reports."""
 
     def test_states(self) -> None:
-        """Broken: the map shows a partition as well that nobody leads,
-        or as led by a node that was not heard for minutes."""
+        """If this failed, the map would show a leaderless partition as healthy,
+        or as led by a node that has been silent for minutes."""
         two = (("n1", 40), ("n3", 100))
-        for found, state, two_letters in (
+        for assessed, state, two_letters in (
             (health(), "ok", "2+"),
             (health(n1=None), "silent", "2-"),
             (health(n2=replica("leader", matches=two)), "behind", "2."),
@@ -65,31 +64,32 @@ class PartitionHealthTests(SynchronousTestCase):
             (health(n1=None, n2=None, n3=None), "silent", "?-"),
             (health(n1=replica("leader", term=4)), "disputed", "xx"),
         ):
-            self.assertEqual((found.state, "".join(letters(found, PLACES))), (state, two_letters))
+            self.assertEqual((assessed.state, "".join(letters(assessed, PLACES))), (state, two_letters))
 
     def test_a_leader_beyond_a_cut_link(self) -> None:
-        """Broken: the console says that a partition takes no records,
+        """If this fails, the console says that a partition takes no records,
         when only the console's node is cut off from its leader."""
         rows = {"n1": replica(), "n3": replica(end=90, commit=90)}
         for follows, state, two_letters in (("n2", "silent", "2-"), ("", "leaderless", "!!")):
-            told = {name: row._replace(follows=follows) for name, row in rows.items()}
-            found = assess_health(HERE, rows, told, {}, {"n2"})
-            self.assertEqual((found.state, "".join(letters(found, PLACES))), (state, two_letters))
-            self.assertEqual((found.spare, found.isr), (0, {"n1", "n2"}) if follows else (-2, frozenset()))
+            reports = {name: row._replace(follows=follows) for name, row in rows.items()}
+            assessed = assess_health(HERE, rows, reports, {}, {"n2"})
+            self.assertEqual((assessed.state, "".join(letters(assessed, PLACES))), (state, two_letters))
+            self.assertEqual((assessed.spare, assessed.isr), (0, {"n1", "n2"}) if follows else (-2, frozenset()))
 
     def test_two_leaders(self) -> None:
-        """Broken: of two nodes that claim to lead only one is shown, or the older term is believed."""
-        found = health(n1=replica("leader", term=4), n2=replica("leader", term=6))
-        self.assertEqual((found.leader, found.claims), ("n2", (("n2", 6), ("n1", 4))))
+        """If this fails, of two nodes that claim to lead only one is shown, or the older term is believed."""
+        assessed = health(n1=replica("leader", term=4), n2=replica("leader", term=6))
+        self.assertEqual((assessed.leader, assessed.claims), ("n2", (("n2", 6), ("n1", 4))))
 
-    def test_what_is_on_its_way(self) -> None:
-        """Broken: under load every follower is said to be behind, since a record is always on its way."""
+    def test_records_in_flight(self) -> None:
+        """If this fails, under load every follower is said to be behind, since a record is always on its way."""
         late = replica("leader", end=200, commit=190, matches=(("n1", 150), ("n3", 190)))
         self.assertEqual(health(n2=late).state, "behind")
         self.assertEqual(health(n2=late, before=150).state, "ok")
 
     def test_a_rotten_or_new_disk(self) -> None:
-        """Broken: a replica that does not count is taken for one that does, and the next stop takes the majority."""
+        """If this fails, a replica that does not count is taken for one that does,
+        and the next stop takes the majority."""
         self.assertEqual(health(n1=replica(is_intact=False)).isr, {"n2", "n3"})
         self.assertEqual(health(n2=replica("leader", voters=("n2", "n3"))).isr, {"n2", "n3"})
 
@@ -100,8 +100,8 @@ class PartitionHealthTests(SynchronousTestCase):
     def test_followers_of_an_unheard_leader(self):
         """If this failed, a learner, or a leader whose disk is unknown, would make a node safe to stop."""
         rows = {"n1": replica(), "n3": replica(), "n4": replica("learner")}
-        found = assess_health(HERE, rows, rows, {}, {"n2"})
-        self.assertEqual((found.isr, found.is_safe_without(["n1"])), (set(NODES), False))
+        assessed = assess_health(HERE, rows, rows, {}, {"n2"})
+        self.assertEqual((assessed.isr, assessed.is_safe_without(["n1"])), (set(NODES), False))
 
     def test_several_nodes_and_partitions(self):
         """If this failed, stopping two nodes would be safe because one of them is not needed."""
@@ -112,15 +112,16 @@ class PartitionHealthTests(SynchronousTestCase):
     def test_one_possible_leader_is_enough(self):
         """If this failed, one cut link would make every node of five unsafe to stop."""
         failures = PartialFailures(cuts=frozenset([frozenset("ab")]))
-        found = health()._replace(isr=frozenset("abcde"), voters=5, failures=failures)
-        self.assertEqual([found.is_safe_without(names) for names in ("de", "cde")], [True, False])
+        assessed = health()._replace(isr=frozenset("abcde"), voters=5, failures=failures)
+        self.assertEqual([assessed.is_safe_without(names) for names in ("de", "cde")], [True, False])
 
 
 class TotalsTests(SynchronousTestCase):
     """Sums that are kept as partitions change."""
 
     def test_changes(self) -> None:
-        """Broken: after a fail-over the overview counts a partition twice, or says for ever that nobody leads it."""
+        """If this fails, after a fail-over the overview counts a partition twice,
+        or says indefinitely that nobody leads it."""
         totals, states = PartitionTotals(), (health(), health(n1=None), health(n2=None), health())
         for before, after in pairwise(states):
             totals.count(before, 1)
@@ -143,33 +144,35 @@ class TotalsTests(SynchronousTestCase):
         """If this failed, a lagging or full node would be called safe to stop,
         although the others have no quorum without it."""
         leader = replica("leader", matches=(("n1", 40), ("n3", 100)))
-        for found, is_safe in (
+        for assessed, is_safe in (
             (health(n2=leader), True),
             (health(n2=leader, n3=None), False),
             (health(HERE._replace(min_isr=3), n2=leader), False),
         ):
             totals = PartitionTotals()
-            totals.count(found, 1)
-            self.assertEqual([not totals.needed["n1"], may_stop(["n1"], UP, [found])["ok"]], [is_safe, is_safe])
-            self.assertEqual([totals.needed["n4"], may_stop(["n4"], UP, [found])["ok"]], [0, True])
+            totals.count(assessed, 1)
+            self.assertEqual([not totals.needed["n1"], may_stop(["n1"], UP, [assessed])["ok"]], [is_safe, is_safe])
+            self.assertEqual([totals.needed["n4"], may_stop(["n4"], UP, [assessed])["ok"]], [0, True])
 
     def test_a_disk_without_free_space(self) -> None:
         """If this failed, a node would be called safe to stop although an idle peer's disk will refuse
         the next records."""
-        totals, found = PartitionTotals(), health()._replace(failures=PartialFailures(unreliable=frozenset(["n1"])))
-        totals.count(found, 1)
+        totals, assessed = PartitionTotals(), health()._replace(failures=PartialFailures(unreliable=frozenset(["n1"])))
+        totals.count(assessed, 1)
         self.assertEqual((totals.needed, totals.at_min_isr), ({"n2": 1, "n3": 1}, {}))
-        self.assertEqual(may_stop(["n3"], [UP[0]._replace(remedy="Free it."), *UP[1:]], [found])["first"], "Free it.")
-        self.assertTrue(may_stop(["n1"], UP, [found])["ok"])
+        self.assertEqual(
+            may_stop(["n3"], [UP[0]._replace(remedy="Free it."), *UP[1:]], [assessed])["first"], "Free it."
+        )
+        self.assertTrue(may_stop(["n1"], UP, [assessed])["ok"])
 
     def test_a_suspected_cut_raises_no_alarm(self) -> None:
         """If this failed, one late probe would turn the verdict into a warning,
         or the only bridge would be safe to stop."""
         totals, failures = PartitionTotals(), PartialFailures(suspected_cuts=frozenset([frozenset(("n1", "n3"))]))
-        found = health()._replace(failures=failures)
-        totals.count(found, 1)
+        assessed = health()._replace(failures=failures)
+        totals.count(assessed, 1)
         self.assertEqual((totals.needed, totals.at_min_isr), ({"n2": 1}, {}))
-        self.assertIn("Try again", may_stop(["n2"], UP, [found])["first"])
+        self.assertIn("Try again", may_stop(["n2"], UP, [assessed])["first"])
 
     def test_a_cut_to_an_unheard_leader_counts(self) -> None:
         """If this failed, a node that is cut off from a leader would call that leader's only follower safe to stop."""
@@ -178,8 +181,8 @@ class TotalsTests(SynchronousTestCase):
         self.assertFalse(assess_health(HERE, rows, rows, {}, {"n2"}, failures).is_safe_without(["n3"]))
 
     def test_internal_partitions(self) -> None:
-        """Broken: of 26 partitions 42 are behind, for some counts have the cluster's own partitions and
-        others have not."""
+        """If this fails, of 26 partitions 42 are behind,
+        for some counts have the cluster's own partitions and others have not."""
         totals = PartitionTotals()
         for name, topic in (
             ("orders-3", "orders"),
@@ -200,41 +203,41 @@ class TotalsTests(SynchronousTestCase):
 
 
 class VerdictTests(SynchronousTestCase):
-    """One sentence, and what to do."""
+    """The summary sentence and its advice."""
 
     def said(self, nodes: list[NodeAssessment], *health: PartitionHealth) -> tuple[str, str, str | None]:
         totals = PartitionTotals()
-        for each in health:
-            totals.count(each, 1)
-        found = verdict(
+        for partition_health in health:
+            totals.count(partition_health, 1)
+        outcome = verdict(
             nodes, *(list(listed.values()) for listed in (totals.offline, totals.at_min_isr, totals.without_redundancy))
         )
-        return found["status"], found["text"], found["todo"]
+        return outcome["status"], outcome["text"], outcome["todo"]
 
     def test_well(self) -> None:
-        """Broken: a healthy cluster worries people."""
+        """If this failed, a healthy cluster would show warnings."""
         self.assertEqual(
             self.said(UP, health()),
             ("ok", "Everything works. The cluster can tolerate the failure of any one node.", None),
         )
         alone = replica("leader", voters=("n2",), matches=())
-        found = self.said(UP[1:2], health(HERE._replace(hosts=("n2",)), n2=alone, n1=None, n3=None))
-        self.assertEqual(found, ("ok", "Everything works. With 1 node, the cluster cannot tolerate a failure.", None))
+        outcome = self.said(UP[1:2], health(HERE._replace(hosts=("n2",)), n2=alone, n1=None, n3=None))
+        self.assertEqual(outcome, ("ok", "Everything works. With 1 node, the cluster cannot tolerate a failure.", None))
 
     def test_few_replicas(self) -> None:
-        """Broken: "any one node may fail", and then one fails and takes a topic with it."""
+        """If this fails, "any one node may fail", and then one fails and takes a topic with it."""
         alone = replica("leader", voters=("n2",), matches=())
         few = {name: ExpectedPartition(f"{name}-0", name, 0, group, ("n2",)) for group, name in enumerate("abcde", 10)}
-        rows = [assess_health(place, ["n2"], {"n2": alone._replace(group=place.group)}, {}) for place in few.values()]
+        rows = [assess_health(tp, ["n2"], {"n2": alone._replace(group=tp.group)}, {}) for tp in few.values()]
         advice = "Add replicas with `nebula members balance --replicas 3`."
-        for number, named in (
+        for number, expected in (
             (1, "a, which has a single replica"),
             (2, "a or b, which have a single replica"),
             (4, "a, b, c or 1 more topic, which have a single replica"),
             (5, "a, b, c or 2 more topics, which have a single replica"),
         ):
             said = self.said(UP, health(), *rows[:number])
-            self.assertEqual(said, ("ok", f"Everything works. A node failure may stop {named}.", advice))
+            self.assertEqual(said, ("ok", f"Everything works. A node failure may stop {expected}.", advice))
         for third in (NodeAssessment("n1.w2", "up"), NodeAssessment("n3", "up", drained=True)):
             self.assertIsNone(self.said([*UP[:2], third], health(), rows[0])[2])
         two = assess_health(
@@ -244,14 +247,14 @@ class VerdictTests(SynchronousTestCase):
         nodes = [*UP, NodeAssessment("n4", "away", ended=True)]
         self.assertIn("One more failure may stop a, which has", self.said(nodes, health(), rows[0])[1])
 
-    def test_one_node_away(self) -> None:
-        """Broken: whoever is woken up does not learn that it can wait, or stops the next node."""
+    def test_one_node_down(self) -> None:
+        """If this fails, whoever is woken up does not learn that it can wait, or stops the next node."""
         nodes = [NodeAssessment("n1", "away", 1766223594.0, ended=True), *UP[1:]]
         text = "One more failure would stop writes: n1 is unreachable (since 09:39:54 UTC)."
         self.assertEqual(self.said(nodes, health(n1=None)), ("warn", text, "Start n1. Do not stop another node."))
 
     def test_a_drained_node_is_stopped(self) -> None:
-        """Broken: whoever takes a node off, as the manual says, is told to start it again,
+        """If this fails, whoever takes a node off, as the manual says, is told to start it again,
         and that publishing is in danger."""
         controller = health(HERE._replace(name="controller", topic=None), n1=None)
         snapshot: Any = SimpleNamespace(
@@ -265,19 +268,19 @@ class VerdictTests(SynchronousTestCase):
         )
         links: Any = SimpleNamespace(up=lambda _name: False, ended=lambda _name: True, silence=lambda _name: 1.0)
         answers = ClusterAssessment(snapshot, links, lambda _name: 1766223594.0)
-        _status, text, todo = self.said([*answers.assess_nodes(), *UP[1:]], controller)
+        _status, text, advice = self.said([*answers.assess_nodes(), *UP[1:]], controller)
         self.assertIn("One more failure would stop the controller: n1 is unreachable", text)
-        self.assertIn("Or remove n1, which has no replicas: nebula members remove n1.", str(todo))
+        self.assertIn("Or remove n1, which has no replicas: nebula members remove n1.", str(advice))
         snapshot.reporting = ("n2", "n3")
         self.assertFalse(answers.assess_nodes()[0].empty, "nobody else can take its vote")
         snapshot.state.nodes.clear()
         self.assertEqual(answers.assess_nodes(), [], "it was removed since the latest news")
 
     def test_no_majority(self) -> None:
-        """Broken: a cluster that takes no records is said to work."""
+        """If this fails, a cluster that takes no records is said to work."""
         nodes = [NodeAssessment("n1", "away", ended=True), NodeAssessment("n2", "silent"), UP[2]]
-        status, text, todo = self.said(nodes, health(n1=None, n2=None))
-        self.assertEqual((status, todo), ("bad", "Start n1. Check the process, the disk and the network of n2."))
+        status, text, advice = self.said(nodes, health(n1=None, n2=None))
+        self.assertEqual((status, advice), ("bad", "Start n1. Check the process, the disk and the network of n2."))
         self.assertEqual(
             text, "orders-3 has no leader, and cannot accept writes. n1 is unreachable, n2 is not responding."
         )
@@ -301,15 +304,15 @@ class VerdictTests(SynchronousTestCase):
             self.assertEqual(lost and (lost["new_disks"], lost["empty"]), expected, rows)
 
     def test_an_upgrade(self) -> None:
-        """Broken: whoever upgrades the first node is told that the others hang, and looks at their processes."""
+        """If this fails, whoever upgrades the first node is told that the others hang, and looks at their processes."""
         nodes = [UP[0], NodeAssessment("n2", "silent", is_older=True), NodeAssessment("n3", "silent", is_older=True)]
         text = "An upgrade is in progress: n2 and n3 still run an older release of Nebula."
         self.assertEqual(self.said(nodes, health(n2=None, n3=None))[:2], ("warn", text))
 
     def test_a_network_that_fails(self) -> None:
-        """Broken: whoever is woken up starts a node that runs, and does not look for the cable."""
+        """If this fails, whoever is woken up starts a node that runs, and does not look for the cable."""
         unsure, cut = NodeAssessment("n1", "away"), NodeAssessment("n3", "away", cut_from="n2")
-        for nodes, said in (
+        for nodes, message in (
             (
                 [NodeAssessment("n4", "away", ended=True, empty=True)],
                 "Start n4. Or remove n4, which has no replicas: nebula members remove n4.",
@@ -322,11 +325,11 @@ class VerdictTests(SynchronousTestCase):
                 "Start n1. Repair the network between n2 and n3, which is running.",
             ),
         ):
-            self.assertEqual(missing_nodes_advice(nodes), said)
+            self.assertEqual(missing_nodes_advice(nodes), message)
 
     def test_since_when(self) -> None:
-        """Broken: a node that died a minute ago is said to be away since somebody last looked at the console,
-        which may be days."""
+        """If this failed, a node that died a minute ago would be shown as down since the console was last opened,
+        which may be days ago."""
         snapshot: Any = SimpleNamespace(
             state=SimpleNamespace(nodes={"n2"}, drained=set()),
             health={},
@@ -339,15 +342,15 @@ class VerdictTests(SynchronousTestCase):
         )
         links: Any = SimpleNamespace(up=lambda _name: False, ended=lambda _name: True, silence=lambda _name: 60.0)
         answers = ClusterAssessment(snapshot, links, lambda _name: None)
-        (seen,) = answers.assess_nodes()
-        self.assertLess(abs(time.time() - 60 - cast(float, seen.since)), 30)
+        (assessed,) = answers.assess_nodes()
+        self.assertLess(abs(time.time() - 60 - cast(float, assessed.since)), 30)
         links.silence = lambda _name: float("inf")  # its process has ended, and gossip has not said so yet
-        (seen,) = answers.assess_nodes()
-        self.assertEqual((seen.since, seen.ended), (None, True))
+        (assessed,) = answers.assess_nodes()
+        self.assertEqual((assessed.since, assessed.ended), (None, True))
 
     def test_killed_or_cut_off(self) -> None:
-        """Broken: right after a node was killed the network is blamed,
-        for another node's news still say that it reaches it."""
+        """If this failed, the network would be blamed just after a node is killed, because another node's last report
+        still lists it as reachable."""
         snapshot: Any = SimpleNamespace(
             state=SimpleNamespace(nodes={"n2"}, drained=set()),
             health={},
@@ -358,30 +361,33 @@ class VerdictTests(SynchronousTestCase):
             cut_from=lambda _name: None,
             age=lambda _name: 1.0,
         )
-        for refuses, said in ((True, "Start n2."), (False, "Repair the network between n1 and n2, which is running.")):
+        for refuses, message in (
+            (True, "Start n2."),
+            (False, "Repair the network between n1 and n2, which is running."),
+        ):
             links: Any = SimpleNamespace(
                 up=lambda _name: False, ended=lambda _name, it=refuses: it, silence=lambda _name: 1.0
             )
-            (seen,) = ClusterAssessment(snapshot, links, lambda _name: 5.0).assess_nodes()
-            self.assertEqual(missing_nodes_advice([seen._replace(empty=False)]), said)
+            (assessed,) = ClusterAssessment(snapshot, links, lambda _name: 5.0).assess_nodes()
+            self.assertEqual(missing_nodes_advice([assessed._replace(empty=False)]), message)
 
     def test_a_full_disk_while_the_store_is_down(self) -> None:
-        """Broken: the first advice is to shorten retention, which deletes the history in the bucket
-        and frees no space."""
+        """If this fails, the first advice is to shorten retention,
+        which deletes the history in the bucket and frees no space."""
         outage = {"kind": "store", "about": "n1", "status": "warn", "text": "The store fails.", "todo": "Check it."}
-        found = verdict([node._replace(disk_full=True) for node in UP], [], [], problems=[outage])
-        self.assertRegex(found["todo"], "^Repair tiered storage.* deletes its history in the bucket")
+        outcome = verdict([node._replace(disk_full=True) for node in UP], [], [], problems=[outage])
+        self.assertRegex(outcome["todo"], "^Repair tiered storage.* deletes its history in the bucket")
 
     def test_disks(self) -> None:
-        """Broken: publishes are refused for want of room, and nobody is told where."""
+        """If this fails, publishes are refused for want of room, and nobody is told where."""
         full = [NodeAssessment("n1", "up", None, 1.0, True), *UP[1:]]
         self.assertIn("The disk of n1 is full: other nodes have taken over", self.said(full, health())[1])
         all_full = [node._replace(disk_full=True) for node in UP]
         self.assertEqual(
             self.said(all_full, health())[1], "The disks of n1, n2 and n3 are full: no writes are accepted."
         )
-        said = verdict(UP, [], [], [], [*disk_usage_problems("n1", 5, 100)])
-        self.assertEqual((said["status"], said["text"]), ("warn", "The disk of n1 (95%) is filling up."))
+        verdict_of = verdict(UP, [], [], [], [*disk_usage_problems("n1", 5, 100)])
+        self.assertEqual((verdict_of["status"], verdict_of["text"]), ("warn", "The disk of n1 (95%) is filling up."))
 
     def test_a_leader_without_enough_replicas(self) -> None:
         """If this failed, a partition that refuses writes would count as working, because it still has a leader."""
@@ -393,8 +399,8 @@ class VerdictTests(SynchronousTestCase):
         just_elected = health(n1=None, n2=replica("leader", matches=()))
         self.assertEqual(self.said([down[0], *UP[1:]], just_elected)[0], "warn")
 
-    def test_what_may_be_stopped(self) -> None:
-        """Broken: the console allows the stop that takes the majority."""
+    def test_nodes_that_may_be_stopped(self) -> None:
+        """If this fails, the console allows the stop that takes the majority."""
         self.assertTrue(may_stop(["n2"], UP, [health()])["ok"])
         self.assertIn("min.insync.replicas", may_stop(["n2"], UP, [health(HERE._replace(min_isr=3))])["first"])
         both = may_stop(["n1", "n2"], UP, [health()])
@@ -408,9 +414,9 @@ class VerdictTests(SynchronousTestCase):
         """If this failed, a failed node would be reported as drained, with the advice to remove it."""
         retired = NodeAssessment("n4", "away", drained=True, empty=True)
         for other in (NodeAssessment("n5", "away", drained=True), NodeAssessment("n5", "away", empty=True)):
-            _status, text, todo = self.said([*UP, retired, other], health())
+            _status, text, advice = self.said([*UP, retired, other], health())
             self.assertIn("n5 is unreachable", text)
-            self.assertNotIn("n5 --yes", todo)
+            self.assertNotIn("n5 --yes", advice)
 
     def test_a_minor_problem_hides_no_other(self):
         """If this failed, a cluster with a stalled group and a wrong clock would be ok."""

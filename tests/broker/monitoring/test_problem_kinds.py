@@ -58,12 +58,13 @@ class ProblemKindTests(SynchronousTestCase):
             **parts, certificates=node.certificates, room=lambda: (1, 2), others=node.others, unfit=node.unfit
         )
         problems = [
-            (each["kind"], each["about"], "minor" if each.get("minor") else each["status"]) for each in checks.all()
+            (problem["kind"], problem["about"], "minor" if problem.get("minor") else problem["status"])
+            for problem in checks.all()
         ]
         self.assertEqual(
-            {row[1] for row in checks.samples() if row[0] == "nebula_trouble"}, {each[:2] for each in problems}
+            {row[1] for row in checks.samples() if row[0] == "nebula_trouble"}, {problem[:2] for problem in problems}
         )
-        return [" ".join(each) for each in problems]
+        return [" ".join(problem) for problem in problems]
 
     def test_the_definition_decides_the_status(self):
         """If this failed, a kind would have another effect than it declares, here or on a node of 0.6.0."""
@@ -189,10 +190,10 @@ class GroupReportTests(SynchronousTestCase):
 
     def test_the_current_lag(self):
         """If this failed, a lag from the last round would be called current."""
-        for measured, expected in ((None, (False, 6)), ([each._replace(end=9) for each in self.lags], (True, 8))):
+        for measured, expected in ((None, (False, 6)), ([lag._replace(end=9) for lag in self.lags], (True, 8))):
             self.lag.of_group = lambda *_group, rows=measured: succeed(rows)
-            found = self.successResultOf(self.reports.describe_now("billing"))
-            self.assertEqual((found["current"], found["lag"]), expected)
+            lag_report = self.successResultOf(self.reports.describe_now("billing"))
+            self.assertEqual((lag_report["current"], lag_report["lag"]), expected)
         self.assertIsNone(self.successResultOf(self.reports.describe_now("unknown")))
 
     def test_a_group_without_progress(self):
@@ -237,7 +238,7 @@ class GroupReportTests(SynchronousTestCase):
         )
         self.node.run()
         self.assertEqual(self.row("members", "trouble", "held_up"), [1, None, False])
-        self.lags = [each._replace(stalled_s=STALLED_S) for each in self.lags]
+        self.lags = [lag._replace(stalled_s=STALLED_S) for lag in self.lags]
         self.assertEqual(self.row("held_up"), [True])
         self.node.step_on(11)
         self.assertEqual(self.row("trouble"), ["c has sent no heartbeat for 11 s, and its session expires in 34 s"])
@@ -259,9 +260,9 @@ class GroupReportTests(SynchronousTestCase):
             ([self.lags[0], self.lags[1]._replace(committed=NO_COMMIT)], True),
         ):
             self.lag.of_group = Mock(return_value=succeed(rows))
-            found = self.successResultOf(self.reports.describe_now("billing"))
+            lag_report = self.successResultOf(self.reports.describe_now("billing"))
             self.assertEqual(
-                (found["current"], found["members"][0]["lag"], found["partitions"][1]["committed"]),
+                (lag_report["current"], lag_report["members"][0]["lag"], lag_report["partitions"][1]["committed"]),
                 (is_current, None, None),
             )
 
@@ -313,7 +314,7 @@ class NodeReportTests(SynchronousTestCase):
     def test_a_long_report_arrives_in_parts(self):
         """If this failed, the console would lack groups, keep deleted ones, or get each event again."""
         self.patch(node_report, "PART_ROWS", 2)
-        clock, events, news = Clock(), EventLog("n1"), NodeSnapshot("n1")
+        clock, events, node_snapshot = Clock(), EventLog("n1"), NodeSnapshot("n1")
         groups = {name: {"group": name} for name in "abc"}
         reporter = NodeReporter(
             Mock(groups={}),
@@ -328,8 +329,10 @@ class NodeReportTests(SynchronousTestCase):
         events.emit("node", "ready")
 
         def poll():
-            news.apply_report(report := self.successResultOf(reporter.report(*news.request_arguments())), 0)
-            return "".join(news.groups), news.is_complete, len(report["events"])
+            node_snapshot.apply_report(
+                report := self.successResultOf(reporter.report(*node_snapshot.request_arguments())), 0
+            )
+            return "".join(node_snapshot.groups), node_snapshot.is_complete, len(report["events"])
 
         self.assertEqual([poll(), poll()], [("ab", False, 1), ("abc", True, 0)])
         del groups["a"]
@@ -338,7 +341,7 @@ class NodeReportTests(SynchronousTestCase):
 
     def test_parts_are_small_until_a_report_is_late(self):
         """If this failed, a console's first load would stall all nodes, or never get all rows of a slow one."""
-        clock, events, news, sizes = Clock(), EventLog("n1"), NodeSnapshot("n1"), []
+        clock, events, node_snapshot, sizes = Clock(), EventLog("n1"), NodeSnapshot("n1"), []
         groups = {number: {"group": number} for number in range(500)}
         gauges, traffic = {"histograms": {}}.copy, Mock(since=lambda _step: [])
         reporter = NodeReporter(
@@ -348,9 +351,11 @@ class NodeReportTests(SynchronousTestCase):
             events.emit("node", "ready")
         for delay in (0, 0, 1.6):
             clock.advance(delay)
-            news.apply_report(report := self.successResultOf(reporter.report(*news.request_arguments())), 0)
+            node_snapshot.apply_report(
+                report := self.successResultOf(reporter.report(*node_snapshot.request_arguments())), 0
+            )
             sizes.append((len(report["groups"][1]), len(report["events"])))
-        self.assertEqual((sizes, news.groups), ([(50, 50), (50, 50), (400, 350)], groups))
+        self.assertEqual((sizes, node_snapshot.groups), ([(50, 50), (50, 50), (400, 350)], groups))
 
     def test_a_dormant_replica_that_has_changed(self):
         """If this failed, an idle partition would keep its former leader or its lag in the reports."""

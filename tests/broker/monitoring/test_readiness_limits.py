@@ -27,10 +27,10 @@ class ReadinessLimitTests(StandIn):
             fitness=self.fitness,
         )
 
-    def missing(self, asked=None):
-        asked = asked or self.health.ready()
+    def missing(self, pending=None):
+        pending = pending or self.health.ready()
         self.clock.pump([0.5] * 8)
-        return self.successResultOf(asked)
+        return self.successResultOf(pending)
 
     def test_an_unfit_or_rejected_node(self):
         """If this failed, a load balancer would send clients to a node with a hung disk, or to one outside the
@@ -52,19 +52,19 @@ class ReadinessLimitTests(StandIn):
     def test_a_fault_during_the_check(self):
         """If this failed, a node that becomes unfit would keep the probe waiting."""
         self.answer = lambda *_call: Deferred()
-        asked = self.health.ready()
+        pending = self.health.ready()
         self.findings.append("unfit")
-        self.assertEqual(self.missing(asked), ["unfit"])
+        self.assertEqual(self.missing(pending), ["unfit"])
 
     def test_a_hung_leader_is_replaced(self):
         """If this failed, one hung node would make all others fail their readiness checks."""
         self.answer = lambda *_call: Deferred()
-        asked = self.health.ready()
+        pending = self.health.ready()
         for leader in ("n2", None, "n1"):
-            self.assertNoResult(asked)
+            self.assertNoResult(pending)
             self.leaders = {1: leader, 2: leader}
             self.clock.pump([0.5] * 3)
-        self.assertEqual(self.successResultOf(asked), [])
+        self.assertEqual(self.successResultOf(pending), [])
 
     def test_an_isolated_node(self):
         """If this failed, a node that misses all elections would be ready."""
@@ -92,7 +92,8 @@ class ReadinessLimitTests(StandIn):
             self.assertEqual(self.missing(), expected)
 
     def test_only_a_lost_single_replica_is_ignored(self):
-        """If this failed, a node would wait for ever for a lost partition, or not wait for one that can be repaired."""
+        """If this failed, a node would wait indefinitely for a lost partition,
+        or not wait for one that can be repaired."""
         self.replicas[1].members.voters, self.leaders[1] = (), None
         placement = SimpleNamespace()
         self.cluster.partition = lambda _group: placement
@@ -153,6 +154,6 @@ class ReadinessLimitTests(StandIn):
         """If this failed, a node would be ready while one of two corrupt replicas is still being repaired."""
         for replica in self.replicas.values():
             replica.quarantine = Position(1, 9)
-        asked = self.health.ready()
+        pending = self.health.ready()
         self.replicas[2].quarantine = None
-        self.assertEqual(self.missing(asked), ["corrupt, being repaired from the leader: t-0"])
+        self.assertEqual(self.missing(pending), ["corrupt, being repaired from the leader: t-0"])

@@ -30,8 +30,8 @@ TIER = "full"
 def get(cluster: ProcessCluster, name: str, path: str) -> tuple[int, str]:
     """A page of a node: status and text."""
     try:
-        with urllib.request.urlopen(f"http://127.0.0.1:{cluster.port(name) + 3000}{path}", timeout=10) as answer:
-            return answer.status, answer.read().decode()
+        with urllib.request.urlopen(f"http://127.0.0.1:{cluster.port(name) + 3000}{path}", timeout=10) as response:
+            return response.status, response.read().decode()
     except urllib.error.HTTPError as refused:
         return refused.code, refused.read().decode()
 
@@ -54,7 +54,7 @@ class OperationsTests(ThreeNodes):
     """Three nodes."""
 
     def test_ready_means_caught_up(self) -> None:
-        """Broken: a rolling restart stops the next node while this one's replicas are behind."""
+        """If this fails, a rolling restart stops the next node while this one's replicas are behind."""
         cluster = self.cluster
         self.create("caught", 1)
         load = self.load("caught")
@@ -83,7 +83,7 @@ class OperationsTests(ThreeNodes):
         self.assertEqual(get(cluster, victim, "/healthz")[0], 200)
 
     def test_metrics_of_a_cluster_at_work(self) -> None:
-        """Broken: graphs show nothing, or something else than what happened."""
+        """If this fails, graphs show nothing, or something else than what happened."""
         cluster = self.cluster
         self.create("busy", 1)
         load = self.load("busy")
@@ -149,7 +149,7 @@ class OperationsTests(ThreeNodes):
         )
 
     def test_events_tell_of_a_fail_over(self) -> None:
-        """Broken: what happened in the night is not to be found out."""
+        """If this failed, the event log would not explain a failover."""
         cluster = self.cluster
         self.create("told", 1)
         victim = cluster.leader_of("told", 0)
@@ -166,8 +166,8 @@ class OperationsTests(ThreeNodes):
             if (event["type"], event["to"]) == ("dead", victim):
                 break
 
-    def test_logs_are_json_when_nobody_looks(self) -> None:
-        """Broken: whatever collects logs has to guess where a message ends;
+    def test_logs_are_json_without_a_terminal(self) -> None:
+        """If this fails, whatever collects logs has to guess where a message ends;
         or a client writes lines of its own (80)."""
         cluster = self.cluster
         hostile = 'x\n{"level": "critical", "msg": "forged"}\n\x1b[31m'
@@ -188,7 +188,7 @@ class SupervisorTests(SynchronousTestCase):
     """One node under something that talks like systemd."""
 
     def test_notices(self) -> None:
-        """Broken: systemd takes the node for ready too early, for hung, or kills it while it hands over."""
+        """If this fails, systemd treats the node as ready too early, for hung, or kills it while it hands over."""
         cluster = ProcessCluster(1)
         self.addCleanup(cluster.close)
         path = os.path.join(cluster.directory, "notify")
@@ -197,29 +197,29 @@ class SupervisorTests(SynchronousTestCase):
             supervisor.settimeout(20)
             cluster.wrapper = ["env", f"NOTIFY_SOCKET={path}", "WATCHDOG_USEC=200000"]
             cluster.start()
-            said = [supervisor.recv(1000).decode()]
-            while not said[-1].startswith("READY=1"):
-                said.append(supervisor.recv(1000).decode())
-            self.assertTrue(said[0].startswith("STATUS=starting"))
-            while said[-1] != "WATCHDOG=1":
-                said.append(supervisor.recv(1000).decode())
+            messages = [supervisor.recv(1000).decode()]
+            while not messages[-1].startswith("READY=1"):
+                messages.append(supervisor.recv(1000).decode())
+            self.assertTrue(messages[0].startswith("STATUS=starting"))
+            while messages[-1] != "WATCHDOG=1":
+                messages.append(supervisor.recv(1000).decode())
             cluster.processes["n1"].send_signal(signal.SIGTERM)
-            while not said[-1].startswith("STOPPING=1"):
-                said.append(supervisor.recv(1000).decode())
+            while not messages[-1].startswith("STOPPING=1"):
+                messages.append(supervisor.recv(1000).decode())
             cluster.processes["n1"].wait(20)
 
     def test_http_can_be_moved_and_switched_off(self) -> None:
-        """Broken: the pages are served where the operator wanted none, or a taken port is a traceback."""
+        """If this fails, the pages are served where the operator wanted none, or a taken port is a traceback."""
         cluster = ProcessCluster(1)
         self.addCleanup(cluster.close)
         argv = [*cluster.command("n1"), "--listen-http", "tcp:x"]
-        done = subprocess.run(argv, cwd=cluster.directory, capture_output=True, text=True, timeout=120)
-        self.assertIn("NEB-1206 --listen-http", done.stdout + done.stderr)
+        result = subprocess.run(argv, cwd=cluster.directory, capture_output=True, text=True, timeout=120)
+        self.assertIn("NEB-1206 --listen-http", result.stdout + result.stderr)
         with socket.create_server(("127.0.0.1", cluster.port("n1") + 3000)):
-            done = subprocess.run(
+            result = subprocess.run(
                 cluster.command("n1"), capture_output=True, text=True, timeout=120, cwd=cluster.directory
             )
-            self.assertIn("NEB-1202", done.stdout + done.stderr)
-            self.assertNotEqual(done.returncode, 0)
+            self.assertIn("NEB-1202", result.stdout + result.stderr)
+            self.assertNotEqual(result.returncode, 0)
             cluster.flags["n1"] = ["--listen-http", "off"]
             cluster.start()

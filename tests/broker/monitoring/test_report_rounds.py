@@ -1,4 +1,4 @@
-"""ReportRounds: what the console has asked the nodes is of now."""
+"""`ReportRounds`: the reports that the console gets from the nodes are current."""
 
 from __future__ import annotations
 
@@ -47,12 +47,12 @@ class RoundTests(SynchronousTestCase):
     """Rounds on a clock of the test."""
 
     def test_a_change_during_a_round(self) -> None:
-        """Broken: somebody changes something, and the next page shows what was before."""
-        clock, snapshot, asked = Clock(), OneNode(), list[Deferred[Any]]()
+        """If this fails, a user changes something, and the next page shows what was before."""
+        clock, snapshot, pending = Clock(), OneNode(), list[Deferred[Any]]()
 
         def ask(_name: str, _method: str, _params: object) -> Deferred[Any]:
-            asked.append(Deferred())
-            return asked[-1]
+            pending.append(Deferred())
+            return pending[-1]
 
         async def after() -> bool:
             return False
@@ -69,10 +69,10 @@ class RoundTests(SynchronousTestCase):
         rounds.fresh()
         rounds.invalidate()
         page = rounds.fresh()
-        asked[0].callback({"says": "before", "more": False})
+        pending[0].callback({"says": "before", "more": False})
         self.assertNoResult(page)
         clock.advance(REPORT_CACHE_S)
-        asked[1].callback({"says": "after", "more": False})
+        pending[1].callback({"says": "after", "more": False})
         self.successResultOf(page)
         self.assertEqual(snapshot.last, "after")
 
@@ -87,9 +87,9 @@ class RoundTests(SynchronousTestCase):
     def test_rounds_run_while_they_are_wanted(self):
         """If this failed, an old snapshot would decide whether a node is safe to stop, or polling would never end."""
         self.start()
-        for self.is_followed, began, last in ((False, 0, 5), (True, 10, 20)):
+        for self.is_followed, first, last in ((False, 0, 5), (True, 10, 20)):
             self.successResultOf(self.rounds.fresh())
-            self.assertEqual(self.snapshot.last, began)
+            self.assertEqual(self.snapshot.last, first)
             self.clock.pump([1] * 10)
             self.assertEqual(self.snapshot.last, last)
         self.rounds.stop()

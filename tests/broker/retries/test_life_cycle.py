@@ -23,7 +23,7 @@ class RetryCase(SceneCase):
             self.note(job)
             raise Retry(float(job.value), count=False)
 
-        self.do(self.admin.publish_many(topic, [(None, str(each)) for each in pauses]))
+        self.do(self.admin.publish_many(topic, [(None, str(pause)) for pause in pauses]))
         worker = Program(self.cluster, handle, topic)
         self.wait_for(len(pauses))
         self.cluster.run_for(1.0)
@@ -56,7 +56,7 @@ class RetryCase(SceneCase):
 
 class LagTests(RetryCase):
     def test_waiting_retries_are_lag(self):
-        """If this failed, a script that waits for a lag of 0 would go on too early, or an alert would fire."""
+        """If this failed, a script that waits for a lag of 0 would continue too early, or an alert would fire."""
         self.postpone(4, 4, 4)
         rows = self.do(self.admin.group_lag(MAILS, seconds=True))
         self.assertEqual([(row.topic, row.lag, row.seconds) for row in rows], [(MAILS, 0, 0), (RETRIES, 3, 0)])
@@ -134,7 +134,7 @@ class OwnershipTests(RetryCase):
         self.postpone(60)
         self.assertEqual((self.owner(), self.cluster.waiting(MAILS)), (("", ""), 0))
         self.do(self.admin.delete_group(MAILS))
-        self.assertEqual([each.value for each in self.do(self.read(RETRIES))], [b"mine"])
+        self.assertEqual([record.value for record in self.do(self.read(RETRIES))], [b"mine"])
 
     def test_a_topic_that_was_created_in_advance(self):
         """If this failed, an operator who creates all topics, as was possible with 0.6.0, would have to change one."""
@@ -200,4 +200,4 @@ class OwnershipTests(RetryCase):
         self.cluster.send(MAILS, ["healthy"] * 6)
         busy = Program(self.cluster, fail_once, retry_for=60, pause=0.1)
         self.wait_for(12)
-        self.assertEqual([each.partition for each in self.do(self.read(RETRIES))], [1] * 6)
+        self.assertEqual([record.partition for record in self.do(self.read(RETRIES))], [1] * 6)

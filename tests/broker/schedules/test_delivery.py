@@ -84,17 +84,17 @@ class ScheduleCase(SynchronousTestCase):
     def committed(self, topic="t", partition=0):
         replica = self.node.replica(topic, partition)
         end = replica.producers.last_stable(replica.high_watermark)
-        found = replica.batches_at(0, 1 << 20, end)
-        aborted = [{"producer_id": row[0], "first_offset": row[1]} for row in found.aborted.between(0, end)]
-        return records_in(row[1] for row in committed_between(memoryview(b"".join(found.chunks)), aborted, 0, end))
+        batches = replica.batches_at(0, 1 << 20, end)
+        aborted = [{"producer_id": row[0], "first_offset": row[1]} for row in batches.aborted.between(0, end)]
+        return records_in(row[1] for row in committed_between(memoryview(b"".join(batches.chunks)), aborted, 0, end))
 
     def delivered(self, partition=0):
         self.wait()
-        return [each.value for each in self.committed("t", partition)]
+        return [record.value for record in self.committed("t", partition)]
 
     def status(self, *keys):
-        found = self.node.result(self.service.status, "t", 10, Caller(self.node.client, "c", "/127.0.0.1"))
-        return tuple(found[key] for key in keys)
+        status = self.node.result(self.service.status, "t", 10, Caller(self.node.client, "c", "/127.0.0.1"))
+        return tuple(status[key] for key in keys)
 
     def at_the_tombstones(self, batch, is_before):
         """Let a client's batch arrive just before or after the tombstones of the next delivery."""
@@ -218,15 +218,15 @@ class DeliveryTests(ScheduleCase):
         fresh = scheduler.Scheduler(
             OWN, self.own, self.node.cluster, self.calls, self.node.clock, self.node.broker.turns
         )
-        found = [
-            (each.status()["state"], each.deliveries(0)["settled"], each.is_done_until(0))
-            for each in (fresh, self.scheduler)
+        observed = [
+            (instance.status()["state"], instance.deliveries(0)["settled"], instance.is_done_until(0))
+            for instance in (fresh, self.scheduler)
         ]
-        self.assertEqual(found, [("loading", False, False), ("running", True, True)])
+        self.assertEqual(observed, [("loading", False, False), ("running", True, True)])
         self.add(schedule(b"a", 5))
         self.assertFalse(self.scheduler.is_done_until(0))
         self.wait()
-        self.assertEqual([self.scheduler.is_done_until(START_MS + each) for each in (4, 5)], [True, False])
+        self.assertEqual([self.scheduler.is_done_until(START_MS + offset_ms) for offset_ms in (4, 5)], [True, False])
 
     def test_progress_while_schedules_keep_arriving(self):
         """If this failed, a test's `advance` would never return beside a busy worker, or before the deliveries."""
@@ -318,8 +318,8 @@ class HindranceTests(ScheduleCase):
         self.add(schedule(b"a", 1, b"intact"))
         self.wait()
         read, reported = self.own.batches_at, []
-        self.own.batches_at = lambda *at: read(*at)._replace(
-            chunks=[b"".join(read(*at).chunks).replace(b"intact", b"rotten")]
+        self.own.batches_at = lambda *args: read(*args)._replace(
+            chunks=[b"".join(read(*args).chunks).replace(b"intact", b"rotten")]
         )
         self.own.read_failed = reported.append
         self.node.now_ms += 1
@@ -331,7 +331,7 @@ class HindranceTests(ScheduleCase):
         for name, refused in (b"a", [False, False]), (b"b", [False, True]):
             self.add(schedule(name, 1))
             self.wait(1)
-            self.assertEqual([bool(self.own.admit_schedules([each])) for each in (b"a", b"new")], refused)
+            self.assertEqual([bool(self.own.admit_schedules([key])) for key in (b"a", b"new")], refused)
 
     def test_a_burst_at_the_limit(self):
         """If this failed, schedules that are not committed yet would not count, or refused ones would."""
@@ -354,7 +354,7 @@ class HindranceTests(ScheduleCase):
 
     def test_permissions_of_reports(self):
         """If this failed, a user could learn about the deliveries of any topic."""
-        acls = {each.name: each.acl for each in self.service.operations()}
+        acls = {operation.name: operation.acl for operation in self.service.operations()}
         self.assertEqual({acls["scheduled/next/"], acls["scheduled/deliveries/"]}, {ReportAcl.DESCRIBE_TOPIC})
 
     def test_a_transactional_id_that_is_stuck(self):
@@ -438,9 +438,9 @@ class HindranceTests(ScheduleCase):
         for name in (b"a", b"b"):
             self.add(schedule(name))
             self.wait(1)
-        report = next(each for each in self.service.operations() if each.name == "scheduled/deliveries/")
-        found = self.node.result(report.build, ReportRequest("t/1", None))
-        self.assertEqual((found["serial"], [row["records"] for row in found["rows"]]), (2, [[[0, 2, 3]]]))
+        report = next(operation for operation in self.service.operations() if operation.name == "scheduled/deliveries/")
+        result = self.node.result(report.build, ReportRequest("t/1", None))
+        self.assertEqual((result["serial"], [row["records"] for row in result["rows"]]), (2, [[[0, 2, 3]]]))
         for argument in ("t", "t/-1", "unknown/0"):
             self.assertRaises(NebulaError, self.node.result, report.build, ReportRequest(argument, None))
 

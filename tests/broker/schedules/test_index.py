@@ -14,7 +14,7 @@ TIER = "quick"
 
 
 def rows(entries):
-    return [(due_of(each), offset_of(each)) for each in entries]
+    return [(due_of(entry), offset_of(entry)) for entry in entries]
 
 
 class IndexTests(SynchronousTestCase):
@@ -38,7 +38,7 @@ class IndexTests(SynchronousTestCase):
                 pass
             list(index.drop_stale())
             pending = sorted((due, offset) for offset, _name, due in latest.values() if due != CANCELLED)
-            due = [each for each in pending if each[0] <= now]
+            due = [entry for entry in pending if entry[0] <= now]
             held = {
                 old[0]
                 for old in latest.values()
@@ -48,14 +48,14 @@ class IndexTests(SynchronousTestCase):
             self.assertEqual((index.pending, index.due), (len(pending), len(due)))
             self.assertEqual((rows(index.first(4)), rows(index.first(99, now))), (pending[:4], due))
             taken = index.take(now, 99)
-            self.assertEqual(rows(taken), [each for each in due if each[1] not in held])
+            self.assertEqual(rows(taken), [entry for entry in due if entry[1] not in held])
             index.put_back(taken)
 
     def test_a_clock_that_is_set_back(self):
         """If this failed, a record would be delivered early, a delivery be too large, or an invalid one vanish."""
         index = ScheduleIndex(100)
         index.add([(0, b"a", 50), (1, b"b", 50), (2, b"c", INVALID)])
-        self.assertEqual([len(index.take(*each)) for each in ((49, 9), (50, 1), (100, 9))], [0, 1, 2])
+        self.assertEqual([len(index.take(*arguments)) for arguments in ((49, 9), (50, 1), (100, 9))], [0, 1, 2])
 
     def test_rewrites_before_a_tombstone(self):
         """If this failed, a tombstone would delete a newer version, or each delivery would abort itself."""
@@ -65,9 +65,9 @@ class IndexTests(SynchronousTestCase):
             (entry,) = index.take(100, 1)
             self.assertFalse(index.is_rewritten_before(entry, 9))
             index.add([(5, b"a", 500)], producer)
-            self.assertEqual([index.is_rewritten_before(entry, at) for at in (5, 6)], [False, True])
+            self.assertEqual([index.is_rewritten_before(entry, offset) for offset in (5, 6)], [False, True])
             index.add([(7, b"b", CANCELLED)], 8)
-            self.assertEqual([index.has_tombstones_open_before(at) for at in (7, 8)], [False, True])
+            self.assertEqual([index.has_tombstones_open_before(offset) for offset in (7, 8)], [False, True])
             index.forget(entry)
             list(index.end_transaction(7, True))
             self.assertEqual(rows(index.first(9)), [(500, 5)])

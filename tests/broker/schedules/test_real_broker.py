@@ -60,7 +60,9 @@ class ScheduleTopicTests(ScheduleTopicCase):
         client.publish("jobs", "k", "later", at=9 * HOUR)
 
         def problems():
-            return [each["text"] for each in client.report("cluster")["troubles"] if each["kind"] == "schedule"]
+            return [
+                problem["text"] for problem in client.report("cluster")["troubles"] if problem["kind"] == "schedule"
+            ]
 
         self.assertEqual(problems(), [])
         self.broker.advance(hours=2)
@@ -68,9 +70,9 @@ class ScheduleTopicTests(ScheduleTopicCase):
         self.assertRegex(text, "jobs has 1 scheduled record past due.*jobs has no partition 1")
         with urlopen(f"{self.broker.registry_url}/metrics") as page:
             rows = [line.split() for line in page.read().decode().splitlines() if line.startswith("nebula_schedules_")]
-        found = {name.removeprefix("nebula_schedules_").removesuffix('{topic="jobs"}'): float(n) for name, n in rows}
-        self.assertGreater(found.pop("late_seconds"), 3599)
-        self.assertEqual(found, {"pending": 2, "due": 1, "delivered_total": 1})
+        metrics = {name.removeprefix("nebula_schedules_").removesuffix('{topic="jobs"}'): float(n) for name, n in rows}
+        self.assertGreater(metrics.pop("late_seconds"), 3599)
+        self.assertEqual(metrics, {"pending": 2, "due": 1, "delivered_total": 1})
         client.add_partitions("jobs", 2)
         eventually("the problem has ended", lambda: not problems())
 
@@ -81,18 +83,18 @@ class CopyTests(CopyCase):
         two end offsets."""
         for early in (SCHEDULES, "jobs"):
             with Broker() as old, Broker() as new:
-                client, place = old.client(), place_at(str(folder(self) / "kept"))
+                client, location = old.client(), place_at(str(folder(self) / "kept"))
                 client.create_topic("jobs", 2)
                 client.create_topic("unrelated", 1)
                 for value, hours in (("before", 1), ("during", 3), ("pending", 5)):
                     client.publish("jobs", value, value, at=hours * HOUR)
                 old.advance(hours=2)
                 with self.delivering_between_reads(old, early):
-                    catalog = back_up(client, place, ["jobs"]).catalog
+                    catalog = back_up(client, location, ["jobs"]).catalog
                 self.assertEqual(values(client), ["before", "during"])
                 self.assertEqual((sorted(catalog.topics), catalog.incomplete), ([SCHEDULES, "jobs"], []))
                 notes = []
-                restore(new.client(), place, on_note=notes.append)
+                restore(new.client(), location, on_note=notes.append)
                 self.assertEqual(
                     [note for note in notes if "created with -t" not in note], [], "nothing had to be reconciled"
                 )
@@ -104,17 +106,17 @@ class CopyTests(CopyCase):
         """If this failed, a backup would hide that it lacks a delivered record,
         or a half-restored topic would deliver its schedules."""
         old, new = self.enterContext(Broker()), self.enterContext(Broker())
-        client, other, place = old.client(), new.client(), BackupDirectory(str(folder(self) / "kept"))
+        client, other, location = old.client(), new.client(), BackupDirectory(str(folder(self) / "kept"))
         client.create_topic("jobs", 1)
         client.publish("jobs", "k", "v", at=HOUR)
         writer = old.client(transactional_id="t")
         with writer.transaction(), mock.patch.multiple(schedule_cut, TRIES=2, STABLE_S=0.1):
             writer.publish("jobs", "k", "open")
-            catalog = back_up(client, place).catalog
+            catalog = back_up(client, location).catalog
         self.assertRegex(catalog.incomplete[0][1], "may lose or repeat.*a transaction stays open in jobs-0")
 
         selected = [TopicToRestore(name, name) for name in ("jobs", SCHEDULES)]
-        restoring = Restorer(ClusterAccess(other), place, catalog)
+        restoring = Restorer(ClusterAccess(other), location, catalog)
         restoring.check_topics(selected[:1])
         self.assertIn(f"-t {SCHEDULES}", restoring.notes[0])
         restoring.check_topics(selected)

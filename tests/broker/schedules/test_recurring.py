@@ -43,11 +43,15 @@ class RecurringTests(ScheduleCase):
         before = len(self.committed())
         self.node.now_ms = START_MS + 1000 * seconds
         self.wait(2)
-        return [(each.value, (int(dict(each.headers)[DUE]) - START_MS) / 1000) for each in self.committed()[before:]]
+        return [
+            (record.value, (int(dict(record.headers)[DUE]) - START_MS) / 1000) for record in self.committed()[before:]
+        ]
 
     def live_keys(self):
         return {
-            key for key, value in {each.key: each.value for each in self.committed(OWN)}.items() if value is not None
+            key
+            for key, value in {record.key: record.value for record in self.committed(OWN)}.items()
+            if value is not None
         }
 
     def elect(self):
@@ -57,8 +61,8 @@ class RecurringTests(ScheduleCase):
     def test_occurrences(self):
         """If this failed, an occurrence would be early, repeated or lost, or missed ones would pile up."""
         self.add(declaration(1, rule=RecurrenceRule("* * * * *", "UTC")))
-        found = [self.at(seconds) for seconds in (59, 60, 0, 61, 400, 419, 420)]
-        self.assertEqual(found, [[], [(b"v", 60)], [], [], [(b"v", 120)], [], [(b"v", 420)]])
+        observed = [self.at(seconds) for seconds in (59, 60, 0, 61, 400, 419, 420)]
+        self.assertEqual(observed, [[], [(b"v", 60)], [], [], [(b"v", 120)], [], [(b"v", 420)]])
         self.assertEqual(self.status("pending", "due", "next_due_ms"), (1, 0, START_MS + 480_000))
         self.assertEqual(self.scheduler.delivered, 3)
 

@@ -29,12 +29,17 @@ HOUR_S, DAY_S, STEP_S = 3600, 86_400, 11 * 3600
 
 
 def schedulers(scene):
-    members = (each for each in scene.members.values() if each.node is not None)
-    return [(member, each) for member in members for each in member.node.schedules.schedulers.values() if each.alive]
+    members = (member for member in scene.members.values() if member.node is not None)
+    return [
+        (member, scheduler)
+        for member in members
+        for scheduler in member.node.schedules.schedulers.values()
+        if scheduler.alive
+    ]
 
 
 def delivering(scene):
-    return next((member for member, each in schedulers(scene) if each._taken), None)
+    return next((member for member, scheduler in schedulers(scene) if scheduler._taken), None)
 
 
 def kill(scene, member):
@@ -43,17 +48,17 @@ def kill(scene, member):
 
 
 def occurrences(scene):
-    """By key: the time, the next time and the record of each occurrence."""
-    found = defaultdict(list)
+    """Return the time, the next time and the record of each occurrence, by key."""
+    by_name = defaultdict(list)
     for record in delivered(scene):
         headers = dict(record.headers)
-        found[record.key.decode()].append((int(headers[DUE]), int(headers[NEXT]), record))
-    return found
+        by_name[record.key.decode()].append((int(headers[DUE]), int(headers[NEXT]), record))
+    return by_name
 
 
 class RaceTests(SynchronousTestCase):
     def race(self, seed):
-        dice, changed, is_running = random.Random(seed), {}, True
+        rng, changed, is_running = random.Random(seed), {}, True
         with Scene(seed) as scene:
             admin, start = scene.admin, now(scene) + 2
 
@@ -77,49 +82,51 @@ class RaceTests(SynchronousTestCase):
             scene.do(admin.create_topic("jobs", 3, 3))
             scene.do(*map(declare, names))
             scene.writer.begin(keep_declaring())
-            for name in dice.sample(names, len(names)):
+            for name in rng.sample(names, len(names)):
                 scene.wait("a delivery begins", lambda: delivering(scene))
                 leader = delivering(scene)
-                scene.run_for(dice.uniform(0, 0.01) * dice.randrange(2))
+                scene.run_for(rng.uniform(0, 0.01) * rng.randrange(2))
                 scene.operator.begin(change(name))
-                if dice.random() < 0.3:
-                    scene.run_for(dice.uniform(0, 0.02))
+                if rng.random() < 0.3:
+                    scene.run_for(rng.uniform(0, 0.02))
                     kill(scene, leader)
                 scene.wait("the change is acknowledged", lambda name=name: name in changed)
             scene.run_for(5)
-            found, is_running = occurrences(scene), False
+            by_name, is_running = occurrences(scene), False
             self.assertEqual(status(scene).pending, 9)
-        return found, changed
+        return by_name, changed
 
     def test_changes_during_deliveries(self):
         """If this failed, a delivery would undo a cancellation or a replacement, or declarations would hold it up."""
         for seed in range(3):
-            found, changed = self.race(seed)
+            by_name, changed = self.race(seed)
             for name in ("steady", *changed):
-                late = {record.text() for due, _next, record in found[name] if due > changed.get(name, 0)}
+                late = {record.text() for due, _next, record in by_name[name] if due > changed.get(name, 0)}
                 expected = {"steady": {"old"}, "cancelled": set()}.get(name.partition("-")[0], {"new"})
                 self.assertEqual(late, expected, (seed, name))
                 for value in ("old", "new") if name.startswith("rule") else (None,):
-                    rows = [row for row in found[name] if value in (None, row[2].text())]
+                    rows = [row for row in by_name[name] if value in (None, row[2].text())]
                     self.assertEqual([row[0] for row in rows[1:]], [row[1] for row in rows[:-1]], (seed, name))
-            self.assertGreater(found["steady"][-1][0], max(changed.values()) + 3000)
+            self.assertGreater(by_name["steady"][-1][0], max(changed.values()) + 3000)
 
 
 def local_time_ms(day, minutes, zone):
     """The first moment of a day at which the clocks of a zone show this time, or have skipped it."""
-    moment = datetime.combine(day, time(), zone) + timedelta(minutes=minutes)
-    while moment.astimezone(UTC).astimezone(zone).time() != moment.time():
-        moment += timedelta(minutes=1)
-    return int(moment.timestamp()) * 1000
+    instant = datetime.combine(day, time(), zone) + timedelta(minutes=minutes)
+    while instant.astimezone(UTC).astimezone(zone).time() != instant.time():
+        instant += timedelta(minutes=1)
+    return int(instant.timestamp()) * 1000
 
 
-def random_rule(dice, first_s, last_s):
+def random_rule(rng, first_s, last_s):
     """The options of a daily, weekly or monthly rule, and its times, which are computed without cronsim."""
-    days = dice.choices((1, 7, 30), (1, 9, 90))[0]
-    if dice.random() < 0.2:
-        at = first_s + dice.randrange(DAY_S)
-        return {"every": days * DAY_S, "at": at}, [1000 * each for each in range(at, last_s + 1, days * DAY_S)]
-    zone, minutes, number = dice.choice(ZONES), dice.randrange(4 * 60), dice.randrange(1, 8 if days == 7 else 32)
+    days = rng.choices((1, 7, 30), (1, 9, 90))[0]
+    if rng.random() < 0.2:
+        start_s = first_s + rng.randrange(DAY_S)
+        return {"every": days * DAY_S, "at": start_s}, [
+            1000 * time_s for time_s in range(start_s, last_s + 1, days * DAY_S)
+        ]
+    zone, minutes, number = rng.choice(ZONES), rng.randrange(4 * 60), rng.randrange(1, 8 if days == 7 else 32)
     fields, matches = {
         1: ("* * *", lambda _day: True),
         7: (f"* * {number}", lambda day: day.isoweekday() == number),
@@ -128,15 +135,15 @@ def random_rule(dice, first_s, last_s):
     calendar = (date(1970, 1, 1) + timedelta(each) for each in range(first_s // DAY_S - 1, last_s // DAY_S + 2))
     times = [local_time_ms(day, minutes, zone) for day in calendar if matches(day)]
     options = {"cron": f"{minutes % 60} {minutes // 60} {fields}", "zone": zone, "at": first_s}
-    return options, [each for each in times if first_s <= each / 1000 <= last_s]
+    return options, [time_ms for time_ms in times if first_s <= time_ms / 1000 <= last_s]
 
 
 class YearTests(SynchronousTestCase):
     def test_each_occurrence_once_in_a_year(self):
         """If this failed, a failover, a declaration, compaction or a change of the clocks would cost or repeat one."""
-        dice, first_s = random.Random(1), int(EPOCH_S) + HOUR_S
+        rng, first_s = random.Random(1), int(EPOCH_S) + HOUR_S
         last_s = first_s + DAYS * DAY_S
-        rules = {str(number): random_rule(dice, first_s, last_s) for number in range(RULES)}
+        rules = {str(number): random_rule(rng, first_s, last_s) for number in range(RULES)}
         with Scene() as scene:
 
             def declare(names):
@@ -148,26 +155,26 @@ class YearTests(SynchronousTestCase):
                     member.machine.wrong_by = time_s - now(scene)
 
             def is_done(time_s):
-                return any(each.is_done_until(time_s * 1000) for _member, each in schedulers(scene))
+                return any(scheduler.is_done_until(time_s * 1000) for _member, scheduler in schedulers(scene))
 
             def deliver_until(time_s):
                 set_clocks(time_s)
-                for _member, each in schedulers(scene):
-                    each.wake()
-                if (fault := dice.random()) < 0.05:
+                for _member, scheduler in schedulers(scene):
+                    scheduler.wake()
+                if (fault := rng.random()) < 0.05:
                     scene.wait("a delivery begins", lambda: delivering(scene) or is_done(time_s))
-                    victim = delivering(scene) or dice.choice(list(scene.members.values()))
-                    scene.run_for(dice.uniform(0, 0.02))
+                    victim = delivering(scene) or rng.choice(list(scene.members.values()))
+                    scene.run_for(rng.uniform(0, 0.02))
                     kill(scene, victim)
                 elif fault < 0.15:
-                    declare(dice.sample(list(rules), RULES // 100))
+                    declare(rng.sample(list(rules), RULES // 100))
                 elif fault < 0.2:
-                    set_clocks(time_s + dice.choice((-5, 5)) * HOUR_S, [dice.choice(list(scene.members.values()))])
+                    set_clocks(time_s + rng.choice((-5, 5)) * HOUR_S, [rng.choice(list(scene.members.values()))])
                     scene.run_for(1.5)
                     set_clocks(time_s)
                 scene.wait("the due records are delivered", lambda: is_done(time_s), every=10)
                 if 0.2 <= fault < 0.25:
-                    set_clocks(time_s - dice.uniform(0, 2 * DAY_S))
+                    set_clocks(time_s - rng.uniform(0, 2 * DAY_S))
                     scene.run_for(1.5)
 
             scene.do(scene.admin.create_topic("jobs", 3, 3, {"retention.ms": "-1"}))
@@ -176,10 +183,10 @@ class YearTests(SynchronousTestCase):
                 deliver_until(time_s)
             set_clocks(last_s)
             scene.run_for(3)
-            found = occurrences(scene)
+            by_name = occurrences(scene)
             self.assertEqual(status(scene).pending, RULES)
         for name, (options, times) in rules.items():
-            self.assertEqual([due for due, _next, _record in found[name] if due <= last_s * 1000], times, options)
+            self.assertEqual([due for due, _next, _record in by_name[name] if due <= last_s * 1000], times, options)
         self.assertEqual(
-            [record for rows in found.values() for due, _next, record in rows if record.timestamp < due], []
+            [record for rows in by_name.values() for due, _next, record in rows if record.timestamp < due], []
         )

@@ -50,7 +50,7 @@ SCHEDULES = "__schedules.jobs"
 
 
 def values(client, topic="jobs"):
-    return sorted(each.text() for each in client.consume(topic, until_end=True))
+    return sorted(record.text() for record in client.consume(topic, until_end=True))
 
 
 def status(client):
@@ -115,7 +115,8 @@ class PermissionTests(SynchronousTestCase):
             self.assertRaises(NotAuthorised, client.delete_topic, SCHEDULES)
         self.assertEqual(values(reader, SCHEDULES), ["allowed"])
         self.assertEqual(
-            [(status(each).pending, len(status(each).next)) for each in (writer, reader)], [(1, 0), (1, 1)]
+            [(status(other_client).pending, len(status(other_client).next)) for other_client in (writer, reader)],
+            [(1, 0), (1, 1)],
         )
         self.assertRaises(NotAuthorised, status, other)
         for method, query, name in (("POST", "at=1s", "reader"), ("DELETE", "id=a", "reader"), ("GET", "", "other")):
@@ -217,7 +218,7 @@ class ScheduleTopicTests(ScheduleTopicCase):
         self.broker.advance(hours=2)
         self.assertEqual(values(self.client), ["new", "replaced"])
 
-    def test_it_follows_its_target(self):
+    def test_the_schedule_topic_follows_its_target(self):
         """If this failed, a raised size limit would not apply to schedules,
         or the next topic of a name would get them."""
         client, brokers = self.client, ("-b", self.broker.bootstrap)
@@ -229,7 +230,7 @@ class ScheduleTopicTests(ScheduleTopicCase):
 
         usual = limit_after("jobs", None)
         changes = ("jobs", 5_000_000), ("jobs", None), (SCHEDULES, 7_000_000), ("jobs", 6_000_000)
-        self.assertEqual([limit_after(*each) for each in changes], ["5000000", usual, "7000000", "7000000"])
+        self.assertEqual([limit_after(*change) for change in changes], ["5000000", usual, "7000000", "7000000"])
         client.set_password("ada", "a long password")
         self.assertIn("pending in: jobs", nebula("user", "remove", "ada", *brokers).err)
         self.assertIn("0 records, 1 pending schedule;", nebula("topic", "delete", "jobs", *brokers).err)
@@ -279,9 +280,9 @@ class ScheduleTopicTests(ScheduleTopicCase):
         self.assertEqual(ask("POST", "at=1h&lines=true", b'{"value": 1, "timestamp": 1800000000000}')[0], 400)
         refused = ask("DELETE"), ask("PUT"), ask("DELETE", "id=a", topic="missing"), ask("GET", topic="missing")
         self.assertEqual(([code for code, _body in refused], self.client.topics()), ([400, 405, 404, 404], ["jobs"]))
-        for offset, at in enumerate(("@4000000000", "@4000000000000", "2096-10-02T07:06:40Z")):
+        for offset, due in enumerate(("@4000000000", "@4000000000000", "2096-10-02T07:06:40Z")):
             last = {"id": "a", "due_ms": 4_000_000_000_000, "offset": offset}
-            self.assertEqual(ask("POST", f"at={at}&id=a", b"later"), (200, last))
+            self.assertEqual(ask("POST", f"at={due}&id=a", b"later"), (200, last))
         first, second = ask("POST", "at=1h&lines=true&key=k", two)[1]["records"]
         self.assertEqual(ask("DELETE", f"id={first['id']}")[0], 200)
         no_rule = dict.fromkeys(("cron", "zone", "every_ms"))
@@ -290,7 +291,7 @@ class ScheduleTopicTests(ScheduleTopicCase):
         self.assertEqual(values(self.client), [])
         self.broker.advance(hours=2)
         self.assertEqual(
-            [(each.key, each.value) for each in self.client.consume("jobs", until_end=True)], [(b"k", b"two")]
+            [(record.key, record.value) for record in self.client.consume("jobs", until_end=True)], [(b"k", b"two")]
         )
 
     def test_the_command(self):
@@ -341,7 +342,7 @@ class LevelTests(SynchronousTestCase):
 class OrdinaryTopicTests(SynchronousTestCase):
     """Topics of earlier releases that have the names of schedule topics."""
 
-    def test_it_stays_its_owners(self):
+    def test_a_users_topic_stays_with_its_owner(self):
         """If this failed, an upgrade would refuse the topic's records, give it another topic's ACLs,
         or deliver from it."""
         self.patch(cluster_formation, "NEWEST", FIFTH)
@@ -380,8 +381,8 @@ class OrdinaryTopicTests(SynchronousTestCase):
                 state.carry_out(FinalizeLevel(level))
                 create(state, name, 1, "compact")
                 state = ClusterState.decode(state.encode()) if is_restarted else state
-            found = "".join(name[-1] for name, topic in sorted(state.topics.topics.items()) if topic.holds_schedules)
-            self.assertEqual(found, {(SIXTH,): "cd", (SIXTH, NEWEST): "cde", (NEWEST,): "d"}[levels])
+            names = "".join(name[-1] for name, topic in sorted(state.topics.topics.items()) if topic.holds_schedules)
+            self.assertEqual(names, {(SIXTH,): "cd", (SIXTH, NEWEST): "cde", (NEWEST,): "d"}[levels])
             self.assertEqual(b'"ordinary"' in state.encode(), levels[-1] == NEWEST)
 
 
@@ -396,7 +397,7 @@ class CopyCase(SynchronousTestCase):
         def read(cluster, written):
             before = stable_beyond(cluster, written)
             broker.advance(hours=2)
-            return cluster.offsets(written) | {place: span for place, span in before.items() if place.topic == early}
+            return cluster.offsets(written) | {tp: span for tp, span in before.items() if tp.topic == early}
 
         return mock.patch.object(schedule_cut, "_stable_beyond", read)
 
@@ -426,7 +427,7 @@ class CopyTests(CopyCase):
             client.cancel_schedule("jobs", "cancelled")
             old.advance(seconds=1)
         with Broker() as new:
-            ran = nebula("log", "rescue", str(disk / "data_n1"), "--yes", "-b", new.bootstrap)
-            self.assertEqual((ran.code, values(new.client(), SCHEDULES)), (0, ["pending"]), ran)
+            result = nebula("log", "rescue", str(disk / "data_n1"), "--yes", "-b", new.bootstrap)
+            self.assertEqual((result.code, values(new.client(), SCHEDULES)), (0, ["pending"]), result)
             new.advance(hours=2)
             self.assertEqual(values(new.client()), ["delivered", "pending"])

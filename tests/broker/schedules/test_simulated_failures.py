@@ -21,14 +21,14 @@ def now(scene):
 
 
 def delivered(scene):
-    found = []
+    records = []
 
     async def read():
         async for record in await scene.admin.consume("jobs", until_end=True):
-            found.append(record)
+            records.append(record)
 
     scene.do(read())
-    return found
+    return records
 
 
 def status(scene):
@@ -45,8 +45,8 @@ class DeliveryTests(SynchronousTestCase):
             scene.do(*(scene.admin.publish("jobs", key, key, at=at) for key, at in due.items()))
 
             def delivering():
-                nodes = [each for each in scene.members.values() if each.node is not None]
-                return [each for each in nodes if any(s._taken for s in each.node.schedules.schedulers.values())]
+                nodes = [member for member in scene.members.values() if member.node is not None]
+                return [node for node in nodes if any(s._taken for s in node.node.schedules.schedulers.values())]
 
             for delay in (0.001, 0.005, 0.01, 0.02):
                 scene.wait("a delivery begins", delivering)
@@ -57,8 +57,8 @@ class DeliveryTests(SynchronousTestCase):
             scene.run_for(12)
             self.assertEqual(status(scene).pending, 0)
             records = delivered(scene)
-            self.assertEqual(sorted(each.text() for each in records), sorted(due))
-            self.assertEqual([each for each in records if each.timestamp < due[each.text()] * 1000], [])
+            self.assertEqual(sorted(record.text() for record in records), sorted(due))
+            self.assertEqual([record for record in records if record.timestamp < due[record.text()] * 1000], [])
 
     def test_a_missing_or_refusing_target_loses_nothing(self) -> None:
         """If this failed, a deleted topic or one invalid record would lose schedules, block others,
@@ -77,11 +77,11 @@ class DeliveryTests(SynchronousTestCase):
             )
             scene.do(admin.create_topic("jobs", 1, 3))
             scene.run_for(3)
-            self.assertEqual([each.text() for each in delivered(scene)], ["accepted"])
+            self.assertEqual([record.text() for record in delivered(scene)], ["accepted"])
             self.assertIn("jobs has no partition 1", status(scene).error)
             scene.do(admin.add_partitions("jobs", 2))
             scene.run_for(3)
-            self.assertEqual(sorted(each.text() for each in delivered(scene)), ["accepted", "refused"])
+            self.assertEqual(sorted(record.text() for record in delivered(scene)), ["accepted", "refused"])
             self.assertEqual((status(scene).state, status(scene).pending), ("running", 0))
 
     def test_the_status_includes_acknowledged_schedules(self) -> None:
@@ -119,6 +119,6 @@ class DeliveryTests(SynchronousTestCase):
             scene.do(*(scene.admin.publish("jobs", "k", name, at=due, schedule_id=name) for name in "abc"))
             changes += [(b"a", *Schedule(int(due + 4) * 1000, None, b"replacement", ()).stored()), (b"b", None, ())]
             scene.run_for(due + 2 - now(scene))
-            self.assertEqual(([each.text() for each in delivered(scene)], status(scene).pending), (["c"], 1))
+            self.assertEqual(([record.text() for record in delivered(scene)], status(scene).pending), (["c"], 1))
             scene.run_for(4)
-            self.assertEqual([each.text() for each in delivered(scene)], ["c", "replacement"])
+            self.assertEqual([record.text() for record in delivered(scene)], ["c", "replacement"])

@@ -63,7 +63,7 @@ class SteeringCase(ScheduleCase):
 
     def jobs_run(self):
         self.wait()
-        return sorted(int(each.value) for each in self.committed("retry.g"))
+        return sorted(int(record.value) for record in self.committed("retry.g"))
 
 
 class CountTests(SteeringCase):
@@ -84,7 +84,7 @@ class CountTests(SteeringCase):
         self.patch(retry_labels, "MAX_PATTERNS", 1)
         self.add(retries("KeyError: x", "KeyError: y", "KeyError: z"))
         self.assertEqual(self.counts(), {"KeyError: x": 1, "KeyError": 2})
-        self.assertEqual([self.steer(each, JobSelection(error=": y")) for each in ("count", "run")], [1, 1])
+        self.assertEqual([self.steer(action, JobSelection(error=": y")) for action in ("count", "run")], [1, 1])
         self.assertEqual(self.jobs_run(), [1])
 
 

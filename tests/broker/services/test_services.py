@@ -24,7 +24,7 @@ class ServiceTests(SynchronousTestCase):
             with Broker(offsets_partitions=1) as broker:
                 client, node = broker.client(), broker.cluster.node
                 client.publish("t", "k", name)
-                self.assertEqual([each.text() for each in client.consume("t", until_end=True)], [name])
+                self.assertEqual([record.text() for record in client.consume("t", until_end=True)], [name])
                 self.assertEqual(client.report("ready"), {"missing": []})
                 self.assertTrue(broker._call(lambda node=node: [*node.health_checks.samples()]))
                 dependents[name] = sorted(set(names) - node.namedServices.keys() - {name})
@@ -71,6 +71,6 @@ class ServiceTests(SynchronousTestCase):
         with client.consume("t", group="members") as records:
             next(records)
             records.commit()
-        for each in (client, client, broker.client()):
-            each.reset_group("g", "t", 1)
-        self.assertEqual([names for what, names in lines if what == "OffsetCommit"], [["g:t:0"]] * 2)
+        for other_client in (client, client, broker.client()):
+            other_client.reset_group("g", "t", 1)
+        self.assertEqual([names for api, names in lines if api == "OffsetCommit"], [["g:t:0"]] * 2)

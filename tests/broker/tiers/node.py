@@ -62,7 +62,7 @@ class TierCase(SynchronousTestCase):
         self.tiers.serve_peers()
 
     def restart(self, bucket):
-        """Replace the service by one that knows nothing yet, as on the next leader."""
+        """Replace the service with a new one without state, as on the next leader."""
         self.tiers.stopService()
         self.start(bucket)
         self.tiers.leader_changed(self.replica, (0, None))
@@ -116,7 +116,7 @@ class TierCase(SynchronousTestCase):
         return PartitionDescription.decode(self.bucket.objects[description_path(self.cluster_id, self.topic_id, 0)])
 
     def operation(self, name):
-        return next(each for each in self.tiers.operations() if each.name == name)
+        return next(operation for operation in self.tiers.operations() if operation.name == name)
 
     def report(self, name, argument=""):
         return self.node.result(self.operation(name).build, ReportRequest(argument, None))
@@ -125,7 +125,9 @@ class TierCase(SynchronousTestCase):
         return self.node.result(self.operation(name).run, value)
 
     def problems(self):
-        return "\n".join(f"{each['status']}: {each['text']}" for each in self.tiers.problems())
+        return "\n".join(f"{problem['status']}: {problem['text']}" for problem in self.tiers.problems())
 
     def metric(self, name):
-        return next(value for each, _labels, value in self.tiers.samples() if each == f"nebula_tier_{name}")
+        return next(
+            value for sample_name, _labels, value in self.tiers.samples() if sample_name == f"nebula_tier_{name}"
+        )

@@ -28,12 +28,12 @@ class ColdCase(TierCase):
     def read(self, offset, max_bytes=1000, below=8):
         """The offsets that a fetch gets after any download."""
         for _ in range(2):
-            found = self.node.result(self.replica.batches_at, offset, max_bytes, below)
-        return [each.offset for each in records_in(found.chunks)]
+            batches = self.node.result(self.replica.batches_at, offset, max_bytes, below)
+        return [record.offset for record in records_in(batches.chunks)]
 
     def offset_at(self, time_ms):
-        found = self.node.result(self.replica.offset_for_time, START_MS + time_ms)
-        return found and found[1]
+        result = self.node.result(self.replica.offset_for_time, START_MS + time_ms)
+        return result and result[1]
 
     def holes(self):
         return self.report("tier/topics/", "t")["partitions"][0]["holes"]
@@ -47,7 +47,7 @@ class ReadTests(ColdCase):
         """If this failed, a consumer would get the wrong records, or more than it may."""
         self.assertEqual([self.read(3), self.read(0, max_bytes=1), self.read(4, below=5)], [[3], [0], [4]])
         self.assertEqual(self.replica.tier.newest_ms_at(2), START_MS + 50)
-        self.assertEqual([self.bucket.requests.count(("get", each)) for each in self.paths()], [1, 1, 1, 0])
+        self.assertEqual([self.bucket.requests.count(("get", path)) for path in self.paths()], [1, 1, 1, 0])
 
     def test_readers_are_woken(self):
         """If this failed, each fetch of an object would wait for its timeout, or for a download of its own."""
@@ -59,12 +59,12 @@ class ReadTests(ColdCase):
 
     def test_lookups_by_time(self):
         """If this failed, a consumer that starts at a time would skip records, or get deleted ones."""
-        self.assertEqual([self.offset_at(each) for each in (10, 11, 51, 50)], [0, 2, None, 2])
+        self.assertEqual([self.offset_at(time_ms) for time_ms in (10, 11, 51, 50)], [0, 2, None, 2])
         for start, first, newest in (3, 3, (50, 3)), (4, None, (30, 6)):
             self.trim(start)
             self.assertEqual(self.offset_at(50), first)
             self.assertEqual(self.node.result(self.replica.max_timestamp), (START_MS + newest[0], newest[1]))
-        self.assertEqual([self.offset_at(each) for each in (0, 21)], [4, 6])
+        self.assertEqual([self.offset_at(time_ms) for time_ms in (0, 21)], [4, 6])
 
     def test_the_newest_cold_timestamp_is_carried_over(self):
         """If this failed, lookups would skip the bucket after a second deletion of files."""

@@ -1,4 +1,4 @@
-"""When objects are deleted from the bucket, and when they must stay."""
+"""The conditions for deleting objects from the bucket."""
 
 from __future__ import annotations
 
@@ -47,7 +47,9 @@ class ExpiredObjectTests(UploadedCase):
         """If this failed, a backup check could take expired objects for lost ones."""
         self.bucket.requests.clear()
         self.trim(2)
-        self.assertEqual([each for each, _name in self.bucket.requests if each in ("put", "delete")], ["put", "delete"])
+        self.assertEqual(
+            [method for method, _name in self.bucket.requests if method in ("put", "delete")], ["put", "delete"]
+        )
 
     def test_the_log_start_must_be_durable(self):
         """If this failed, objects would be deleted before a log start that the next leader does not know."""
@@ -60,7 +62,7 @@ class ExpiredObjectTests(UploadedCase):
         self.assertEqual(self.stored(), ALL)
 
     def test_the_grace_period(self):
-        """If this failed, trimmed records could not be restored for the promised time, or would stay for ever."""
+        """If this failed, trimmed records could not be restored for the promised time, or would stay indefinitely."""
         self.set_grace(GRACE_MS)
         self.trim(2)
         self.node.now_ms += 5000
@@ -121,7 +123,8 @@ class LeaseTests(UploadedCase):
         self.assertEqual(self.stored_at(0), [])
 
     def test_the_lease_of_a_peer(self):
-        """If this failed, the controller would not renew the lease, or would take its predecessor for a stranger."""
+        """If this failed, the controller would not renew the lease,
+        or would mistake its predecessor for another cluster."""
         self.hellos["n2"] = {"tier": self.bucket.url, "run": "peer"}
         self.assertEqual(self.write_lease(b"peer 1").decode(), f"{self.node.broker.identity.run} {START_MS}\n")
 
@@ -150,7 +153,7 @@ class LeaseTests(UploadedCase):
 
 class DeletedTopicTests(UploadedCase):
     def test_its_folder_is_emptied_twice(self):
-        """If this failed, late uploads would stay for ever, or the objects of other topics would be deleted."""
+        """If this failed, late uploads would stay indefinitely, or the objects of other topics would be deleted."""
         self.node.create("other", remote_storage_enable="true")
         self.node.segments(0, topic="other")
         self.bucket.put(f"tiers/{self.cluster_id}/unknown/0/x", b"x")
@@ -255,7 +258,7 @@ class DeletedTopicTests(UploadedCase):
             self.assertEqual(self.stored_at(0), left)
 
     def test_a_topic_is_remembered_until_its_objects_are_gone(self):
-        """If this failed, objects that could not be deleted would stay in the bucket for ever."""
+        """If this failed, objects that could not be deleted would stay in the bucket indefinitely."""
         self.bucket.failing = {"delete": "tiers"}
         self.node.submit(DeleteTopic("t"))
         self.tick(LATE_UPLOAD_S, LATE_UPLOAD_S + 1)

@@ -1,4 +1,4 @@
-"""When objects are deleted, and by whom: the grace period and the lease, in scenes with a simulated bucket."""
+"""The grace period and the lease for deleting objects, in scenes with a simulated bucket."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class ShortProbes(TierCase):
     def restart_all(self):
         for member in self.scene.members.values():
             member.kill()
-        self.wait("the nodes run again", lambda: all(each.node for each in self.scene.members.values()))
+        self.wait("the nodes run again", lambda: all(peer.node for peer in self.scene.members.values()))
 
 
 class GracePeriod(ShortProbes):
@@ -32,16 +32,16 @@ class GracePeriod(ShortProbes):
         """The objects must stay for the grace period, and a restart near its end must not begin it again."""
         self.fill()
         self.do(set_grace(self.admin, GRACE_S))
-        names, began = self.bucket.names(), self.scene.clock.now
+        names, started_at = self.bucket.names(), self.scene.clock.now
         self.do(deletion())
         self.scene.run_for(GRACE_S - 6)
         self.restart_all()
         self.wait("an object is deleted", lambda: not set(names) <= set(self.bucket.names()))
-        self.assertTrue(GRACE_S <= self.scene.clock.now - began < GRACE_S + 12, self.scene.clock.now - began)
+        self.assertTrue(GRACE_S <= self.scene.clock.now - started_at < GRACE_S + 12, self.scene.clock.now - started_at)
         self.wait("all are deleted", is_deleted)
 
     def test_trimmed_records(self):
-        """If this failed, a mistaken trim could not be undone, or restarts would keep its objects for ever."""
+        """If this failed, a mistaken trim could not be undone, or restarts would keep its objects indefinitely."""
         self.check(lambda: self.admin.delete_records("t", 0, 10), lambda: min(self.names()).end > 10)
         self.assert_all_readable(10)
 
@@ -75,7 +75,7 @@ class Lease(ShortProbes):
             self.bucket.store(path, b"original %d" % number)
             self.scene.run_for(0.5)
             if number == 0:
-                self.wait("a node leads", lambda: all(each.node for each in self.scene.members.values()))
+                self.wait("a node leads", lambda: all(peer.node for peer in self.scene.members.values()))
                 self.bucket.store(path, b"original, again")
                 self.do(self.admin.delete_records("t", 0, 10))
         self.assertLessEqual(set(names), set(self.bucket.names()))
@@ -91,9 +91,9 @@ class Footers(TierCase):
         self.fill()
         self.scene.tier_rules = False
         name = self.bucket.names()[-1]
-        whole, self.bucket.objects[name] = self.bucket.objects[name], self.bucket.objects[name][:-1]
+        original, self.bucket.objects[name] = self.bucket.objects[name], self.bucket.objects[name][:-1]
         reports = self.do(self.leader.node.tiers.check_report())
         while reports[-1]["unread"]:
             reports += self.do(self.leader.node.tiers.check_report())
-        self.assertEqual([each["missing"] for each in (reports[0], reports[-1])], [[], ["t-0"]])
-        self.bucket.objects[name] = whole
+        self.assertEqual([report["missing"] for report in (reports[0], reports[-1])], [[], ["t-0"]])
+        self.bucket.objects[name] = original

@@ -57,7 +57,7 @@ class ClientTests(SynchronousTestCase):
                 producer.abort_transaction(60)
             else:
                 producer.commit_transaction(60)
-                committed += [(each.offset(), each.timestamp()[1], each.value()) for each in sent]
+                committed += [(message.offset(), message.timestamp()[1], message.value()) for message in sent]
         return committed
 
     def java_offset(self, kind: str) -> int:
@@ -71,14 +71,14 @@ class ClientTests(SynchronousTestCase):
         return consumer
 
     def read(self, consumer: Consumer, count: int, seconds: float = 90) -> list[tuple[int, int, bytes]]:
-        found, deadline = [], time.monotonic() + seconds
-        while len(found) < count and time.monotonic() < deadline:
-            for each in consumer.consume(100, 0.2):
-                if each.error() is None:
-                    found.append((each.offset(), each.timestamp()[1], each.value()))
+        records, deadline = [], time.monotonic() + seconds
+        while len(records) < count and time.monotonic() < deadline:
+            for record in consumer.consume(100, 0.2):
+                if record.error() is None:
+                    records.append((record.offset(), record.timestamp()[1], record.value()))
                 else:
-                    self.assertEqual(each.error().code(), KafkaError.KAFKA_STORAGE_ERROR)
-        return found
+                    self.assertEqual(record.error().code(), KafkaError.KAFKA_STORAGE_ERROR)
+        return records
 
     def test_every_client_reads_the_bucket(self) -> None:
         """A client would get other records from tiered storage than were committed,
@@ -102,8 +102,8 @@ class ClientTests(SynchronousTestCase):
         self.assertEqual(self.read(consumer, len(committed)), committed)
         self.cluster.restart(leader)
         for offset, timestamp, _value in committed[::70]:
-            (found,) = consumer.offsets_for_times([TopicPartition("t", 0, timestamp)], 60)
-            self.assertEqual(found.offset, offset)
+            (result,) = consumer.offsets_for_times([TopicPartition("t", 0, timestamp)], 60)
+            self.assertEqual(result.offset, offset)
 
         values = [value for _offset, _timestamp, value in committed]
         limits = ("--topic", "t", "--max-messages", str(len(values)), "--timeout-ms", "60000")
@@ -134,9 +134,9 @@ class ClientTests(SynchronousTestCase):
         for _ in range(10):
             self.client.publish_many("t", [(None, b"x" * 1000)] * 30)
         leader = self.cluster.leader_of("t", 0)
-        began = time.monotonic()
+        started_at = time.monotonic()
         self.assertEqual(self.cluster.stop(leader), 0)
-        self.assertLess(time.monotonic() - began, 20, "the store's timeout is 30 s")
+        self.assertLess(time.monotonic() - started_at, 20, "the store's timeout is 30 s")
         secret = self.server.environ["AWS_SECRET_ACCESS_KEY"].encode()
         files = [path for path in Path(self.cluster.directory).rglob("*") if path.is_file()]
         self.assertEqual([path for path in files if secret in path.read_bytes()], [])
@@ -160,7 +160,7 @@ class OperatorTests(SynchronousTestCase):
         """A node would start with a bucket that it cannot use, or would look for keys that nobody gave it."""
         folder = self.terminal.folder
         (folder / "half.env").write_text("AWS_ACCESS_KEY_ID=testkey\n")
-        for flags, said in (
+        for flags, message in (
             ("--tier s3://events/prod", "--tier needs keys"),
             ("--tier s3://events/prod --tier-keys-file half.env", "AWS_SECRET_ACCESS_KEY must be set"),
             ("--tier s3://events/prod --tier-keys-file missing.env", "missing.env"),
@@ -168,10 +168,10 @@ class OperatorTests(SynchronousTestCase):
             ("--tier-keys-file s3.env", "need a bucket"),
         ):
             command = f"twistd -n --pidfile= nebula --id n1 --port {self.terminal.base} {flags}".split()
-            done = subprocess.run(
+            result = subprocess.run(
                 command, cwd=folder, env=self.terminal.environ, capture_output=True, text=True, timeout=120
             )
-            self.assertEqual(done.returncode, 1)
-            self.assertIn(said, done.stdout + done.stderr)
-            self.assertNotIn("Traceback", done.stdout + done.stderr)
+            self.assertEqual(result.returncode, 1)
+            self.assertIn(message, result.stdout + result.stderr)
+            self.assertNotIn("Traceback", result.stdout + result.stderr)
             self.assertFalse((folder / "data_n1").exists())

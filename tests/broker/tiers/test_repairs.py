@@ -46,13 +46,17 @@ class RepairCase(TierCase):
         return self.admin.order(self.leader.node.view.my_id, name, json.dumps(value))
 
     def advice(self):
-        return " ".join(f"{each['text']} {each['todo']}" for m in self.members for each in m.node.health_checks.all())
+        return " ".join(
+            f"{problem['text']} {problem['todo']}"
+            for member in self.members
+            for problem in member.node.health_checks.all()
+        )
 
     def check(self):
         return " ".join(self.do(self.leader.node.tiers.check())[0])
 
     def local_starts(self):
-        return [each.log.start().offset for each in self.replicas()]
+        return [replica.log.start().offset for replica in self.replicas()]
 
 
 class TheStore(RepairCase):
@@ -162,14 +166,16 @@ class TheStore(RepairCase):
         self.assertIn(self.bucket.requests["put metadata"] - writes, (1, 2))
         self.do(self.admin.delete_records("t", 0, 7))
         self.wait("an object is deleted", lambda: at_deletion)
-        found = at_deletion[0]
-        self.assertEqual((found.topic, found.partitions, found.replicas, found.log_start), ("t", 1, 3, 7))
-        self.assertEqual((found.configs["retention.ms"], found.uploaded), ("-1", self.names()[-1].end))
+        description = at_deletion[0]
+        self.assertEqual(
+            (description.topic, description.partitions, description.replicas, description.log_start), ("t", 1, 3, 7)
+        )
+        self.assertEqual((description.configs["retention.ms"], description.uploaded), ("-1", self.names()[-1].end))
 
     def test_threads_get_only_values(self):
         """A thread that reads a replica takes the fast path's progress while the reactor uses it,
         and the node aborts."""
-        given, request = [], TierStore.request
+        values, request = [], TierStore.request
 
         def parts(value):
             if isinstance(value, partial):
@@ -182,7 +188,7 @@ class TheStore(RepairCase):
             return list(value) if isinstance(value, list | tuple | set) else []
 
         def note(value):
-            given.append(value)
+            values.append(value)
             for part in parts(value):
                 note(part)
 
@@ -195,11 +201,11 @@ class TheStore(RepairCase):
         self.assert_all_readable()
         self.do(self.admin.delete_records("t", 0, 7))
         self.check()
-        kinds = {type(each) for each in given if type(each).__module__.startswith("nebula")}
+        kinds = {type(value) for value in values if type(value).__module__.startswith("nebula")}
         self.assertEqual(
-            {each.__name__ for each in kinds} - {"Header"}, {"ObjectWriter", "ObjectName", "PartitionDescription"}
+            {kind.__name__ for kind in kinds} - {"Header"}, {"ObjectWriter", "ObjectName", "PartitionDescription"}
         )
-        self.assertFalse(any(isinstance(each, Replica | TieredPartition | memoryview) for each in given))
+        self.assertFalse(any(isinstance(value, Replica | TieredPartition | memoryview) for value in values))
 
 
 class Losses(RepairCase):
@@ -229,7 +235,7 @@ class Losses(RepairCase):
 
     def test_an_object_that_cannot_be_downloaded(self):
         """Successful listings would hide the failure from `doctor` and `tier check`,
-        or it would be reported for ever."""
+        or it would be reported indefinitely."""
         self.fill(8)
         self.bucket.forbidden.add(("get", self.bucket.names()[0]))
         self.assertIn("t-0 could not be checked", self.check())
@@ -301,7 +307,7 @@ class SwitchingOff(RepairCase):
         self.assert_all_readable()
 
     def test_nodes_without_a_bucket(self):
-        """Consumers from the beginning would wait for ever although tiered storage is switched off."""
+        """Consumers from the beginning would wait indefinitely although tiered storage is switched off."""
         self.fill(8)
         start = self.replica.local_start
         for member in self.members:

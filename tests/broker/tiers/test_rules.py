@@ -69,14 +69,14 @@ class TierCase(SynchronousTestCase):
         return self.scene.replica(self.leader.name, TOPIC)
 
     def replicas(self):
-        return [each for name in self.scene.members if (each := self.scene.replica(name, TOPIC)) is not None]
+        return [replica for name in self.scene.members if (replica := self.scene.replica(name, TOPIC)) is not None]
 
     def wait(self, what, reached):
         self.scene.wait(what, reached, every=20)
 
     def offload(self):
         """Wait until every replica has only its active segment."""
-        self.wait("the files are deleted", lambda: [len(each.log.rows()) for each in self.replicas()] == [1] * 3)
+        self.wait("the files are deleted", lambda: [len(replica.log.rows()) for replica in self.replicas()] == [1] * 3)
 
     def fill(self, count=20, **configs):
         """Produce records that make an object of each segment, and wait until they have left the disks."""
@@ -109,7 +109,7 @@ class TierCase(SynchronousTestCase):
         return [ObjectName.parse(path.rpartition("/")[2]) for path in self.bucket.names()]
 
     def problems(self, member=None):
-        return " ".join(each["text"] for each in (member or self.leader).node.health_checks.all())
+        return " ".join(problem["text"] for problem in (member or self.leader).node.health_checks.all())
 
     def metric(self, name):
         node = self.leader.node
@@ -164,7 +164,11 @@ class Reading(TierCase):
         for start in (0, 7):
             self.do(self.admin.delete_records("t", 0, start))
             for time in range(NOW_MS - 5, max(self.times) + 20, 13):
-                later = [(each, offset) for offset, each in enumerate(self.times) if each >= time and offset >= start]
+                later = [
+                    (timestamp, offset)
+                    for offset, timestamp in enumerate(self.times)
+                    if timestamp >= time and offset >= start
+                ]
                 self.assertEqual(self.do(self.replica.offset_for_time(time)), [later[0] if later else None])
 
     def test_the_largest_timestamp(self):
@@ -198,7 +202,9 @@ class Reading(TierCase):
                 await self.admin.publish("t", None, b"plain" * 50)
 
         async def values(isolation):
-            return [each.value async for each in await self.client(isolation=isolation).consume("t", until_end=True)]
+            return [
+                record.value async for record in await self.client(isolation=isolation).consume("t", until_end=True)
+            ]
 
         self.do(abort())
         self.offload()
@@ -224,7 +230,7 @@ class Reading(TierCase):
                     if job.offset == 19:
                         break
             letters = await self.admin.consume("dlq.t")
-            return seen, [each.value[:2] for each in await letters.poll(timeout=5)]
+            return seen, [record.value[:2] for record in await letters.poll(timeout=5)]
 
         self.assertEqual(self.do(work()), [(list(range(20)), [b"2 "])])
 
@@ -253,17 +259,21 @@ class Reading(TierCase):
         or download objects many times."""
         self.create(12, segment_bytes="2000")
         for _ in range(7):
-            self.do(gatherResults([self.admin.publish("t", None, bytes(230), partition=each) for each in range(12)]))
+            self.do(
+                gatherResults(
+                    [self.admin.publish("t", None, bytes(230), partition=partition) for partition in range(12)]
+                )
+            )
         self.wait("all is uploaded", lambda: len(self.names()) == 12)
         self.scene.run_for(3)
         caches = [member.node.tiers._context.cache for member in self.scene.members.values()]
-        for each in caches:
-            each._capacity = 2 * cache.MIN_SIZE
+        for chunk_cache in caches:
+            chunk_cache._capacity = 2 * cache.MIN_SIZE
         sizes = []
 
         async def read():
             records = await self.client(partition_fetch_bytes=400).consume("t", until_end=True)
-            return [sizes.append(max(each.size for each in caches)) async for _ in records]
+            return [sizes.append(max(cache.size for cache in caches)) async for _ in records]
 
         self.assertEqual(len(self.do(read())[0]), 12 * 7)
         self.assertEqual((max(sizes), self.bucket.requests["get"]), (2 * cache.MIN_SIZE, 12))
@@ -389,8 +399,8 @@ class Failures(TierCase):
         read = replica.batches_at
 
         def merged(offset, max_bytes, below):
-            found = read(offset, max_bytes, below)
-            return found._replace(chunks=[filler_batch(0, 2, replica.term)]) if offset == 1 else found
+            batches = read(offset, max_bytes, below)
+            return batches._replace(chunks=[filler_batch(0, 2, replica.term)]) if offset == 1 else batches
 
         with mock.patch.object(type(replica), "batches_at", staticmethod(merged)):
             (writer,) = self.do(replica.tier._assemble(0, 3))
@@ -432,9 +442,9 @@ class Deleting(TierCase):
         self.fill(30, retention_bytes="11000", local_retention_bytes="0")
         folder = self.bucket.names()[0].rpartition("/")[0]
         stored = [TierObject(name, self.bucket.objects[f"{folder}/{name}"]) for name in self.names()]
-        for one, other in itertools.pairwise(stored):
+        for first, other in itertools.pairwise(stored):
             writer = ObjectWriter()
-            for batches in (one.read(one.name.first + 1, 1 << 20, 99)[0], other.read(other.name.first, 1, 99)[0]):
+            for batches in (first.read(first.name.first + 1, 1 << 20, 99)[0], other.read(other.name.first, 1, 99)[0]):
                 list(writer.add(batches))
             self.bucket.store(f"{folder}/{writer.name}", writer.encode())
         self.change_leader()
@@ -480,9 +490,9 @@ class Deleting(TierCase):
         """Objects would be deleted below a log start that the next leader has never heard of."""
         self.fill()
         leader, names = self.leader, set(self.names())
-        here = leader.machine.address
+        address = leader.machine.address
         others = [member.machine.address for member in self.scene.members.values() if member is not leader]
-        self.scene.network.cuts |= {(here, other) for other in others} | {(other, here) for other in others}
+        self.scene.network.cuts |= {(address, other) for other in others} | {(other, address) for other in others}
         replica = self.replica
         replica.follow_start(10)
         replica.tier.tick()
@@ -500,7 +510,7 @@ class Deleting(TierCase):
             self.configure(remote_log_copy_disable="false", local_retention_bytes="0")
             self.scene.run_for(4)
             self.assertEqual(self.names()[0].first, 10)
-            self.assertEqual([each.log.start().offset for each in self.replicas()], [0] * 3)
+            self.assertEqual([replica.log.start().offset for replica in self.replicas()], [0] * 3)
             leader.kill()
         self.offload()
         self.assert_all_readable()
@@ -511,8 +521,8 @@ class Deleting(TierCase):
         self.fill()
         older = self.replica.log.start_record()
         self.do(self.admin.delete_records("t", 0, 10))
-        self.wait("all logs begin there", lambda: {each.log.log_start for each in self.replicas()} == {10})
-        follower = next(each for each in self.replicas() if not each.leads)
+        self.wait("all logs begin there", lambda: {replica.log.log_start for replica in self.replicas()} == {10})
+        follower = next(replica for replica in self.replicas() if not replica.leads)
         with mock.patch.object(type(follower.log), "reset", side_effect=ZeroDivisionError) as reset:
             self.assertRaises(ZeroDivisionError, follower._install, older)
         reset.assert_called_once_with(replace(older, visible=10))
@@ -527,7 +537,7 @@ class Deleting(TierCase):
         self.scene.wait("the files are deleted", lambda: self.replica.local_start > 8, 10)
 
     def test_a_deleted_topic(self):
-        """A deleted topic's objects would stay for ever, a new topic would read them,
+        """A deleted topic's objects would stay indefinitely, a new topic would read them,
         or another folder would be deleted."""
         self.enterContext(mock.patch.object(deleted_topics, "LATE_UPLOAD_S", 8.0))
         self.enterContext(mock.patch.object(service, "PROBE_S", 2.0))
@@ -563,14 +573,16 @@ class Deleting(TierCase):
         self.assert_all_readable(start)
 
     def test_switching_off_after_the_store_is_gone(self):
-        """Consumers and retention would wait for the bucket for ever,
+        """Consumers and retention would wait for the bucket indefinitely,
         and nodes without --tier would always report a problem."""
         self.fill()
         start = self.replica.local_start
         self.bucket.fault = "refuses"
         self.change_leader()
         self.configure(remote_storage_enable="false", remote_log_delete_on_disable="true")
-        self.scene.wait("the logs begin later", lambda: {each.log.log_start for each in self.replicas()} == {start}, 70)
+        self.scene.wait(
+            "the logs begin later", lambda: {replica.log.log_start for replica in self.replicas()} == {start}, 70
+        )
         self.assert_all_readable(start)
         for member in self.scene.members.values():
             member.settings = replace(member.settings, tier="", tier_keys_file="")
@@ -605,7 +617,7 @@ class Moving(TierCase):
         self.wait("all is uploaded", lambda: self.replica.local_start == self.replica.high_watermark)
 
         async def count():
-            return len([each async for each in await self.admin.consume("t", until_end=True)])
+            return len([record async for record in await self.admin.consume("t", until_end=True)])
 
         self.assertEqual(self.do(count()), [9])
         self.assertFalse(any(b"voters" in data for data in self.bucket.objects.values()))

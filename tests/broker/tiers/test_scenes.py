@@ -21,8 +21,10 @@ class Failures(TierCase):
         self.bucket.fault = "hangs"
         self.create(90)
         self.scene.run_for(33)
-        partitions = [each for member in self.scene.members.values() for each in member.node.tiers._led.values()]
-        self.assertGreater(sum(bool(each.error) for each in partitions), 75)
+        partitions = [
+            partition for member in self.scene.members.values() for partition in member.node.tiers._led.values()
+        ]
+        self.assertGreater(sum(bool(partition.error) for partition in partitions), 75)
 
 
 class Worlds(SynchronousTestCase):

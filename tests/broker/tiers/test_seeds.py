@@ -19,11 +19,11 @@ MORE_SEEDS = {"tiers": (16,)}
 class TierTests(SynchronousTestCase):
     def test_seeds_hold(self) -> None:
         """Some order of outages, lost responses, late uploads, corrupt objects and crashes would break a tier rule."""
-        seen = Counter()
+        counts = Counter()
         for number, kind in enumerate(("tiers", "transactions in tiers", "queues in tiers")):
             for seed in (*range(number, 3 * SEEDS, 3), *MORE_SEEDS.get(kind, ())):
                 world = WORLDS[kind](seed)
                 world.run()
-                seen += world.seen + world.bucket.faults + world.bucket.requests
+                counts += world.seen + world.bucket.faults + world.bucket.requests
         expected = ("local deletions", "deletions", "overlaps", "aborted transactions", "get", *FAULTS[:-1])
-        self.assertEqual([what for what in expected if not seen[what]], [])
+        self.assertEqual([feature for feature in expected if not counts[feature]], [])

@@ -31,14 +31,16 @@ class StoreTests(StoreCase):
         return self.store.request("put", lambda bucket: bucket.put("a", b""))
 
     def test_failures(self):
-        """If this failed, an outage would be reported too early or for ever, or hidden by another operation."""
+        """If this failed, an outage would be reported too early or indefinitely, or hidden by another operation."""
         self.bucket.failing = {"put": ""}
         for self.now, has_lasted in (0, False), (FAILING_S - 0.5, False), (FAILING_S, True):
             put, get = self.put(), self.store.request("get", lambda bucket: bucket.get("a"))
             self.finish()
             self.failureResultOf(put, StoreError)
             self.failureResultOf(get, ObjectMissing)
-            self.assertEqual({name: each.has_lasted for name, each in self.store.failures.items()}, {"put": has_lasted})
+            self.assertEqual(
+                {name: failure.has_lasted for name, failure in self.store.failures.items()}, {"put": has_lasted}
+            )
         self.now += FAILURE_EXPIRY_S
         self.assertEqual((self.store.failures, self.store.requests["put", "error"]), ({}, 3))
 
@@ -47,8 +49,8 @@ class StoreTests(StoreCase):
         self.bucket.failing = {"put": ""}
         requests = [self.put() for _ in range(20)]
         self.finish()
-        for each in requests:
-            self.failureResultOf(each, StoreError)
+        for request in requests:
+            self.failureResultOf(request, StoreError)
         self.assertEqual(len(self.bucket.requests), THREADS + MAX_CONSECUTIVE_FAILURES - 1)
 
     def test_a_slow_link(self):
@@ -86,7 +88,7 @@ class CacheTests(StoreCase):
         return ListedObject(name, size, 0)
 
     def get(self, *numbers):
-        entries = [self.cache.get(self, self.listed(each)) for each in numbers]
+        entries = [self.cache.get(self, self.listed(number)) for number in numbers]
         self.finish()
         return entries
 
@@ -133,7 +135,7 @@ class CacheTests(StoreCase):
         self.assertEqual((self.ended, self.cache.size), ([0], MIN_SIZE))
 
     def test_a_failed_download(self):
-        """If this failed, each failure would take memory for good."""
+        """If this failed, each failure would take memory permanently."""
         self.bucket.failing = {"get": ""}
         self.get(0, 1, 2)
         self.assertEqual((self.ended, self.cache.size), ([0, 1, 2], 0))

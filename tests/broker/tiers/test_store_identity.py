@@ -96,7 +96,7 @@ class StoreIdentityTests(TierCase):
         self.assertEqual(self.stored(), [(0, 2)])
 
     def test_a_check_reads_the_id_object(self):
-        """If this failed, a check would pass on another store, or the node would go on writing to that one."""
+        """If this failed, a check would pass on another store, or the node would keep writing to that one."""
         self.assertEqual((self.report("tier/check")["problems"], self.tiers.health.may_change()), ([], True))
         self.remove_id_object()
         self.assertIn("is not the cluster's", self.report("tier/check")["problems"][0])
@@ -115,7 +115,7 @@ class StoreIdentityTests(TierCase):
     def test_one_objection_among_several_peers(self):
         """If this failed, a store would be recorded although it lacks the records of one node."""
         self.hellos |= {name: {"tier": self.bucket.url} for name in ("n2", "n3", "n4")}
-        self.peer_response = lambda node, _call, asked: "n3 lacks records" if (node, asked[-1]) == ("n3", True) else ""
+        self.peer_response = lambda node, _call, args: "n3 lacks records" if (node, args[-1]) == ("n3", True) else ""
         self.probe()
         self.assertIsNone(self.node.cluster.state.tier_store)
         self.order("tier-adopt")  # the operator accepts that objects are lost

@@ -41,7 +41,7 @@ class UploadTests(TierCase):
             self.assertEqual((self.replica.tier.uploaded, self.metric("pending_bytes") > 0), (end - 1, True))
             self.tick(1)
         self.assertEqual((self.stored(), self.metric("pending_bytes")), ([(0, 2), (2, 3), (3, 4)], 0))
-        self.assertEqual(self.metric("stored_bytes"), sum(len(self.bucket.objects[each]) for each in self.paths()))
+        self.assertEqual(self.metric("stored_bytes"), sum(len(self.bucket.objects[path]) for path in self.paths()))
 
     def test_full_objects(self):
         """If this failed, objects would exceed their size, or lose a batch between them."""
@@ -60,8 +60,8 @@ class UploadTests(TierCase):
         finish(self.replica, 7, committed=False)
         self.upload(0)
         self.assertEqual(self.release(), 8)
-        found = self.node.result(self.replica.await_batches, 2, 1000, 8)
-        self.assertEqual([each[:2] for each in found.aborted.between(2, 8)], [(7, 2)])
+        batches = self.node.result(self.replica.await_batches, 2, 1000, 8)
+        self.assertEqual([transaction[:2] for transaction in batches.aborted.between(2, 8)], [(7, 2)])
 
     def test_paused_uploads(self):
         """If this failed, remote.log.copy.disable would be ignored."""
@@ -106,10 +106,12 @@ class UploadTests(TierCase):
         self.tick(DESCRIBE_UPLOADS_S)
         self.assertEqual(self.description().uploaded, 6)
         self.trim(3)
-        found = self.description()
-        self.assertEqual((found.topic, found.partitions, found.replicas, found.log_start), ("t", 1, 1, 3))
+        description = self.description()
         self.assertEqual(
-            found.configs, {"remote.storage.enable": "true", "retention.ms": "-1", "retention.bytes": "99999"}
+            (description.topic, description.partitions, description.replicas, description.log_start), ("t", 1, 1, 3)
+        )
+        self.assertEqual(
+            description.configs, {"remote.storage.enable": "true", "retention.ms": "-1", "retention.bytes": "99999"}
         )
 
     def test_a_local_log_that_cannot_be_read(self):
@@ -124,7 +126,7 @@ class UploadTests(TierCase):
     def test_the_leader_changes_while_an_object_is_assembled(self):
         """If this failed, a former leader would upload from a log that may have been replaced meanwhile."""
         read = self.replica.batches_at
-        self.replica.batches_at = lambda *at: self.tiers.closing(self.replica) or read(*at)
+        self.replica.batches_at = lambda *args: self.tiers.closing(self.replica) or read(*args)
         self.upload(0)
         self.assertEqual(self.stored(), [])
 
@@ -151,7 +153,7 @@ class UploadTests(TierCase):
     def test_bit_rot_is_not_uploaded(self):
         """If this failed, a corrupt batch would replace the intact copies on the other replicas."""
         read, self.replica.read_failed = self.replica.batches_at, mock.Mock()
-        self.replica.batches_at = lambda *at: read(*at)._replace(chunks=[b"".join(read(*at).chunks)[:-1] + b"?"])
+        self.replica.batches_at = lambda *args: read(*args)._replace(chunks=[b"".join(read(*args).chunks)[:-1] + b"?"])
         self.upload(0)
         self.assertEqual((self.stored(), self.replica.read_failed.called), ([], True))
 
@@ -252,7 +254,7 @@ class LocalFileTests(TierCase):
             self.restart(bucket)
             self.assertEqual(self.announce(4), (0, 0))
 
-    def test_followers_are_told_the_goal(self):
+    def test_followers_receive_the_goal(self):
         """If this failed, followers would keep their files, or delete more than is uploaded."""
         self.peer_response = mock.Mock(return_value=None)
         members = SimpleNamespace(voters=[Voter("n1", "i"), Voter("n2", "i")], learners=[Voter("n3", "i")])
@@ -301,8 +303,8 @@ class SnapshotTests(TierCase):
             self.node.segments(0, topic="_schemas")
             for self.bucket.failing in ({"put": path}, {}, {}):
                 self.tick(DESCRIBE_UPLOADS_S + 1)
-            found = RegistrySnapshot.decode(self.bucket.objects[path])
-            self.assertEqual((found.start, found.end, len(records_in([found.batches]))), (0, end, end))
+            snapshot = RegistrySnapshot.decode(self.bucket.objects[path])
+            self.assertEqual((snapshot.start, snapshot.end, len(records_in([snapshot.batches]))), (0, end, end))
         self.assertEqual(self.bucket.requests.count(("put", path)), 4)
 
     def positions(self):

@@ -17,22 +17,22 @@ def handshake(trust: Any, context: ssl.SSLContext, name: str, here: str) -> ssl.
     :raises ssl.SSLError: the client refuses the node. :raises SSL.Error: the node refuses the client.
     """
     transport = SimpleNamespace(getHost=lambda: SimpleNamespace(host=here))
-    at: Any = SimpleNamespace(transport=transport, factory=SimpleNamespace(wrappedFactory=None))
-    server = trust.serverConnectionForTLS(at)
+    connection: Any = SimpleNamespace(transport=transport, factory=SimpleNamespace(wrappedFactory=None))
+    server = trust.serverConnectionForTLS(connection)
     server.set_accept_state()
-    heard, said = ssl.MemoryBIO(), ssl.MemoryBIO()
-    client = context.wrap_bio(heard, said, server_hostname=name)
+    incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+    client = context.wrap_bio(incoming, outgoing, server_hostname=name)
     done = False
     while not done:
         with contextlib.suppress(ssl.SSLWantReadError):
             client.do_handshake()
             done = True
-        if said.pending:
-            server.bio_write(said.read())
+        if outgoing.pending:
+            server.bio_write(outgoing.read())
             with contextlib.suppress(SSL.WantReadError):
                 server.do_handshake()
             with contextlib.suppress(SSL.WantReadError):
-                heard.write(server.bio_read(1 << 16))
+                incoming.write(server.bio_read(1 << 16))
     return client
 
 
@@ -40,8 +40,8 @@ def connect(options: Any, trust: Any) -> SSL.Connection:
     """The server's side after a handshake with a Twisted client. :raises SSL.Error: one side refuses the other."""
     refusals: list[Any] = []
     factory, transport = SimpleNamespace(wrappedFactory=None), SimpleNamespace(getHost=object)
-    at = SimpleNamespace(transport=transport, factory=factory, failVerification=refusals.append)
-    client, server = options.clientConnectionForTLS(at), trust.serverConnectionForTLS(at)
+    connection = SimpleNamespace(transport=transport, factory=factory, failVerification=refusals.append)
+    client, server = options.clientConnectionForTLS(connection), trust.serverConnectionForTLS(connection)
     client.set_connect_state()
     server.set_accept_state()
     for sender, receiver in [(client, server), (server, client)] * 2:

@@ -23,22 +23,22 @@ NOW = datetime(2030, 1, 1, tzinfo=UTC)
 
 
 class AuthorityTests(SynchronousTestCase):
-    """An authority, and what it issues."""
+    """A certificate authority and the certificates that it issues."""
 
     def test_every_node_computes_the_same(self) -> None:
-        """Broken: nodes that start at once from one secret do not believe each other,
+        """If this fails, nodes that start at once from one secret do not believe each other,
         or believe those of another purpose."""
         first, second = Authority(ONE, "nodes").certificate, Authority(ONE, "nodes").certificate
         self.assertEqual(first, second)
         others = [Authority(OTHER, "nodes"), Authority(ONE, "clients")]
-        self.assertEqual(len({first, *(each.certificate for each in others)}), 3)
-        mine, _key = Authority(ONE, "nodes").issue([x509.DNSName(host_name("n1"))], NOW)
-        mine.verify_directly_issued_by(first)
+        self.assertEqual(len({first, *(identity.certificate for identity in others)}), 3)
+        certificate, _key = Authority(ONE, "nodes").issue([x509.DNSName(host_name("n1"))], NOW)
+        certificate.verify_directly_issued_by(first)
         for each in others:
-            self.assertRaises((ValueError, InvalidSignature), mine.verify_directly_issued_by, each.certificate)
+            self.assertRaises((ValueError, InvalidSignature), certificate.verify_directly_issued_by, each.certificate)
 
     def test_strict_verification(self) -> None:
-        """Broken: Python 3.13 and later refuse the certificates, which verify strictly,
+        """If this fails, Python 3.13 and later refuse the certificates, which verify strictly,
         while older versions take them."""
         authority = Authority(ONE, "nodes")
         certificate, key = authority.issue([x509.DNSName(host_name("n1"))], datetime.now(UTC))
@@ -62,14 +62,16 @@ class AuthorityTests(SynchronousTestCase):
         self.assertEqual(ends[0].version(), "TLSv1.3")
 
     def test_a_wrong_clock(self) -> None:
-        """Broken: a node whose clock is wrong by days shows a certificate that the others refuse,
+        """If this fails, a node whose clock is wrong by days shows a certificate that the others refuse,
         and never learns their time."""
         for days in (-29, 29):
-            shown = NodeTrust("n1", (ONE,), lambda days=days: NOW + timedelta(days=days)).certificate
-            self.assertTrue(shown.not_valid_before_utc < NOW < shown.not_valid_after_utc - RENEWED_AFTER, days)
+            certificate = NodeTrust("n1", (ONE,), lambda days=days: NOW + timedelta(days=days)).certificate
+            self.assertTrue(
+                certificate.not_valid_before_utc < NOW < certificate.not_valid_after_utc - RENEWED_AFTER, days
+            )
 
     def test_renewal(self) -> None:
-        """Broken: a node that runs for 90 days is refused by all others, or one whose clock was set back is."""
+        """If this fails, a node that runs for 90 days is refused by all others, or one whose clock was set back is."""
         clock = [NOW]
         trust = NodeTrust("n1", (ONE,), lambda: clock[0])
         first = trust.certificate
@@ -97,7 +99,7 @@ class SecretFileTests(SynchronousTestCase):
         return read_secrets(path)
 
     def test_lines(self) -> None:
-        """Broken: a secret cannot be replaced without a stop, because a node accepts only one."""
+        """If this fails, a secret cannot be replaced without a stop, because a node accepts only one."""
         old, new = b"0123456789abcdef" * 2, b"fedcba9876543210" * 2
         self.assertEqual(self.read(new + b"\n" + old + b"\n"), (Secret(new), Secret(old)))
         for kept in ("größe12".encode() * 6, b"\xef\xbb\xbf" + old):
@@ -108,10 +110,10 @@ class SecretFileTests(SynchronousTestCase):
             self.assertEqual(self.read(kept), (Secret(kept),))
 
     def test_refused(self) -> None:
-        """Broken: a node starts with a secret that others can read or guess,
+        """If this fails, a node starts with a secret that others can read or guess,
         or refuses one without saying what to type."""
         good = b"0123456789abcdef" * 2
-        for text, mode, said in (
+        for text, mode, message in (
             (b"", 0o600, "openssl rand"),
             (b"secret", 0o600, "secret 1"),
             (good + b"\nshort", 0o600, "secret 2"),
@@ -120,10 +122,10 @@ class SecretFileTests(SynchronousTestCase):
             ((good + b"\r\n").decode().encode("utf-16"), 0o600, "Save the file as UTF-8"),
         ):
             refused = self.assertRaises(StartRefused, self.read, text, mode)
-            self.assertIn(said, str(refused))
+            self.assertIn(message, str(refused))
             self.assertNotIn(good.decode(), str(refused))
         self.assertRaises(StartRefused, read_secrets, self.mktemp())
 
     def test_no_log_shows_it(self) -> None:
-        """Broken: a traceback or a debug line contains the secret."""
+        """If this fails, a traceback or a debug line contains the secret."""
         self.assertEqual(f"{ONE} {ONE!r} {[ONE]}", "*** *** [***]")

@@ -82,15 +82,15 @@ class CertificateChangeTests(SynchronousTestCase):
             sign(["b.example"], root, 40),
             sign(["a.example"], root, 90, begins_in_days=5),
         )
-        for number, each in enumerate((short, long, early)):
-            self.write(f"{number}.pem", each.key_as() + pem(each))
+        for number, identity in enumerate((short, long, early)):
+            self.write(f"{number}.pem", identity.key_as() + pem(identity))
         own = OwnCertificates(CertificateFiles(directory=str(self.folder)))
         self.assertEqual(
             (set(own.certificates), own.end),
             ({short.certificate, long.certificate}, short.certificate.not_valid_after_utc),
         )
         times = (datetime.now(UTC) + timedelta(days=days) for days in (0, 30, 50))
-        self.assertEqual([own.has_expired(each.timestamp() * 1000) for each in times], [False, False, True])
+        self.assertEqual([own.has_expired(instant.timestamp() * 1000) for instant in times], [False, False, True])
         self.assertEqual([own.is_for(host) for host in ("A.example", "c.example")], [True, False])
 
     def test_readable_keys_are_named(self):

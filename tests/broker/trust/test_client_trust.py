@@ -32,24 +32,24 @@ class ClientTrustTests(SynchronousTestCase):
         self.now = datetime.now(UTC)
         self.trust = ClientTrust([OLD], ["broker.example.org", "10.0.0.1"], lambda: self.now)
 
-    def connect(self, to: str, here: str = "10.0.0.7", trusted: Any = (OLD,)) -> str:
+    def connect(self, to: str, local_address: str = "10.0.0.7", trusted: Any = (OLD,)) -> str:
         """Connect as a strict client; its reason to refuse, or empty."""
         context = ssl.create_default_context(cadata=client_authorities(trusted).decode())
         context.verify_flags |= ssl.VERIFY_X509_STRICT
         try:
-            handshake(self.trust, context, to, here)
+            handshake(self.trust, context, to, local_address)
         except ssl.SSLCertVerificationError as error:
             return error.verify_message
         return ""
 
     def test_names(self) -> None:
-        """Broken: clients refuse a node under an address that it listens on, or take it for another one."""
+        """If this fails, clients refuse a node under an address that it listens on, or take it for another one."""
         for name in ("broker.example.org", "10.0.0.1", "localhost", "127.0.0.1", "10.0.0.7"):
             self.assertEqual(self.connect(name), "", name)
         self.assertIn("mismatch", self.connect("10.0.0.8"))
 
     def test_renewal(self) -> None:
-        """Broken: after 90 days clients cannot connect until the node is restarted."""
+        """If this fails, after 90 days clients cannot connect until the node is restarted."""
         self.assertEqual(self.connect("localhost"), "")
         first = self.trust._options["10.0.0.7"]
         self.now += RENEWED_AFTER + timedelta(days=1)

@@ -1,4 +1,4 @@
-"""Which peers a node believes, and how its secret is stored."""
+"""The peers that a node trusts, and the storage of its secret."""
 
 import os
 from datetime import UTC, datetime, timedelta
@@ -51,7 +51,7 @@ class PeerTests(SynchronousTestCase):
         for secrets, expected in (((ONE, OTHER), True), ((OTHER,), True), ((ONE,), False)):
             trust.use(secrets)
             self.assertEqual(trust.believes(peer, "n2"), expected)
-            self.assertEqual(trust.gossip_keys(), [each.derive("gossip") for each in secrets])
+            self.assertEqual(trust.gossip_keys(), [secret.derive("gossip") for secret in secrets])
             trust.certificate.verify_directly_issued_by(Authority(secrets[0], "nodes").certificate)
 
     def test_an_issued_certificate_signs_no_others(self):

@@ -47,10 +47,11 @@ class OwnCertificateTests(SynchronousTestCase):
         assert endpoint is not None
         return OwnCertificates(endpoint.files, lambda: self.now)
 
-    def seen(self, own: OwnCertificates, name: str = "node.example", here: str = "127.0.0.1") -> int:
-        """The serial number of what a client sees that trusts the root alone. :raises ssl.SSLError: it refuses that."""
+    def seen(self, own: OwnCertificates, name: str = "node.example", local_address: str = "127.0.0.1") -> int:
+        """Return the serial number that a client sees if it trusts only the root. :raises ssl.SSLError:
+        the client refuses it."""
         trust = ssl.create_default_context(cadata=pem(ROOT).decode())
-        certificate: Any = handshake(own, trust, name, here).getpeercert()
+        certificate: Any = handshake(own, trust, name, local_address).getpeercert()
         return int(certificate["serialNumber"], 16)
 
     def test_forms_of_authorities(self) -> None:
@@ -99,10 +100,10 @@ class OwnCertificateTests(SynchronousTestCase):
         self.write(cert_pem=pem(new, BETWEEN))
         self.now += 1
         self.assertEqual(self.seen(own), NODE.certificate.serial_number)  # the key is still that of before
-        with capturedLogs() as told:
+        with capturedLogs() as events:
             self.now += 1
             own.tick()
-        self.assertIn("matches none of the certificates", told[0]["error"])
+        self.assertIn("matches none of the certificates", events[0]["error"])
         self.write(key_pem=new.key_as())
         self.now += 1
         self.assertEqual(self.seen(own), new.certificate.serial_number)
@@ -138,10 +139,10 @@ class OwnCertificateTests(SynchronousTestCase):
             own.tick()
             self.assertEqual(own.certificates, [expected.certificate])
 
-    def test_what_is_wrong_is_named(self) -> None:
+    def test_the_error_names_the_problem(self) -> None:
         """If this failed, a node would start with files that are of no use,
         and each client would hear only that a handshake failed."""
-        for key, cert, said in (
+        for key, cert, message in (
             (NODE.key_as(password=PHRASE), FULL, "key.pem: its private key is encrypted"),
             (OTHER.key_as(), FULL, "matches none of the certificates"),
             (b"", FULL, "key.pem: it is empty"),
@@ -152,16 +153,16 @@ class OwnCertificateTests(SynchronousTestCase):
             (KEY, FULL[:200] + FULL[300:], "its certificate is corrupt"),
         ):
             self.write(key_pem=key, cert_pem=cert)
-            self.assertIn(said, str(self.assertRaises(UnusableFile, self.own)))
+            self.assertIn(message, str(self.assertRaises(UnusableFile, self.own)))
         self.write(key_pem=NODE.key_as(password=PHRASE), cert_pem=FULL, phrase=b"wrong")
         text = "ssl:7001:{0}/key.pem:{0}/cert.pem:passwordFile={0}/phrase"
         self.assertIn("passphrase does not decrypt", str(self.assertRaises(UnusableFile, self.own, text)))
 
     def test_a_certificate_that_ends(self) -> None:
-        """If this failed, nobody would hear that clients refuse the node, or soon will."""
-        for days, said in ((30, ""), (5, "expires at"), (-1, "expired at")):
+        """If this failed, nobody would learn that clients refuse the node, or soon will."""
+        for days, message in ((30, ""), (5, "expires at"), (-1, "expired at")):
             node = sign(["node.example"], BETWEEN, days)
             self.write(key_pem=node.key_as(), cert_pem=pem(node, BETWEEN))
-            with capturedLogs() as told:
+            with capturedLogs() as events:
                 self.own()
-            self.assertEqual([said in event["text"] for event in told], [True] * bool(said))
+            self.assertEqual([message in event["text"] for event in events], [True] * bool(message))

@@ -57,11 +57,11 @@ def main() -> int:
     parser.add_argument("names", nargs="*", metavar="SCENARIO", help=f"all by default: {', '.join(known)}")
     parser.add_argument("--more", nargs="+", type=bound, default=[], metavar="BOUND=N", help="raise these bounds by N")
     parser.add_argument("--show", action="store_true", help="print a history that reaches each goal")
-    given = parser.parse_args()
-    if unknown := [name for name in given.names if name not in known]:
+    options = parser.parse_args()
+    if unknown := [name for name in options.names if name not in known]:
         parser.error(f"unknown scenario: {', '.join(unknown)}; --help lists them")
-    names, more = given.names or known, dict(given.more)
-    results = [explore(SCENARIOS[name].widened(more), given.show) for name in names if name in SCENARIOS]
+    names, more = options.names or known, dict(options.more)
+    results = [explore(SCENARIOS[name].widened(more), options.show) for name in names if name in SCENARIOS]
     results += [explore_timed(TIMED_SCENARIOS[name], more.get("events", 0)) for name in names if name not in SCENARIOS]
     return int(not all(results))
 

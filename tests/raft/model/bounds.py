@@ -75,7 +75,7 @@ class Scenario:
             for peer in raft.lead.peers:
                 yield from [("probe", peer.node), ("steady", peer.node), ("transfer", peer.node)]
             for voters in self.memberships:
-                if voters.split() != [each.node for each in raft.voters]:
+                if voters.split() != [voter.node for voter in raft.voters]:
                     others = [name for name in self.names if name not in voters.split()]
                     yield "change", "voters", *voters.split(), *(["learners", *others] if others else [])
             if raft.serving and node.read is None:

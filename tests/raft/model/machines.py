@@ -75,7 +75,7 @@ class Machines:
         """Return the commands that the scenario allows in a state, with their possible effects."""
         if state not in self._commanded:
             allowed = self._scenario.commands(thaw(self.states.by_number[state]))
-            self._commanded[state] = [(words, each) for words in allowed for each in self.outcomes(state, words)]
+            self._commanded[state] = [(words, outcome) for words in allowed for outcome in self.outcomes(state, words)]
         return self._commanded[state]
 
     def outcomes(self, state: int, words: tuple) -> list[Outcome]:
@@ -98,7 +98,7 @@ class Machines:
             return [Outcome(-1, (), slows, f"{type(error).__name__}: {error}")]
         if node.raft.term > self._scenario.terms or (slows and not node.unsynced):
             return []
-        posted = tuple(self._post(each) for each in sent if each.kind not in self._scenario.ignored)
+        posted = tuple(self._post(message) for message in sent if message.kind not in self._scenario.ignored)
         return [Outcome(self._number(node), posted, slows)]
 
     def _number(self, node: Node) -> int:

@@ -161,7 +161,7 @@ class Node:
         raft.elector.allow_for_delay(-inf)
 
     def _forget_writes(self, synced: Position) -> None:
-        """The log was cut, so the syncs in progress count for nothing (`Replica.persisted`)."""
+        """Discard the syncs in progress, because the log was truncated (`Replica.persisted`)."""
         self.synced = synced
         self.unsynced = [write for write in self.unsynced if isinstance(write, Ballot)]
 
@@ -181,7 +181,7 @@ class Node:
             links,
             self.synced,
             raft.commit,
-            tuple(each.node for each in raft.voters),
+            tuple(voter.node for voter in raft.voters),
             self.lost,
             raft.quarantine is not None,
             read,
@@ -230,9 +230,9 @@ class Node:
         self.read = self.raft.lead.first_term, self.raft.confirm()
 
     def do_compact(self) -> None:
-        place = self.raft.commit
-        self.log.delete_before(self.log.record_at(place, place.offset, b""))
-        self.raft.log_starts(place)
+        position = self.raft.commit
+        self.log.delete_before(self.log.record_at(position, position.offset, b""))
+        self.raft.log_starts(position)
 
     def do_slow(self) -> None:
         self.slow = True

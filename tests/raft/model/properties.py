@@ -35,8 +35,8 @@ def check(history: History, nodes: Sequence[Facts]) -> History:
     for node in nodes:
         if node.leads:
             _check_leader_completeness(history, node)
-    for one, other in combinations(nodes, 2):
-        _check_log_matching(one, other)
+    for first, other in combinations(nodes, 2):
+        _check_log_matching(first, other)
     return history
 
 
@@ -84,8 +84,8 @@ def _check_durability(first: Facts, link: Link, nodes) -> None:
 
 
 def _reads(history, nodes):
-    began = dict(history.reads)
-    reads = {node.name: began.get(node.name, history.commit) for node in nodes if node.read}
+    commits_at_start = dict(history.reads)
+    reads = {node.name: commits_at_start.get(node.name, history.commit) for node in nodes if node.read}
     for node in nodes:
         if node.read == "confirmed" and node.commit < reads[node.name]:
             raise InvariantBroken(

@@ -113,4 +113,4 @@ STEADY = (
              goals={"a commit in term 2": _led_in(2)}),
 )
 # fmt: on
-SCENARIOS = {each.name: each for each in (*ELECTIONS, *REPLICATION, *DAMAGE, *MEMBERS, *STEADY)}
+SCENARIOS = {scenario.name: scenario for scenario in (*ELECTIONS, *REPLICATION, *DAMAGE, *MEMBERS, *STEADY)}

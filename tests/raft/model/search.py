@@ -125,8 +125,11 @@ class Search:
                     longer = path, words[0], index, words[1:], outcome.slows
                     before = (nodes, history, (), self._without(delayed, index)) if words[0] == "damage" else state
                     yield self._apply(before, index, outcome, longer), left, longer
-        for at, envelope in enumerate(delayed):
-            before, index = (nodes, history, (), delayed[:at] + delayed[at + 1 :]), machines.receiver_of[envelope]
+        for number, envelope in enumerate(delayed):
+            before, index = (
+                (nodes, history, (), delayed[:number] + delayed[number + 1 :]),
+                machines.receiver_of[envelope],
+            )
             for outcome in machines.receive(nodes[index], envelope):
                 left = budget - SLOW * outcome.slows
                 if left & GUARDS == GUARDS:
@@ -136,7 +139,7 @@ class Search:
     def _without(self, delayed: tuple[int, ...], index: int) -> tuple[int, ...]:
         """Drop the messages of a damaged node: durability rule 13 relies on connections ending with their process."""
         name, envelopes = self.scenario.names[index], self.machines.envelopes.by_number
-        return tuple(each for each in delayed if name not in (envelopes[each].sender, envelopes[each].to))
+        return tuple(number for number in delayed if name not in (envelopes[number].sender, envelopes[number].to))
 
     def _visit(self, stack: list[tuple[State, int, tuple]]) -> None:
         """Try every fate of every message, until none is in flight. This loop takes most of the time."""
@@ -178,7 +181,7 @@ class Search:
         facts_of, before = self.machines.facts_of, nodes[index]
         nodes = (*nodes[:index], node, *nodes[index + 1 :])
         if facts_of[node] != facts_of[before]:
-            key = history, *[facts_of[each] for each in nodes]
+            key = history, *[facts_of[other_node] for other_node in nodes]
             if key not in self._checked:
                 self._checked[key] = self._check(history, nodes, path)
             history = self._checked[key]

@@ -62,7 +62,7 @@ def script_of(search: Search, trace: Trace) -> str:
         lines += [*block, "----", *script.take(), ""]
     for node in trace.nodes:
         raft = script.members[node.name].up
-        voters = tuple(each.node for each in raft.voters)
+        voters = tuple(voter.node for voter in raft.voters)
         played = raft.leader_epoch, raft.lead is not None, raft.end(), raft.commit, voters
         if played != (node.term, node.leads, node.end, node.commit, node.voters):
             raise AssertionError("\n".join([f"the script ends with {played}, but the model with {node}", *lines]))

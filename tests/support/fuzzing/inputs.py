@@ -1,5 +1,4 @@
-"""Inputs: what a parser is, and how inputs are made from valid ones.
-Mutations of them get further into a parser than random bytes do."""
+"""The definition of a parser, and mutations of valid inputs, which get further into a parser than random bytes."""
 
 from __future__ import annotations
 
@@ -22,7 +21,7 @@ LONG = 60_000
 
 
 class Parser(NamedTuple):
-    """One function that reads what strangers send."""
+    """A function that reads untrusted input."""
 
     parse: Callable[[bytes], object]
     seeds: list[bytes]
@@ -41,30 +40,30 @@ class Parser(NamedTuple):
 
 
 def stretched(rng: random.Random, seeds: list[bytes]) -> bytes:
-    """One of the inputs, with a short piece repeated until it is as long as a stranger's frame may be."""
+    """Return a seed with a short piece repeated up to the maximum frame size of an unauthenticated client."""
     data = rng.choice(seeds)
-    at = rng.randrange(len(data))
-    piece = data[at : at + rng.choice((1, 2, 3, 7, 20, 60))]
-    return data[:at] + piece * (LONG // len(piece)) + data[at:]
+    position = rng.randrange(len(data))
+    piece = data[position : position + rng.choice((1, 2, 3, 7, 20, 60))]
+    return data[:position] + piece * (LONG // len(piece)) + data[position:]
 
 
 def mutated(rng: random.Random, seeds: list[bytes]) -> bytes:
     """One of the inputs, changed in a few places."""
     data = bytearray(rng.choice(seeds))
     for _ in range(rng.choice((1, 1, 2, 4, 16))):
-        at = rng.randrange(len(data) + 1)
+        position = rng.randrange(len(data) + 1)
         match rng.randrange(6):
             case 0 if data:
-                data[at % len(data)] ^= 1 << rng.randrange(8)
+                data[position % len(data)] ^= 1 << rng.randrange(8)
             case 1:
-                data[at : at + 8] = rng.choice(EXTREMES)
+                data[position : position + 8] = rng.choice(EXTREMES)
             case 2:
-                data[at:at] = rng.choice(EXTREMES)
+                data[position:position] = rng.choice(EXTREMES)
             case 3:
-                del data[at : at + rng.randrange(1, 20)]
+                del data[position : position + rng.randrange(1, 20)]
             case 4:
                 other = rng.choice(seeds)
-                data[at:] = other[rng.randrange(len(other)) :]
+                data[position:] = other[rng.randrange(len(other)) :]
             case _:
-                data[at:at] = data[rng.randrange(len(data) + 1) :][: rng.randrange(64)]
+                data[position:position] = data[rng.randrange(len(data) + 1) :][: rng.randrange(64)]
     return bytes(data)

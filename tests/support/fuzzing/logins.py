@@ -1,4 +1,4 @@
-"""Tokens of clients that log in, sealed datagrams, subscriptions of consumers, and what browsers ask."""
+"""Parsers of authentication tokens, sealed datagrams, consumers' subscriptions, and browsers' requests."""
 
 from __future__ import annotations
 
@@ -42,10 +42,10 @@ class AnyPassword:
 
 
 class OneToken:
-    """Of alice, with the same password."""
+    """One delegation token of alice, with her password."""
 
     def credential(self, token_id: str, _mechanism: str) -> Deferred[SetCredential | None]:
-        """Its id is "t"."""
+        """Return the credential of the token "t"."""
         return succeed(ALICE if token_id == "t" else None)
 
     def proved(self, _token_id: str) -> AuthenticatedUser:
@@ -59,7 +59,7 @@ class OneKey:
     key = jwt.PyJWK(json.loads(jwt.algorithms.ECAlgorithm.to_jwk(KEY.public_key())), "ES256")
 
     def get(self, key_id: str) -> jwt.PyJWK | None:
-        """It has the id "k"."""
+        """Return the key with the ID "k"."""
         return self.key if key_id == "k" else None
 
 
@@ -71,7 +71,7 @@ class Scram:
         self._exchange._server = ScramMechanism(SCRAM).make_server(self._exchange._look_up, s_nonce="s")
 
     def answer(self, token: bytes) -> bytes:
-        """What the client is told. :raises CredentialsRejected: nothing."""
+        """Return the response to the client. :raises CredentialsRejected: there is none."""
         replies: list[Reply] = []
         failures: list[Failure] = []
         maybeDeferred(self._exchange.answer, token).addCallbacks(replies.append, failures.append)
@@ -89,7 +89,7 @@ def _scram(data: bytes) -> None:
 
 
 def _dialogue(name: str, more: str = "") -> bytes:
-    """What somebody says who knows the password."""
+    """Return the messages of a client that knows the password."""
     client = ScramClient([SCRAM], name, "secret", c_nonce="c")
     first = (client.get_client_first() + more).encode()
     client.client_first_bare += more

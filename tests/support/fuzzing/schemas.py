@@ -30,18 +30,18 @@ REQUESTS = [
 def request(data: bytes) -> None:
     """A request line and a body. Whatever it writes must be readable as a record."""
     line, _, body = data.decode("utf-8", "replace").partition("\n")
-    said = None
+    parsed = None
     with suppress(ValueError, RecursionError):
-        said = json.loads(body)
-        json.dumps(said)
-    ManualRegistry(FOREIGN)(line, said)
+        parsed = json.loads(body)
+        json.dumps(parsed)
+    ManualRegistry(FOREIGN)(line, parsed)
 
 
 def stored(data: bytes) -> None:
     store, (key, _, value) = SchemaStore(), data.partition(b"\n")
     store.apply(key, value or None)
-    for each in store.everything():
-        store.text(each.subject, each.content)
+    for version in store.everything():
+        store.text(version.subject, version.content)
 
 
 def schemas(kind: str, texts: list[str]) -> Parser:
@@ -55,7 +55,7 @@ def schemas(kind: str, texts: list[str]) -> Parser:
         for pair in ((new, old), (old, new)):
             do("compare", *pair)
 
-    return Parser(parse, [each.encode() for each in texts])
+    return Parser(parse, [text.encode() for text in texts])
 
 
 def value(data: bytes) -> None:
@@ -71,9 +71,11 @@ def lines(data: bytes) -> None:
 
 SCHEMAS = {
     "registry": Parser(request, REQUESTS),
-    "_schemas": Parser(stored, [key + b"\n" + (said or b"") for key, said in FOREIGN]),
+    "_schemas": Parser(stored, [key + b"\n" + (value or b"") for key, value in FOREIGN]),
     "avro": schemas("AVRO", [json.dumps(row[1]) for row in CHANGES["AVRO"]]),
-    "json-schema": schemas("JSON", [json.dumps(each) for each in (TREE, *(row[1] for row in CHANGES["JSON"]))]),
+    "json-schema": schemas(
+        "JSON", [json.dumps(definition) for definition in (TREE, *(row[1] for row in CHANGES["JSON"]))]
+    ),
     # A long valid input holds 15,000 Protobuf messages, and each takes 10 µs.
     "values": Parser(value, [b" " * 20 + b"\0\0\0\0\1\0\x08\x01\x12\x02\x08\x02", b"\1" * 17 + b"   \0"], slow_s=1.0),
     "records-by-http": Parser(

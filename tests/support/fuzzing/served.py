@@ -1,5 +1,4 @@
-"""Whole requests to a node that serves everybody: what is well formed may still make no sense to the function
-that answers it."""
+"""Whole requests to an open node, because a well-formed request may still be invalid for its handler."""
 
 from __future__ import annotations
 
@@ -21,7 +20,7 @@ EACH = 5000
 
 @implementer(ILogObserver)
 class Surprises:
-    """What is written to the log that nobody expected."""
+    """The unexpected failures in the log."""
 
     def __init__(self) -> None:
         self._failures: list[Failure] = []

@@ -1,5 +1,4 @@
-"""Whole requests to the site beside a node: what browsers, probes and scrapers send,
-before anybody knows who they are."""
+"""Whole unauthenticated requests to a node's HTTP site, like those of browsers, probes and scrapers."""
 
 from __future__ import annotations
 
@@ -25,7 +24,7 @@ ASKED = [
 
 
 class Site:
-    """One that listens beyond this machine, and has TLS too or has not."""
+    """A site that listens beyond loopback, with or without TLS."""
 
     def __init__(self) -> None:
         self._clock = MemoryReactorClock()
@@ -35,7 +34,7 @@ class Site:
             FakeNode(),
             lambda site: self._clock.listenTCP(0, site),
             self._clock,
-            lambda call, *given: succeed(call(*given)),
+            lambda call, *args: succeed(call(*args)),
             has_tls=lambda: self._has_tls,
         )
 

@@ -1,4 +1,4 @@
-"""Frames, records and compressed bytes of clients, and what nodes tell each other."""
+"""Parsers of clients' frames, records and compressed data, and of messages between nodes."""
 
 from __future__ import annotations
 
@@ -36,8 +36,8 @@ COMPACTED = Admission.of({"cleanup.policy": "compact", "compression.type": "lz4"
 def _requests() -> Iterator[bytes]:
     rng = random.Random(1)
     for message in served():
-        way, api, version = message
-        if way == "request":
+        direction, api, version = message
+        if direction == "request":
             yield b"".join(map(bytes, wire.encode_request(api, version, 1, "c", random_body(rng, message))))[4:]
 
 
@@ -47,7 +47,8 @@ def _produced(data: bytes) -> None:
 
 
 def _records(data: bytes) -> None:
-    """The same with a checksum that fits, as whoever is up to no good has it; and what compacted topics do with it."""
+    """Parse records with a corrected checksum, which a hostile client can supply,
+    and process them as compacted topics do."""
     if len(data) < HEADER_SIZE:
         return
     batch = bytearray(data)

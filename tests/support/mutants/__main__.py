@@ -42,13 +42,13 @@ def _try(mutant: Mutant, catchers: Sequence[Catcher]) -> bool:
     print(mutant.name, flush=True)
     survives = False
     for catcher in catchers:
-        began = time.process_time()
+        started_at = time.process_time()
         try:
-            found, problem = catcher.catch(mutant.alive), f"SURVIVES {catcher}"
+            failure, problem = catcher.catch(mutant.alive), f"SURVIVES {catcher}"
         except InvalidCatch as error:
-            found, problem = "", f"INVALID: {error}"
-        survives = survives or not found
-        print(f"    {time.process_time() - began:5.1f} s  {found[:SHOWN] or problem}", flush=True)
+            failure, problem = "", f"INVALID: {error}"
+        survives = survives or not failure
+        print(f"    {time.process_time() - started_at:5.1f} s  {failure[:SHOWN] or problem}", flush=True)
     return survives
 
 

@@ -51,9 +51,9 @@ class Case(NamedTuple):
 
     def failure(self) -> str:
         """Run the case, and return how it failed; empty if it passed."""
-        found = self.function(*self.arguments)
+        result = self.function(*self.arguments)
         _GarbageCollection().run(TestResult())
-        return found
+        return result
 
 
 failure_without_mutant = cache(Case.failure)
@@ -75,14 +75,14 @@ class Catcher(ABC):
             raise InvalidCatch(f"{self} does not exist")
         for case in cases:
             with mutation():
-                found = case.failure()
-            if not found:
+                failure = case.failure()
+            if not failure:
                 continue
             if control := failure_without_mutant(case):
                 raise InvalidCatch(f"{case.name} fails without the mutant: {control}")
-            if UNKNOWN_NAME.search(found):
-                raise InvalidCatch(f"the mutant is outdated: {case.name}: {found}")
-            return f"{case.name}: {found}"
+            if UNKNOWN_NAME.search(failure):
+                raise InvalidCatch(f"the mutant is outdated: {case.name}: {failure}")
+            return f"{case.name}: {failure}"
         return ""
 
 

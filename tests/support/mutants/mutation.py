@@ -37,10 +37,10 @@ def edited(target: Any, old: str, new: str) -> Iterator[None]:
 
 def function_of(target: Any) -> FunctionType:
     """The function behind a method, a property or a decorated function."""
-    found: Any = target.fget if isinstance(target, property) else getattr(target, "__func__", target)
-    found = inspect.unwrap(found)
-    assert isinstance(found, FunctionType), target
-    return found
+    function: Any = target.fget if isinstance(target, property) else getattr(target, "__func__", target)
+    function = inspect.unwrap(function)
+    assert isinstance(function, FunctionType), target
+    return function
 
 
 def _compiled(function: FunctionType, old: str, new: str) -> CodeType:
@@ -53,12 +53,14 @@ def _compiled(function: FunctionType, old: str, new: str) -> CodeType:
     free = ", ".join(function.__code__.co_freevars)
     outer = f"def outer({free}):\n{textwrap.indent(source, '    ')}\n    return {function.__name__}\n"
     code = compile(outer, f"<mutant of {function.__qualname__}>", "exec", __future__.annotations.compiler_flag)
-    made: dict[str, Any] = {}
-    exec(code, dict(function.__globals__), made)
-    found = made["outer"](*[None] * len(function.__code__.co_freevars))
+    namespace: dict[str, Any] = {}
+    exec(code, dict(function.__globals__), namespace)
+    found = namespace["outer"](*[None] * len(function.__code__.co_freevars))
     assert isinstance(found, FunctionType)
-    wanted = {each.argval for each in dis.get_instructions(found) if each.opname == "LOAD_GLOBAL"}
-    if unknown := wanted - function.__globals__.keys() - vars(builtins).keys():
+    global_names = {
+        instruction.argval for instruction in dis.get_instructions(found) if instruction.opname == "LOAD_GLOBAL"
+    }
+    if unknown := global_names - function.__globals__.keys() - vars(builtins).keys():
         raise Stale(f"{function.__qualname__} does not know {unknown}")
     return found.__code__
 

@@ -1,4 +1,4 @@
-"""All mutants: the rule that each breaks, where, and what must notice it."""
+"""The table of all mutants, with the rule that each breaks, its location, and the tests that must catch it."""
 
 from __future__ import annotations
 

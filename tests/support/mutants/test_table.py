@@ -34,15 +34,17 @@ class TableTests(SynchronousTestCase):
 
     def test_each_catcher_exists(self) -> None:
         """If this failed, a renamed test would be missed only by the full tier."""
-        self.assertEqual([str(each) for mutant in MUTANTS for each in mutant.caught_by if not each.cases()], [])
+        self.assertEqual(
+            [str(catcher) for mutant in MUTANTS for catcher in mutant.caught_by if not catcher.cases()], []
+        )
 
-    def test_those_that_scenarios_name(self) -> None:
+    def test_the_mutants_that_scenarios_name(self) -> None:
         """If this failed, the list of scenarios would say that a rule is tested by a mutant that there is not."""
         page = ROOT / "tests" / "scenarios.md"
         rows = [line for line in page.read_text().splitlines() if "mutant" in line and line.startswith("|")]
-        named = {name for line in rows for name in re.findall(r'"([^"]+)"', line[line.index("mutant") :])}
-        self.assertGreater(len(named), 5)
-        self.assertEqual(named - {mutant.name for mutant in MUTANTS}, set())
+        names = {name for line in rows for name in re.findall(r'"([^"]+)"', line[line.index("mutant") :])}
+        self.assertGreater(len(names), 5)
+        self.assertEqual(names - {mutant.name for mutant in MUTANTS}, set())
 
     def test_a_broken_rule_is_noticed(self) -> None:
         """If this failed, tests and simulated worlds would hold whatever the product does."""
@@ -52,7 +54,7 @@ class TableTests(SynchronousTestCase):
 
 
 class CatcherTests(SynchronousTestCase):
-    """Only a case that exists, runs, and passes without the mutant catches it."""
+    """A mutant is caught only by a case that exists, runs, and passes without the mutant."""
 
     Example = None
 

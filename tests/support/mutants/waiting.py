@@ -1,4 +1,4 @@
-"""Mutants of the rules for requests that wait: what becomes of them, and whom they wait for."""
+"""Mutants of the rules for waiting requests: their outcomes, and what they wait for."""
 
 from __future__ import annotations
 

@@ -74,7 +74,7 @@ def read_costs() -> dict[BatchKey, Cost]:
 def record_costs(measured: Mapping[Batch, Cost]) -> None:
     """Update the rows of the batches that ran whole, and remove the rows of those that do not exist."""
     costs, rows = read_costs(), [("tier", "name", *Cost._fields)]
-    for batch in sorted(batches_of(declared_modules()), key=lambda each: (TIERS.index(each.tier), each.name)):
+    for batch in sorted(batches_of(declared_modules()), key=lambda built: (TIERS.index(built.tier), built.name)):
         if cost := measured.get(batch) or costs.get(batch.key):
             cost = cost._replace(wall_s=min(cost.wall_s, cost.cpu_s + cost.waiting_s))  # more is due to other load
             rows.append((*batch.key, *(f"{seconds:.1f}" for seconds in cost)))

@@ -71,7 +71,7 @@ class ResultFolder:
 
     def _result_of(self, batch: Batch) -> Path:
         """The name depends on the modules, so that a part of a folder does not count for all of it."""
-        digest = hashlib.sha256(" ".join(each.name for each in batch.modules).encode()).hexdigest()
+        digest = hashlib.sha256(" ".join(module.name for module in batch.modules).encode()).hexdigest()
         return self.log_of(batch).with_suffix(f".{digest[:8]}.json")
 
 
@@ -97,7 +97,7 @@ def run_batches(batches: Iterable[Batch], folder: ResultFolder, cores: int) -> I
     waiting, running = list(batches), dict[int, tuple[Batch, float, str]]()
     folder.forget(waiting)
     while waiting or running:
-        while batch := next_batch(waiting, [each[0] for each in running.values()], cores):
+        while batch := next_batch(waiting, [built[0] for built in running.values()], cores):
             waiting.remove(batch)
             directory = tempfile.mkdtemp(prefix="nebula-trial-")
             sys.stdout.flush()
@@ -109,8 +109,8 @@ def run_batches(batches: Iterable[Batch], folder: ResultFolder, cores: int) -> I
         _, status, usage = os.wait4(pid, 0)
         if pid not in running:
             continue
-        batch, began, directory = running.pop(pid)
-        wall_s = time.monotonic() - began
+        batch, started_at, directory = running.pop(pid)
+        wall_s = time.monotonic() - started_at
         cost = Cost(wall_s, usage.ru_utime + usage.ru_stime, max(0.0, wall_s - runnable_s))
         result = Result(*count_tests(folder.log_of(batch).read_text(errors="replace"), status), cost, checkout)
         folder.store(batch, result)

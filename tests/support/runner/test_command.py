@@ -24,9 +24,9 @@ class CommandTests(SynchronousTestCase):
 
         def run(*arguments, status):
             command = [sys.executable, "-m", "tests", *arguments]
-            done = subprocess.run(command, cwd=tree.parent, capture_output=True, text=True, timeout=300)
-            self.assertEqual(done.returncode, status, done.stdout + done.stderr)
-            return done.stdout + done.stderr
+            result = subprocess.run(command, cwd=tree.parent, capture_output=True, text=True, timeout=300)
+            self.assertEqual(result.returncode, status, result.stdout + result.stderr)
+            return result.stdout + result.stderr
 
         self.assertRegex(run(status=1), r"(?s)NEBULA_TEST_SEED=\d+.*FAILED: tests.test_second.*1 passed, 1 failed\n$")
         (tree / "test_second.py").write_text(MODULE.format("True"))

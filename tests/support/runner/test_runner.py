@@ -32,8 +32,8 @@ class DeclarationTests(SynchronousTestCase):
         """If this failed, a test would run in no tier, or without its programs."""
         parsed = module("test_a", more="NEEDS = (\n    'java',  # (for Kafka)\n)\n@tiers.in_tier('full')")
         self.assertEqual((parsed.needs, parsed.tiers), (("java",), {"gate", "full"}))
-        for more in ('NEEDS = ("git")', 'ALSO_TESTS = ["raft"]', "NEEDS = PROGRAMS", "@in_tier(SLOW)"):
-            self.assertRaises(InvalidDeclaration, module, "test_a", more=more)
+        for extra in ('NEEDS = ("git")', 'ALSO_TESTS = ["raft"]', "NEEDS = PROGRAMS", "@in_tier(SLOW)"):
+            self.assertRaises(InvalidDeclaration, module, "test_a", more=extra)
 
     def test_subjects(self):
         """If this failed, `make test P=...` would leave out tests of its subject, or run others."""
@@ -47,8 +47,10 @@ class DeclarationTests(SynchronousTestCase):
         """If this failed, a test would run in a wrong tier, or in one that its module does not announce."""
         gate, full = in_tier("gate"), in_tier("full")
         example = gate(type("Example", (SynchronousTestCase,), {"a": lambda _: None, "b": full(lambda _: None)}))
-        here = module(__name__.removeprefix("tests."), "quick")
-        self.assertEqual([here.tier_of(each) for each in (self, example("a"), example("b"))], ["quick", "gate", "full"])
+        this_module = module(__name__.removeprefix("tests."), "quick")
+        self.assertEqual(
+            [this_module.tier_of(each) for each in (self, example("a"), example("b"))], ["quick", "gate", "full"]
+        )
         self.assertEqual(module("test_subclasses", "quick").tier_of(example("b")), "quick")
 
     def test_only_modules_of_the_tier_are_imported(self):
@@ -65,8 +67,8 @@ class DeclarationTests(SynchronousTestCase):
     def test_batches_have_one_tier(self):
         """If this failed, a module's slower tests would not run, or quick ones could use outside programs."""
         modules = module("a.test_b", "quick", 'NEEDS = ("java",)\n@in_tier("full")'), module("a.test_c", "quick")
-        found = {each.key: (len(each.modules), each.needs) for each in batches_of(modules)}
-        self.assertEqual(found, {("quick", "tests.a"): (2, set()), ("full", "tests.a.test_b"): (1, {"java"})})
+        summary = {batch.key: (len(batch.modules), batch.needs) for batch in batches_of(modules)}
+        self.assertEqual(summary, {("quick", "tests.a"): (2, set()), ("full", "tests.a.test_b"): (1, {"java"})})
         self.assertEqual(batches_of(modules, ["gate"]), [])
 
     def test_an_undeclared_program_fails(self):
@@ -95,12 +97,12 @@ class ScheduleTests(SynchronousTestCase):
         """If this failed, a new network interface could abort the requests of a page under test."""
         pages, bridge = batch("pages", needs=("chromium",)), batch("bridge", needs=("ip",))
         pairs = (pages, bridge), (bridge, pages), (pages, pages), (bridge, bridge)
-        self.assertEqual([next_batch([one], [other], 2) for one, other in pairs], [None, None, pages, bridge])
+        self.assertEqual([next_batch([first], [other], 2) for first, other in pairs], [None, None, pages, bridge])
 
     def test_parts_hold_each_batch_once(self):
         """If this failed, a run in parts would omit tests, or one part would take much longer."""
         batches = [batch(name, wall_s) for name, wall_s in {"a": 1, "b": 9, "c": 4, "d": 4}.items()]
-        self.assertEqual(["".join(each.name for each in part_of(batches, k, 2)) for k in (1, 2)], ["b", "cda"])
+        self.assertEqual(["".join(batch.name for batch in part_of(batches, k, 2)) for k in (1, 2)], ["b", "cda"])
 
 
 class ResultTests(SynchronousTestCase):

@@ -1,4 +1,4 @@
-"""The benchmark beside other systems: it gives figures, and its load generator believes no wrong answer."""
+"""The benchmark against other systems produces figures, and its load generator rejects wrong responses."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ class CompareTests(SynchronousTestCase):
     """`benchmarks/compare.py` and its generator."""
 
     def generate(self, answer: Answer) -> str:
-        """What the load generator says to such answers, one request being in flight."""
+        """Return the load generator's result for such responses, with one request in flight."""
         folder = Path(self.mktemp())
         folder.mkdir()
         subprocess.run(
@@ -64,11 +64,13 @@ class CompareTests(SynchronousTestCase):
         (folder / "request").write_bytes(REQUEST)
         server = WrongAnswers(answer)
         try:
-            told = ("kafka", server.port, folder / "request", 1, 1, 0.1, 0, 1, 27)
-            done = subprocess.run([folder / "load", *map(str, told)], capture_output=True, text=True, timeout=120)
+            arguments = ("kafka", server.port, folder / "request", 1, 1, 0.1, 0, 1, 27)
+            result = subprocess.run(
+                [folder / "load", *map(str, arguments)], capture_output=True, text=True, timeout=120
+            )
         finally:
             server.close()
-        return done.stderr if done.returncode else done.stdout
+        return result.stderr if result.returncode else result.stdout
 
     def test_wrong_answers(self) -> None:
         """If this failed, a benchmark would count answers that belong to other publishes,
@@ -81,15 +83,15 @@ class CompareTests(SynchronousTestCase):
     def test_figures(self) -> None:
         """If this failed, nobody could say how fast Nebula is beside the limit of this machine."""
         options = ("--only", "nebula,limit", "--load", "50x5", "--fsync", "yes", "--rounds", "1", "--seconds", "0.5")
-        done = subprocess.run(
+        result = subprocess.run(
             [sys.executable, BENCHMARKS / "compare.py", *options],
             capture_output=True,
             text=True,
             timeout=300,
             cwd=tempfile.gettempdir(),
         )
-        self.assertEqual(done.returncode, 0, done.stderr)
-        rows = {line.split()[0]: line.split()[1:] for line in done.stdout.splitlines() if line.count(".") > 3}
-        self.assertEqual({name: len(row) for name, row in rows.items()}, {"nebula": 5, "limit": 8}, done.stdout)
+        self.assertEqual(result.returncode, 0, result.stderr)
+        rows = {line.split()[0]: line.split()[1:] for line in result.stdout.splitlines() if line.count(".") > 3}
+        self.assertEqual({name: len(row) for name, row in rows.items()}, {"nebula": 5, "limit": 8}, result.stdout)
         # By the processor's time: either program may stand still for a part of its half second.
         self.assertGreater(float(rows["limit"][7]), 1, "Nebula does less than what only does the necessary")

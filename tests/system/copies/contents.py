@@ -26,7 +26,8 @@ class TopicContents(NamedTuple):
 
     @property
     def last_values(self) -> dict[tuple[int, bytes], bytes]:
-        """By partition and key, without the deleted keys. Those of a schedule topic are its pending schedules."""
+        """Return the last values by partition and key, without deleted keys.
+        For a schedule topic they are the pending schedules."""
         last = {(partition, row[0]): row[1] for (partition, _offset), row in sorted(self.records.items())}
         return {key: value for key, value in last.items() if value is not None}
 
@@ -49,20 +50,29 @@ def copied_topics(client: NebulaClient) -> list[str]:
 def read_contents(client: NebulaClient) -> Contents:
     cluster = ClusterAccess(client)
     groups = {
-        each.name: (cluster.share_starts if each.kind == "share" else client.group_offsets)(each.name)
-        for each in cluster.all_groups()
+        group.name: (cluster.share_starts if group.kind == "share" else client.group_offsets)(group.name)
+        for group in cluster.all_groups()
     }
     contents = {}
     for topic in copied_topics(client):
         configs = client.topic_configs(topic).values()
         contents[topic] = TopicContents(
             [start for _number, (start, _end) in sorted(client.offsets(topic).items())],
-            {each.name: each.value for each in configs if each.source == SET_FOR_TOPIC and "mirror" not in each.name},
             {
-                (each.partition, each.offset): (each.key, each.value, each.headers, each.timestamp)
-                for each in client.consume(topic, until_end=True)
+                config.name: config.value
+                for config in configs
+                if config.source == SET_FOR_TOPIC and "mirror" not in config.name
             },
-            {(name, tp.partition): at for name, found in groups.items() for tp, at in found.items() if tp[0] == topic},
+            {
+                (record.partition, record.offset): (record.key, record.value, record.headers, record.timestamp)
+                for record in client.consume(topic, until_end=True)
+            },
+            {
+                (name, tp.partition): offset
+                for name, found in groups.items()
+                for tp, offset in found.items()
+                if tp[0] == topic
+            },
         )
     return contents
 
@@ -70,7 +80,7 @@ def read_contents(client: NebulaClient) -> Contents:
 def schemas_of(contents: Contents) -> dict[int, str]:
     """The text of each schema, by its ID."""
     values = map(json.loads, contents[SCHEMAS].last_values.values() if SCHEMAS in contents else ())
-    return {each["id"]: each["schema"] for each in values if "schema" in each}
+    return {value["id"]: value["schema"] for value in values if "schema" in value}
 
 
 def differences(before: Contents, copy: Contents, after: Contents | None = None) -> Iterator[Difference]:
@@ -91,11 +101,11 @@ def differences(before: Contents, copy: Contents, after: Contents | None = None)
         old, copied, new = sides = before[topic], copy[topic], after[topic]
         if len(copied.starts) not in (len(old.starts), len(new.starts)):
             yield Difference("partitions", "", f"{topic}: {len(copied.starts)} for {len(old.starts)}")
-        yield from compare("configs", "", topic, *(each.configs for each in sides))
+        yield from compare("configs", "", topic, *(side.configs for side in sides))
         if old.configs.get("cleanup.policy") == "compact":
-            yield from compare("keys", "", topic, *(each.last_values for each in sides))
+            yield from compare("keys", "", topic, *(side.last_values for side in sides))
         else:
-            yield from compare("records", "", topic, *(each.records for each in sides))
+            yield from compare("records", "", topic, *(side.records for side in sides))
         for group in (GROUP, QUEUE):
-            own = ({key: at for key, at in each.positions.items() if key[0] == group} for each in sides)
+            own = ({key: offset for key, offset in side.positions.items() if key[0] == group} for side in sides)
             yield from compare("positions", group, topic, *own)

@@ -65,16 +65,20 @@ class CopyMachine(RuleBasedStateMachine):
             getattr(self.world, name)(*arguments)
         self.require(not self.world.reused_ids, "a schema ID was given out twice", self.world.reused_ids)
 
-    def require_equal(self, what: str, ran: Ran, before: Contents, copy: Contents, after: Contents | None = None):
+    def require_equal(self, what: str, result: Ran, before: Contents, copy: Contents, after: Contents | None = None):
         """Check that a command has succeeded, and has named each difference that it has left."""
-        self.require(ran.code == 0, f"{what} failed", ran)
-        for each in differences(before, copy, after):
-            self.require(each.name and each.name in ran.out + ran.err, f"{what}: other {each.kind}", (each.detail, ran))
+        self.require(result.code == 0, f"{what} failed", result)
+        for difference in differences(before, copy, after):
+            self.require(
+                difference.name and difference.name in result.out + result.err,
+                f"{what}: other {difference.kind}",
+                (difference.detail, result),
+            )
 
     def require_queue(self, what: str, site: Site, topic: str) -> None:
         """Check that the queue can start in a copy. That makes it a share group."""
-        ran = site.run("group", "reset", QUEUE, "-t", topic, "--to", "latest", "--queue", "--yes")
-        self.require(ran.code == 0, f"{what}: the queue cannot start", ran)
+        result = site.run("group", "reset", QUEUE, "-t", topic, "--to", "latest", "--queue", "--yes")
+        self.require(result.code == 0, f"{what}: the queue cannot start", result)
 
 
 class Backups(CopyMachine):
@@ -104,25 +108,25 @@ class Backups(CopyMachine):
         """Back up the cluster. After a rollback the command may refuse, and the operator then uses a new location."""
         live, before = self.world.live, self.world.live.contents()
         with at_call(ClusterAccess, "fetch", busy_at, lambda: self.change([("update", TABLE), ("compact",)])):
-            ran = live.run("backup", "create", self.place, "--keep", str(keep))
-        if ran.code and self.is_rolled_back:
+            result = live.run("backup", "create", self.place, "--keep", str(keep))
+        if result.code and self.is_rolled_back:
             self.place, self.points, self.is_rolled_back = self.place + "x", [], False
             return self.create_backup(keep)
-        self.require(ran.code == 0, "create failed", ran)
-        moment = json.loads(nebula("backup", "list", self.place, "-o", "json").out)[-1]["moment"]
-        self.points = [*self.points, (moment, before, live.contents())][-keep:]
+        self.require(result.code == 0, "create failed", result)
+        restore_point = json.loads(nebula("backup", "list", self.place, "-o", "json").out)[-1]["moment"]
+        self.points = [*self.points, (restore_point, before, live.contents())][-keep:]
 
     def restore_point(self, number: int, killed_at: int | None = None) -> None:
-        moment, before, after = self.points[number % len(self.points)]
+        restore_point, before, after = self.points[number % len(self.points)]
         site = self.world.start(self.world.new_site())
         with suppress(Killed), at_call(ClusterAccess, "put_back", killed_at, kill):
-            ran = site.run("backup", "restore", self.place, "--at", moment)
+            result = site.run("backup", "restore", self.place, "--at", restore_point)
             killed_at = None
         if killed_at is not None:
-            ran = site.run("backup", "restore", self.place, "--at", moment)
-        what = "restore" + " after a rollback" * self.is_rolled_back + " of a busy backup" * (before != after)
-        self.require_equal(what, ran, before, site.contents(), after)
-        self.require_queue(what, site, LOG)
+            result = site.run("backup", "restore", self.place, "--at", restore_point)
+        label = "restore" + " after a rollback" * self.is_rolled_back + " of a busy backup" * (before != after)
+        self.require_equal(label, result, before, site.contents(), after)
+        self.require_queue(label, site, LOG)
         self.world.stop(site)
 
     @rule(drawn=drawn, keep=st.sampled_from([10, 1, 2]), busy_at=calls, killed_at=calls)
@@ -145,15 +149,15 @@ class Backups(CopyMachine):
         """One of the two commands has `-t`. It and the restore must name the schemas that are left out."""
         self.change(drawn)
         live, site, selection = self.world.live, self.world.start(self.world.new_site()), ["-t", TABLE]
-        before = {name: each for name, each in live.contents().items() if name in (TABLE, SCHEMAS)}
-        place = f"{site.folder}-backup"
-        ran = {
-            "create": live.run("backup", "create", place, "--strict", *selection * (selects == "create")),
-            "restore": site.run("backup", "restore", place, *selection * (selects == "restore")),
+        before = {name: topic_contents for name, topic_contents in live.contents().items() if name in (TABLE, SCHEMAS)}
+        location = f"{site.folder}-backup"
+        results = {
+            "create": live.run("backup", "create", location, "--strict", *selection * (selects == "create")),
+            "restore": site.run("backup", "restore", location, *selection * (selects == "restore")),
         }
-        self.require(not any(each.code for each in ran.values()), "a command with -t failed", ran)
+        self.require(not any(result.code for result in results.values()), "a command with -t failed", results)
         for command in dict.fromkeys([selects, "restore"]):
-            self.require_equal(f"{command} after {selects} -t", ran[command], before, site.contents())
+            self.require_equal(f"{command} after {selects} -t", results[command], before, site.contents())
         self.world.stop(site)
 
     @rule(
@@ -195,7 +199,7 @@ class Backups(CopyMachine):
         """A record is behind an open transaction, or transactions never pause. Each command must name the topic."""
         self.change(drawn)
         world, site, read = self.world, self.world.start(self.world.new_site()), CatalogState.read_positions
-        place = f"{site.folder}-backup"
+        location = f"{site.folder}-backup"
 
         def read_and_commit(*arguments) -> None:
             read(*arguments)
@@ -208,10 +212,10 @@ class Backups(CopyMachine):
             mock.patch("nebula.backup.transaction_cut.MARKERS_S", 0.2),
         ):
             world.write(TABLE)
-            created = world.live.run("backup", "create", place, "--strict")
-        for ran in (created, nebula("backup", "check", place), site.run("backup", "restore", place)):
-            self.require(re.search(rf"transaction.* in {TABLE}\b", ran.err), "an inexact copy is not named", ran)
-            self.require(ran.code == (ran is created), "another status", ran)
+            created = world.live.run("backup", "create", location, "--strict")
+        for result in (created, nebula("backup", "check", location), site.run("backup", "restore", location)):
+            self.require(re.search(rf"transaction.* in {TABLE}\b", result.err), "an inexact copy is not named", result)
+            self.require(result.code == (result is created), "another status", result)
         world.stop(site)
 
     @rule(drawn=drawn)
@@ -234,34 +238,34 @@ class Backups(CopyMachine):
         live, before = self.world.live, self.points[-1][1]
         if schedule_topic(topic) not in before:
             live.client.delete_topic(topic)
-            ran = live.run("backup", "restore", self.place, "-t", topic)
-            self.require_equal("restore -t", ran, before, live.contents())
+            result = live.run("backup", "restore", self.place, "-t", topic)
+            self.require_equal("restore -t", result, before, live.contents())
 
     @rule(drawn=drawn, between=drawn | st.permutations([("recreate", TABLE), *IN_TABLE[:4], ("configure", LOG)]))
     def migrate(self, drawn, between) -> None:
         """Restore in two passes. The second may refuse if the first has records that are gone, and the operator then
         starts again."""
         site = self.world.start(self.world.new_site())
-        for made, options in ((drawn, ["--keep-closed"]), (between, [])):
-            self.change(made)
+        for changes, options in ((drawn, ["--keep-closed"]), (between, [])):
+            self.change(changes)
             self.create_backup(100)
-            ran = site.run("backup", "restore", self.place, *options)
-        if ran.code and any(each[0] in ("recreate", "expire_tombstones") for each in between):
+            result = site.run("backup", "restore", self.place, *options)
+        if result.code and any(change[0] in ("recreate", "expire_tombstones") for change in between):
             for topic in site.client.topics():
                 site.client.delete_topic(topic)
-            ran = site.run("backup", "restore", self.place)
-        self.require_equal("second restore", ran, self.points[-1][1], site.contents())
+            result = site.run("backup", "restore", self.place)
+        self.require_equal("second restore", result, self.points[-1][1], site.contents())
         self.world.stop(site)
 
 
 def _from_starts(positions: dict[tuple[str, int], int], offsets: dict) -> dict:
     """The positions, with those before a log start moved to it, which a queue does by itself."""
-    return {(group, number): max(at, offsets[number][0]) for (group, number), at in positions.items()}
+    return {(group, number): max(offset, offsets[number][0]) for (group, number), offset in positions.items()}
 
 
-def _named_offsets(ran: Ran) -> set[tuple[int, int]]:
+def _named_offsets(result: Ran) -> set[tuple[int, int]]:
     """The partitions and offsets of the tiered topic that a restore reports as not restored."""
-    ranges = re.findall(rf"offsets (\d+) to (\d+) of {ARCHIVE}-(\d+)", ran.err)
+    ranges = re.findall(rf"offsets (\d+) to (\d+) of {ARCHIVE}-(\d+)", result.err)
     return {(int(number), offset) for first, last, number in ranges for offset in range(int(first), int(last) + 1)}
 
 
@@ -289,8 +293,8 @@ class TieredBackups(CopyMachine):
         offsets = client.offsets(ARCHIVE)
 
         def is_described(number: int) -> bool:
-            found = json.loads(objects.get(f"{folder}/{number}.json", "{}"))
-            return [found.get(key) for key in ("partitions", "log_start", "uploaded")] == [
+            document = json.loads(objects.get(f"{folder}/{number}.json", "{}"))
+            return [document.get(key) for key in ("partitions", "log_start", "uploaded")] == [
                 len(offsets),
                 *offsets[number],
             ]
@@ -300,18 +304,18 @@ class TieredBackups(CopyMachine):
             return {key[1:]: row[0] for key, row in PositionsSnapshot.decode(data).positions.items()} if data else {}
 
         self.world.live.wait("the uploads", lambda: all(map(is_described, offsets)))
-        if wanted := _from_starts(self.world.live.contents()[ARCHIVE].positions, offsets):
-            self.world.live.wait("the positions", lambda: _from_starts(uploaded_positions(), offsets) == wanted)
+        if expected := _from_starts(self.world.live.contents()[ARCHIVE].positions, offsets):
+            self.world.live.wait("the positions", lambda: _from_starts(uploaded_positions(), offsets) == expected)
 
     def create_backup(self, keep: int = 100) -> None:
-        ran = self.world.live.run("backup", "create", self.url, "--keep", str(keep))
-        self.require(ran.code == 0 or self.is_url_shared, "create failed", ran)
-        if ran.code == 0:
+        result = self.world.live.run("backup", "create", self.url, "--keep", str(keep))
+        self.require(result.code == 0 or self.is_url_shared, "create failed", result)
+        if result.code == 0:
             self.add_point(self.world.live.contents(), keep)
 
     def add_point(self, contents: Contents | None, keep: int = 100) -> None:
-        moment = json.loads(nebula("backup", "list", self.url, "-o", "json").out)[-1]["moment"]
-        self.points = dict([*self.points.items(), (moment, contents)][-keep:])
+        restore_point = json.loads(nebula("backup", "list", self.url, "-o", "json").out)[-1]["moment"]
+        self.points = dict([*self.points.items(), (restore_point, contents)][-keep:])
         self.has_backup = True
 
     @rule(drawn=drawn, keep=st.sampled_from([100, 1, 2]), is_killed=st.booleans())
@@ -359,16 +363,18 @@ class TieredBackups(CopyMachine):
             f"--cluster={live.client.cluster_id()}",
         ]
         with suppress(Killed), at_call(ClusterAccess, "put_back", killed_at, kill):
-            ran = site.run(*words)
+            result = site.run(*words)
             killed_at = None
-        ran = ran if killed_at is None else site.run(*words)
-        copy, self.undone = site.contents().get(ARCHIVE), ran
+        result = result if killed_at is None else site.run(*words)
+        copy, self.undone = site.contents().get(ARCHIVE), result
         is_incomplete = any(before.starts) or before.records != uploaded
-        self.require(ran.code == 0 or (is_incomplete and "except for offsets" in ran.err), "undo failed", ran)
-        self.require(uploaded.items() <= copy.records.items(), "deleted records are lost", (before, copy, ran))
-        named = _named_offsets(ran)
-        self.require(before.records.keys() - copy.records.keys() <= named, "a loss is not named", (ran, before, copy))
-        self.require(named.isdisjoint(copy.records), "a restored record is named as lost", (ran, copy))
+        self.require(result.code == 0 or (is_incomplete and "except for offsets" in result.err), "undo failed", result)
+        self.require(uploaded.items() <= copy.records.items(), "deleted records are lost", (before, copy, result))
+        reported = _named_offsets(result)
+        self.require(
+            before.records.keys() - copy.records.keys() <= reported, "a loss is not named", (result, before, copy)
+        )
+        self.require(reported.isdisjoint(copy.records), "a restored record is named as lost", (result, copy))
         self.world.stop(site)
         if mistake == "delete":
             self.change([("create", ARCHIVE)])
@@ -389,15 +395,21 @@ class TieredBackups(CopyMachine):
         self.apply([("write", ARCHIVE)] * writes)
         created = world.live.run("backup", "create", source, "--keep", "100")
         left_out = set(map(int, re.findall(rf"{ARCHIVE}-(\d+) from offset", created.err)))
-        wanted = {at: row for at, row in world.live.contents()[ARCHIVE].records.items() if at[0] not in left_out}
-        wanted |= {at: row for at, row in abandoned.items() if at[0] in left_out}
+        expected = {
+            location: row
+            for location, row in world.live.contents()[ARCHIVE].records.items()
+            if location[0] not in left_out
+        }
+        expected |= {location: row for location, row in abandoned.items() if location[0] in left_out}
         world.stop(world.live)
         self.url += "x"
         world.live = world.start(world.new_site(tier=self.url))
-        ran = world.live.run("backup", "restore", source)
-        copy, named = world.live.contents()[ARCHIVE], _named_offsets(ran)
-        wrong = {at for at, row in wanted.items() if copy.records.get(at) != row}
-        self.require(wrong <= named - copy.records.keys(), "other records after a rollback", (wrong, created, ran))
+        result = world.live.run("backup", "restore", source)
+        copy, reported = world.live.contents()[ARCHIVE], _named_offsets(result)
+        wrong = {location for location, row in expected.items() if copy.records.get(location) != row}
+        self.require(
+            wrong <= reported - copy.records.keys(), "other records after a rollback", (wrong, created, result)
+        )
         self.points, self.has_backup = {}, False
         world.schema_ids.clear()
         self.change([("register",)] if SCHEMAS in world.live.contents() else [])
@@ -414,24 +426,28 @@ class TieredBackups(CopyMachine):
         world.stop(world.live)
         self.url += "" if keeps_url else "x"
         world.live = world.start(world.new_site(tier=self.url))
-        ran = world.live.run("backup", "restore", source)
-        if ran.code and self.is_url_shared:
-            ran = world.live.run("backup", "restore", source, f"--cluster={cluster_id}")
+        result = world.live.run("backup", "restore", source)
+        if result.code and self.is_url_shared:
+            result = world.live.run("backup", "restore", source, f"--cluster={cluster_id}")
         copy = world.live.contents()
         # Groups are as of the backup, which the output dates. The backup may still have records that were trimmed
         # later.
         archive, starts = copy[ARCHIVE], before[ARCHIVE].starts
-        kept = {at: row for at, row in archive.records.items() if at[0] >= len(starts) or at[1] >= starts[at[0]]}
+        kept = {
+            location: row
+            for location, row in archive.records.items()
+            if location[0] >= len(starts) or location[1] >= starts[location[0]]
+        }
         if not self.has_backup and not self.is_url_shared:
             offsets = {number: (start,) for number, start in enumerate(starts)}
-            had, has = (_from_starts(each.positions, offsets) for each in (before[ARCHIVE], archive))
-            self.require(had == has, "other positions from the tier", (had, has, ran))
+            old, new = (_from_starts(contents.positions, offsets) for contents in (before[ARCHIVE], archive))
+            self.require(old == new, "other positions from the tier", (old, new, result))
         copy[ARCHIVE] = archive._replace(records=kept, positions=before[ARCHIVE].positions)
-        self.require(f"{ARCHIVE}-0 from offset" in ran.err, "an unknown end is not named", ran)
-        named = _named_offsets(ran)
-        is_trim_named = named and all(offset < starts[number] for number, offset in named)
-        what = "restore from the tier" + " of several clusters" * self.is_url_shared
-        self.require_equal(what, ran._replace(code=0) if is_trim_named else ran, before, copy)
+        self.require(f"{ARCHIVE}-0 from offset" in result.err, "an unknown end is not named", result)
+        reported = _named_offsets(result)
+        is_trim_named = reported and all(offset < starts[number] for number, offset in reported)
+        label = "restore from the tier" + " of several clusters" * self.is_url_shared
+        self.require_equal(label, result._replace(code=0) if is_trim_named else result, before, copy)
         self.points, self.is_url_shared, self.has_backup = {}, keeps_url, False
         self.change([("register",)] if SCHEMAS in before else [])
 
@@ -448,9 +464,9 @@ class TieredBackups(CopyMachine):
             self.create_backup()
         if nebula("backup", "check", self.url).code == 0:
             site = self.world.start(self.world.new_site(tier=self.url + "-drill"))
-            moment = min(moment for moment, contents in self.points.items() if contents)
-            ran = site.run("backup", "restore", self.url, "--at", moment)
-            self.require_equal("restore after a good check", ran, self.points[moment], site.contents())
+            restore_point = min(moment for moment, contents in self.points.items() if contents)
+            result = site.run("backup", "restore", self.url, "--at", restore_point)
+            self.require_equal("restore after a good check", result, self.points[restore_point], site.contents())
             self.world.stop(site)
 
 
@@ -472,26 +488,26 @@ class Migrations(CopyMachine):
 
     def change(self, drawn) -> None:
         """Make the changes whose topics exist."""
-        for each in drawn:
-            topic = each[1] if len(each) > 1 else LOG
+        for change in drawn:
+            topic = change[1] if len(change) > 1 else LOG
             if topic in copied_topics(self.world.live.client):
-                self.apply([each])
-                if each[0] in ("delete", "enable_compaction"):
+                self.apply([change])
+                if change[0] in ("delete", "enable_compaction"):
                     self.may_be_refused.add(topic)
 
     def restore(self, site: Site, *options: str) -> Ran:
         """Run a pass, and follow the advice of each refusal."""
         created = self.world.live.run("backup", "create", self.place)
         self.require(created.code == 0, "create failed", created)
-        while (ran := site.run("backup", "restore", self.place, *options, *self.advised)).code:
-            if f"Add -c {TIERED}=true" in ran.err and not self.advised:
+        while (result := site.run("backup", "restore", self.place, *options, *self.advised)).code:
+            if f"Add -c {TIERED}=true" in result.err and not self.advised:
                 self.advised = ["-c", f"{TIERED}=true"]
                 continue
-            named = self.may_be_refused.intersection(re.findall(r"[\w.]*\w", ran.err), copied_topics(site.client))
-            self.require(named and "delete the topic" in ran.err, "a pass failed", ran)
-            self.may_be_refused -= named
-            site.client.delete_topic(min(named))
-        return ran
+            reported = self.may_be_refused.intersection(re.findall(r"[\w.]*\w", result.err), copied_topics(site.client))
+            self.require(reported and "delete the topic" in result.err, "a pass failed", result)
+            self.may_be_refused -= reported
+            site.client.delete_topic(min(reported))
+        return result
 
     @rule(first=additions, later=st.lists(st.tuples(additions, removals), min_size=1, max_size=2))
     def migrate(self, first, later) -> None:
@@ -508,21 +524,21 @@ class Migrations(CopyMachine):
         first_id = site.client.describe_topic(ARCHIVE).id
         for number, (added, removed) in enumerate(later, 1):
             self.change(added + removed)
-            ran = self.restore(site, *["--keep-closed"] * (number < len(later)))
+            result = self.restore(site, *["--keep-closed"] * (number < len(later)))
         if ARCHIVE in site.client.topics() and site.client.describe_topic(ARCHIVE).id == first_id:
             is_tiered = site.client.topic_configs(ARCHIVE)[TIERED].value == "true"
-            self.require(is_tiered, "records that are only in the bucket will be deleted", ran)
+            self.require(is_tiered, "records that are only in the bucket will be deleted", result)
         before, copy = live.contents(), site.contents()
-        closed = re.search(r"stay closed to producers: (.*)\. See", ran.err)
-        named = set(closed[1].split(", ")) if closed else set()
-        self.require(named == copy.keys() - before.keys(), "other topics are named as closed", (copy.keys(), ran))
+        closed = re.search(r"stay closed to producers: (.*)\. See", result.err)
+        reported = set(closed[1].split(", ")) if closed else set()
+        self.require(reported == copy.keys() - before.keys(), "other topics are named as closed", (copy.keys(), result))
         for topic, contents in before.items():
             is_compacted = contents.configs.get("cleanup.policy") == "compact"
-            if kept := re.search(rf"^{topic} keeps .*{TIERED}=(\w+)", ran.err, re.MULTILINE):
+            if kept := re.search(rf"^{topic} keeps .*{TIERED}=(\w+)", result.err, re.MULTILINE):
                 contents.configs[TIERED] = kept[1]
             if self.advised and not is_compacted:
                 contents.configs[TIERED] = "true"
-        self.require_equal("last pass", ran, before, copy)
+        self.require_equal("last pass", result, before, copy)
         world.stop(site)
 
 
@@ -548,8 +564,8 @@ class Targets(CopyMachine):
     def prepare(self, at_source: dict[str, str], at_target: dict[str, str], **of_target: str) -> Site:
         """Back up the source, and start a target with these settings. Both have the given defaults."""
         site = self.world.start(self.world.new_site(**of_target))
-        for each, defaults in ((self.world.live, at_source), (site, at_target)):
-            ClusterAccess(each.client).set_configs(None, dict.fromkeys([*self.values, GRACE_MS]) | defaults)
+        for cluster_site, defaults in ((self.world.live, at_source), (site, at_target)):
+            ClusterAccess(cluster_site.client).set_configs(None, dict.fromkeys([*self.values, GRACE_MS]) | defaults)
         self.require(self.world.live.run("backup", "create", self.place).code == 0, "create failed", at_source)
         return site
 
@@ -557,12 +573,14 @@ class Targets(CopyMachine):
         have = site.client.topic_configs(topic)
         return {name: have[name].value for name in topic_defaults(dict.fromkeys(self.values, ""))}
 
-    def require_kept(self, kind: str, before: dict[str, str], after: dict[str, str], ran: Ran) -> None:
+    def require_kept(self, kind: str, before: dict[str, str], after: dict[str, str], result: Ran) -> None:
         """Check that the configs `after` delete no records that those `before` have kept."""
-        had, has = (set(each["cleanup.policy"].split(",")) for each in (before, after))
-        self.require(has <= had, kind, (before, after, ran))
-        for name in ("retention.ms", "retention.bytes") if "delete" in has else ():
-            self.require(after[name] == "-1" or 0 <= int(before[name]) <= int(after[name]), kind, (before, after, ran))
+        old, new = (set(configs["cleanup.policy"].split(",")) for configs in (before, after))
+        self.require(new <= old, kind, (before, after, result))
+        for name in ("retention.ms", "retention.bytes") if "delete" in new else ():
+            self.require(
+                after[name] == "-1" or 0 <= int(before[name]) <= int(after[name]), kind, (before, after, result)
+            )
 
     @rule(at_source=defaults, at_target=defaults, is_whole=st.booleans(), has_topic=st.booleans())
     def restore_with_defaults(self, at_source, at_target, is_whole, has_topic) -> None:
@@ -573,17 +591,17 @@ class Targets(CopyMachine):
         if has_topic:
             site.client.create_topic("other", 1, 1)
             other = self.in_force(site, "other")
-        ran = self.first_run = site.run(*words)
-        if has_topic and ran.code:
-            self.require("records of other" in ran.err and site.client.topics() == ["other"], "a refusal", ran)
+        result = self.first_run = site.run(*words)
+        if has_topic and result.code:
+            self.require("records of other" in result.err and site.client.topics() == ["other"], "a refusal", result)
             site.client.alter_topic_configs("other", other)
-            ran = site.run(*words)
-        self.require(ran.code == 0, "restore failed", ran)
+            result = site.run(*words)
+        self.require(result.code == 0, "restore failed", result)
         if has_topic:
-            self.require_kept("another topic loses records", other, self.in_force(site, "other"), ran)
+            self.require_kept("another topic loses records", other, self.in_force(site, "other"), result)
         before, after = self.in_force(self.world.live, LOG), self.in_force(site, LOG)
-        self.require_kept("a restored topic loses records", before, after, ran)
-        self.require(all(before[n] == v or f"{n}={v}" in ran.err for n, v in after.items()), "other configs", ran)
+        self.require_kept("a restored topic loses records", before, after, result)
+        self.require(all(before[n] == v or f"{n}={v}" in result.err for n, v in after.items()), "other configs", result)
         self.world.stop(site)
 
     @rule(
@@ -612,21 +630,21 @@ class Targets(CopyMachine):
         if is_rescue:
             world.copy_directory(world.live.folder, world.folder / "saved")
             (identity,) = (world.folder / "saved").rglob("identity.json")
-            ran = self.first_run = site.run("log", "rescue", str(identity.parent), "--yes")
+            result = self.first_run = site.run("log", "rescue", str(identity.parent), "--yes")
         else:
-            ran = self.first_run = site.run("backup", "restore", self.place)
-        self.require(ran.code == 0, "restore failed", ran)
-        self.require(not has_deleted or "" < promised <= kept_until(), "a deleted topic is removed early", ran)
+            result = self.first_run = site.run("backup", "restore", self.place)
+        self.require(result.code == 0, "restore failed", result)
+        self.require(not has_deleted or "" < promised <= kept_until(), "a deleted topic is removed early", result)
         period = ClusterAccess(site.client).defaults().get(GRACE_MS)
-        self.require((at_source in (None, period)) != ("tier grace" in ran.err), "a wrong note", (period, ran))
+        self.require((at_source in (None, period)) != ("tier grace" in result.err), "a wrong note", (period, result))
         world.stop(site)
 
     @rule(policy=st.sampled_from(policies))
     def restore_with_policy(self, policy) -> None:
         site = self.prepare({}, {})
-        ran = site.run("backup", "restore", self.place, "-c", f"cleanup.policy={policy}")
-        have = [self.in_force(site, each)["cleanup.policy"] for each in (LOG, SCHEMAS, schedule_topic(LOG))]
-        self.require((ran.code, have) == (0, [policy, "compact", "compact"]), "other policies", (have, ran))
+        result = site.run("backup", "restore", self.place, "-c", f"cleanup.policy={policy}")
+        have = [self.in_force(site, topic)["cleanup.policy"] for topic in (LOG, SCHEMAS, schedule_topic(LOG))]
+        self.require((result.code, have) == (0, [policy, "compact", "compact"]), "other policies", (have, result))
         self.world.stop(site)
 
     @rule()
@@ -637,8 +655,8 @@ class Targets(CopyMachine):
             site.run("backup", "restore", self.place)
         self.world.live.run("group", "delete", GROUP, "--yes")
         self.world.live.run("backup", "create", self.place)
-        ran = site.run("backup", "restore", self.place)
-        self.require(ran.code == 0 and f"group {GROUP}" in ran.err, "a deleted group is not named", ran)
+        result = site.run("backup", "restore", self.place)
+        self.require(result.code == 0 and f"group {GROUP}" in result.err, "a deleted group is not named", result)
         self.world.stop(site)
 
 

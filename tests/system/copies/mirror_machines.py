@@ -56,7 +56,7 @@ class MirrorMachine(CopyMachine):
                 if is_left_out(topic):
                     refused.append(topic)
                 elif topic not in refused and not is_left_out(target_of(topic)):
-                    ends = cluster.offsets(TopicPartition(topic, each) for each in source.client.offsets(topic))
+                    ends = cluster.offsets(TopicPartition(topic, offset) for offset in source.client.offsets(topic))
                     if any((rows.get(tp) or {}).get("end") != end for tp, (_start, end) in ends.items()):
                         return False
                     if any(rows[tp]["state"] != "copying" for tp in ends):
@@ -92,7 +92,7 @@ class Switches(MirrorMachine):
         sources = world.folder / "sources.toml"
         sites = [world.new_site(sources_file=str(sources)) for _ in range(2)]
         sources.touch(0o600)
-        sources.write_text("".join(f'[{each.folder.name}]\nbrokers = "{each.bootstrap}"\n' for each in sites))
+        sources.write_text("".join(f'[{site.folder.name}]\nbrokers = "{site.bootstrap}"\n' for site in sites))
         world.live, self.standby = map(world.start, sites)
         self.apply([("create", LOG), ("create", TABLE)])
 
@@ -115,33 +115,39 @@ class Switches(MirrorMachine):
         self.apply(drawn)
         if lock_s is not None:
             world.live.client.alter_group_configs(QUEUE, {"share.record.lock.duration.ms": lock_s * 1000})
-        had, at_source = standby.contents(), world.live.contents()
+        standby_contents, at_source = standby.contents(), world.live.contents()
         standby.mirror("create", name, "--readopt")
         refused = self.wait_for_mirror()
-        if LOG in had:
+        if LOG in standby_contents:
             left = standby.contents()[LOG].records | at_source[LOG].records
-            self.require(had[LOG].records.items() <= left.items() or LOG in refused, "a mirror deleted records", left)
+            self.require(
+                standby_contents[LOG].records.items() <= left.items() or LOG in refused,
+                "a mirror deleted records",
+                left,
+            )
         self.copy_again(refused)
         self.apply(during)
         self.wait_for_mirror()
         verified = self.verify(name)
         if verified.code:
             self.require("[losses]" in verified.out, "verify failed", verified)
-            self.copy_again([topic for topic in had if f"{topic}-" in verified.out])
+            self.copy_again([topic for topic in standby_contents if f"{topic}-" in verified.out])
             verified = self.verify(name)
         before = world.live.contents()
         self.require_equal("verify --records", verified, before, standby.contents())
-        ran = self.promote(name, way)
-        self.require_equal(f"promote ({way})", ran, before, standby.contents())
+        result = self.promote(name, way)
+        self.require_equal(f"promote ({way})", result, before, standby.contents())
         if "now" in way and SCHEMAS in before:  # the source gives out an ID that is not copied
             world.register()
-        configs = [each.client.group_configs(QUEUE) for each in (world.live, standby)]
+        configs = [cluster_site.client.group_configs(QUEUE) for cluster_site in (world.live, standby)]
         is_named = f"differ at the source: {QUEUE}" in verified.out
-        self.require(configs[0] == configs[1] or (is_named and LOG in had), "other group configs", configs)
+        self.require(configs[0] == configs[1] or (is_named and LOG in standby_contents), "other group configs", configs)
         if way == "fenced":
             with suppress(ClientError), world.live.broker.client(timeout=0.3, delivery_timeout=0.3) as late:
                 late.publish(LOG, "k", "late", partition=0)
-            self.require(world.live.contents()[LOG].records == before[LOG].records, "a fenced source was written", ran)
+            self.require(
+                world.live.contents()[LOG].records == before[LOG].records, "a fenced source was written", result
+            )
         world.live, self.standby = standby, world.live
 
     def promote(self, name: str, way: str) -> Ran:
@@ -212,43 +218,45 @@ class Failovers(MirrorMachine):
 
         with ExitStack() as stack, at_call(requests, "statuses", 2, stop_consumer):
             stack.enter_context(self.consumer_at_source())
-            ran = site.run(*command, "--wait", "30")
+            result = site.run(*command, "--wait", "30")
         is_fenced = source.client.topic_configs(LOG)[FENCED].value == "true"
-        self.require((ran.code, is_fenced) == (0, True), "a promotion has no fence", ran)
+        self.require((result.code, is_fenced) == (0, True), "a promotion has no fence", result)
         with self.consumer_at_source():
-            ran = other.run(*command, "--wait", "0")
+            result = other.run(*command, "--wait", "0")
         is_fenced = source.client.topic_configs(LOG)[FENCED].value == "true"
-        self.require((ran.code, is_fenced) == (1, True), "the fence of another cluster is removed", ran)
+        self.require((result.code, is_fenced) == (1, True), "the fence of another cluster is removed", result)
         with suppress(ClientError), source.broker.client(timeout=0.5, delivery_timeout=0.5) as late:
             late.publish(LOG, "k", "late", at=timedelta(days=1))
-            self.require(False, "a fenced source accepts a schedule", ran)
+            self.require(False, "a fenced source accepts a schedule", result)
         for topic in copied_topics(source.client):
             source.client.alter_topic_configs(topic, {FENCED: None})
-        for each in (site, other):
-            self.world.stop(each)
+        for cluster_site in (site, other):
+            self.world.stop(cluster_site)
 
     @rule(drawn=drawn, way=st.sampled_from(["restore", "restore topics", "delete", "promote"]))
     def lose_the_source(self, drawn, way) -> None:
         world, site = self.world, self.follow(drawn)
-        source, before, place = world.live, world.live.contents(), f"{site.folder}-backup"
-        self.require(not site.run("backup", "create", place, "--strict").code, "create failed", way)
+        source, before, location = world.live, world.live.contents(), f"{site.folder}-backup"
+        self.require(not site.run("backup", "create", location, "--strict").code, "create failed", way)
         source_topics = copied_topics(source.client)
         world.stop(site)
         world.register()  # this ID is not copied
         world.stop(source)
         site = world.start(world.new_site() if "restore" in way else site)
         words = {
-            "restore": ["backup", "restore", place],
-            "restore topics": ["backup", "restore", place, *(f"--topic={name}" for name in source_topics)],
+            "restore": ["backup", "restore", location],
+            "restore topics": ["backup", "restore", location, *(f"--topic={name}" for name in source_topics)],
             "delete": ["mirror", "delete", self.name, "--yes"],
             "promote": ["mirror", "promote", self.name, "--now"],
         }[way]
-        ran = site.run(*words)
-        self.require_equal(way, ran, before, site.contents())
-        self.require(way != "promote" or re.search("any (other )?topic may not", ran.err), "a lag passes for 0", ran)
+        result = site.run(*words)
+        self.require_equal(way, result, before, site.contents())
+        self.require(
+            way != "promote" or re.search("any (other )?topic may not", result.err), "a lag passes for 0", result
+        )
         number = register(site, "string")
         self.require(number not in world.schema_ids, f"{way}: a schema ID was given out twice", number)
-        self.require("restore" not in way or "part of a transaction" in ran.err, "a mirror passes for whole", ran)
+        self.require("restore" not in way or "part of a transaction" in result.err, "a mirror passes for whole", result)
         world.stop(site)
         world.start(source)
 
@@ -256,15 +264,15 @@ class Failovers(MirrorMachine):
     def restore_with_own_registry(self, drawn) -> None:
         """The mirror selects the registry, and leaves it alone, because the standby has other schemas."""
         self.apply(drawn)
-        world, place = self.world, f"{self.world.new_site().folder}-backup"
+        world, location = self.world, f"{self.world.new_site().folder}-backup"
         site, copy = (world.start(world.new_site(sources_file=str(self.sources))) for _ in range(2))
         register(site, "int")
         site.mirror("create", self.name)
-        site.run("backup", "create", place)
-        later, ran = register(site, "long"), copy.run("backup", "restore", place)
-        self.require(register(copy, "string") > later, "a schema ID was given out twice", ran)
-        for each in (site, copy):
-            world.stop(each)
+        site.run("backup", "create", location)
+        later, result = register(site, "long"), copy.run("backup", "restore", location)
+        self.require(register(copy, "string") > later, "a schema ID was given out twice", result)
+        for cluster_site in (site, copy):
+            world.stop(cluster_site)
 
     @rule(drawn=drawn)
     def promote_without_a_topic(self, drawn) -> None:
@@ -275,9 +283,9 @@ class Failovers(MirrorMachine):
         site.client.publish(LOG, "own", "record")
         site.mirror("create", self.name)
         self.wait_for_mirror()
-        ran = site.run("mirror", "promote", self.name, "--accept", f"topics:{LOG}", "--wait", "30")
+        result = site.run("mirror", "promote", self.name, "--accept", f"topics:{LOG}", "--wait", "30")
         has_schedules = schedule_topic(LOG) in site.client.topics(internal=True)
-        self.require((ran.code, has_schedules) == (0, False), "schedules are copied without their topic", ran)
+        self.require((result.code, has_schedules) == (0, False), "schedules are copied without their topic", result)
         self.world.stop(site)
 
     @rule(drawn=drawn, is_narrowed=st.booleans())
@@ -291,9 +299,11 @@ class Failovers(MirrorMachine):
         if is_narrowed:
             site.mirror("create", name, "--topics", TABLE)
         self.apply([("schedule",)])
-        ran = site.run("mirror", "promote", name, "--wait", "30")
-        selected = {topic: each for topic, each in world.live.contents().items() if topic != "dlq.letters"}
-        self.require_equal("promote", ran, selected, site.contents())
+        result = site.run("mirror", "promote", name, "--wait", "30")
+        selected = {
+            topic: topic_contents for topic, topic_contents in world.live.contents().items() if topic != "dlq.letters"
+        }
+        self.require_equal("promote", result, selected, site.contents())
         world.stop(site)
 
     @rule(drawn=drawn, pattern=st.sampled_from(["other", ""]))
@@ -302,10 +312,10 @@ class Failovers(MirrorMachine):
         site = self.follow([*drawn, ("write", LOG), ("commit", LOG), ("finish_jobs", LOG)])
         site.mirror("create", self.name, "--groups", pattern)
         self.apply([("write", LOG), ("commit", LOG), ("finish_jobs", LOG)])
-        ran = site.run("mirror", "promote", self.name, "--wait", "30")
-        if "no group is copied" not in ran.err:
-            self.require_equal("promote", ran, self.world.live.contents(), site.contents())
-        self.require(ran.code == 0, "promote failed", ran)
+        result = site.run("mirror", "promote", self.name, "--wait", "30")
+        if "no group is copied" not in result.err:
+            self.require_equal("promote", result, self.world.live.contents(), site.contents())
+        self.require(result.code == 0, "promote failed", result)
         self.world.stop(site)
 
     @rule(drawn=drawn, change=st.sampled_from(LASTING_CHANGES))
@@ -322,13 +332,15 @@ class Failovers(MirrorMachine):
         refused = self.wait_for_mirror()
         self.require(not refused, "compaction stops a mirror", site.status(self.name))
         site.wait("a round", lambda: site.contents()[TABLE].configs == world.live.contents()[TABLE].configs)
-        ran = site.run("mirror", "promote", self.name, "--wait", "2")
-        self.require(ran.code and re.search(rf"{TABLE}-0.*\[losses]", ran.err), "lost tombstones are not named", ran)
-        site.run("backup", "create", place := f"{site.folder}-backup")
+        result = site.run("mirror", "promote", self.name, "--wait", "2")
+        self.require(
+            result.code and re.search(rf"{TABLE}-0.*\[losses]", result.err), "lost tombstones are not named", result
+        )
+        site.run("backup", "create", location := f"{site.folder}-backup")
         world.stop(site)
         self.standby = world.start(world.new_site(sources_file=str(self.sources)))
-        ran = self.standby.run("backup", "restore", place)
-        self.require(f"deleted keys remain: {TABLE}-0" in ran.err, "a restore forgets a known loss", ran)
+        result = self.standby.run("backup", "restore", location)
+        self.require(f"deleted keys remain: {TABLE}-0" in result.err, "a restore forgets a known loss", result)
         if change != "disabled":
             self.require(self.wait_for_mirror() == [TABLE], "deleted keys are adopted", self.standby.status(self.name))
         world.stop(self.standby)
@@ -336,7 +348,7 @@ class Failovers(MirrorMachine):
 
     @rule(drawn=drawn, compacts=st.sampled_from(["source", "standby", "neither"]), is_restarted=st.booleans())
     def stop_compacting(self, drawn, compacts, is_restarted) -> None:
-        """Only one cluster has compacted when compaction is switched off. A promotion waits only if they differ."""
+        """Switch compaction off after only one cluster has compacted. A promotion waits only if the clusters differ."""
         world = self.world
         world.live.client.create_topic(TABLE, 1, 1, {**CONFIGS[TABLE], "min.compaction.lag.ms": "3600000"})
         world.live.client.publish_many(TABLE, [("twice", "1"), ("twice", "2")])
@@ -353,8 +365,10 @@ class Failovers(MirrorMachine):
             world.start(site)
         self.require(not self.wait_for_mirror(), "compaction stops a mirror", site.status(self.name))
         is_equal = site.contents()[TABLE].records == world.live.contents()[TABLE].records
-        ran = site.run("mirror", "promote", self.name, "--wait", "30" if is_equal else "2")
-        self.require((ran.code == 0) == is_equal and (is_equal or "[losses]" in ran.err), "a wrong result", ran)
+        result = site.run("mirror", "promote", self.name, "--wait", "30" if is_equal else "2")
+        self.require(
+            (result.code == 0) == is_equal and (is_equal or "[losses]" in result.err), "a wrong result", result
+        )
         world.stop(site)
         self.apply([("delete", TABLE)])
 
@@ -380,9 +394,9 @@ class Failovers(MirrorMachine):
             state = bool(self.wait_for_mirror()), bool(site.status(self.name)["lost_tombstones"])
         expected = history == "other record" and not is_slow, history == "missing record" or is_slow
         self.require(state == expected, "a wrong state", site.status(self.name))
-        ran = site.run("mirror", "promote", self.name, "--wait", "30" if history == "same" else "2")
-        is_named = ran.code and f"{TABLE}-0" in ran.err
-        self.require(ran.code == 0 if history == "same" else is_named, "two histories are joined", ran)
+        result = site.run("mirror", "promote", self.name, "--wait", "30" if history == "same" else "2")
+        is_named = result.code and f"{TABLE}-0" in result.err
+        self.require(result.code == 0 if history == "same" else is_named, "two histories are joined", result)
         world.stop(site)
         self.apply([("delete", TABLE)])
 
@@ -392,13 +406,13 @@ class Failovers(MirrorMachine):
         world = self.world
         self.apply([("create", TABLE)])
         site = self.follow(drawn)
-        place = f"{site.folder}-backup"
+        location = f"{site.folder}-backup"
         with mock.patch.object(PartitionCopy, "prepare", lambda *_: False):
             world.stop(site)
             world.start(site)
             self.apply([("delete_keys", TABLE), ("compact",)])
             world.advance(hours=20)
-            site.run("backup", "create", place)
+            site.run("backup", "create", location)
         self.wait_for_mirror()
         world.advance(hours=6)
         for _ in range(2):
@@ -406,12 +420,12 @@ class Failovers(MirrorMachine):
             self.wait_for_mirror()
             site.compact()
         before, copy = {TABLE: site.contents()[TABLE]}, world.start(world.new_site())
-        site.run("backup", "create", place)
-        ran = copy.run("backup", "restore", place, "-t", TABLE)
+        site.run("backup", "create", location)
+        result = copy.run("backup", "restore", location, "-t", TABLE)
         found = list(differences(before, copy.contents()))
-        self.require(not found, "a restore has deleted keys", (found, ran))
-        for each in (site, copy):
-            world.stop(each)
+        self.require(not found, "a restore has deleted keys", (found, result))
+        for cluster_site in (site, copy):
+            world.stop(cluster_site)
         self.apply([("delete", TABLE)])
 
     @rule(drawn=drawn)
@@ -420,10 +434,10 @@ class Failovers(MirrorMachine):
         world, default = self.world, "log.cleaner.max.compaction.lag.ms"
         self.apply([*drawn, ("schedule",)])
         ClusterAccess(world.live.client).set_configs(None, {default: "120000"})
-        before, place = world.live.contents(), f"{world.new_site().folder}-backup"
-        world.live.run("backup", "create", place)
+        before, location = world.live.contents(), f"{world.new_site().folder}-backup"
+        world.live.run("backup", "create", location)
         site = world.start(world.new_site())
-        self.require_equal("restore", site.run("backup", "restore", place), before, site.contents())
+        self.require_equal("restore", site.run("backup", "restore", location), before, site.contents())
         world.stop(site)
         site = self.follow([])
         site.mirror("promote", self.name, "--wait", "30", "--fence")
@@ -491,12 +505,12 @@ class Failovers(MirrorMachine):
         """The standby has topics that the source lacks, as after a switch back, and a restored one that differs."""
         self.apply([*drawn, ("write", LOG), ("schedule",)])
         world, first = self.world, self.follow([])
-        first.run("backup", "create", place := f"{first.folder}-backup")
+        first.run("backup", "create", location := f"{first.folder}-backup")
         world.stop(first)
         world.live.client.delete_records(LOG, 0, world.live.client.offsets(LOG)[0][1])
         self.standby = site = world.start(world.new_site(sources_file=str(self.sources)))
         site.client.create_topic("gone", 1, configs={FENCED: "true"})
-        site.run("backup", "restore", place)
+        site.run("backup", "restore", location)
         world.live.client.create_topic("empty", 1)
         site.client.create_topic("empty", 1)
         site.client.publish("empty", None, "deleted at the source", at=timedelta(days=300))
@@ -525,15 +539,15 @@ class Failovers(MirrorMachine):
             if number == signal.SIGKILL:
                 for order in ("fence", "promote"):
                     requests.send_order(site.client, order, name=name)
-                ran = site.run(*command, "--wait", "0")
+                result = site.run(*command, "--wait", "0")
             else:
                 earlier = signal.signal(number, lambda *_: self.require(False, "a signal is not handled", number))
                 try:
                     with at_call(requests, "statuses", 2, lambda: signal.raise_signal(number)):
-                        ran = site.run(*command)
+                        result = site.run(*command)
                 finally:
                     signal.signal(number, earlier)
         verified, fence = self.verify(name), source.client.topic_configs(LOG)[FENCED].value
-        outcome = bool(ran.code), verified.code, site.status(name)["state"], fence
-        self.require(outcome == (True, 0, "active", "false"), "an abandoned promotion goes on", (outcome, ran))
+        outcome = bool(result.code), verified.code, site.status(name)["state"], fence
+        self.require(outcome == (True, 0, "active", "false"), "an abandoned promotion goes on", (outcome, result))
         self.world.stop(site)

@@ -35,7 +35,7 @@ class QueueCopies(CopyMachine):
 
     def postpone(self) -> set[str]:
         """Publish three jobs, of which a worker finishes one. Return the others, which wait for an hour."""
-        jobs, seen, stop = [str(self.count + each) for each in range(3)], set(), threading.Event()
+        jobs, seen, stop = [str(self.count + index) for index in range(3)], set(), threading.Event()
         self.count += len(jobs)
 
         def handle(job) -> None:
@@ -45,7 +45,7 @@ class QueueCopies(CopyMachine):
             if job.text() != jobs[0]:
                 raise Retry(3600, count=False)
 
-        self.world.live.client.publish_many(LOG, [(None, each) for each in jobs])
+        self.world.live.client.publish_many(LOG, [(None, job) for job in jobs])
         self.world.live.client.run_jobs(handle, LOG, group=QUEUE, stop=stop, timeout=30)
         return set(jobs[1:])
 
@@ -53,8 +53,8 @@ class QueueCopies(CopyMachine):
     def move(self, way, before) -> None:
         world, live, waiting = self.world, self.world.live, self.postpone()
         if before == "reset":
-            ran = live.run("group", "reset", QUEUE, "--to", "latest", "--yes")
-            self.require("discards 2 jobs" in ran.err, "a reset does not name the retries", ran)
+            result = live.run("group", "reset", QUEUE, "--to", "latest", "--yes")
+            self.require("discards 2 jobs" in result.err, "a reset does not name the retries", result)
             waiting = self.postpone()
         elif before == "due":
             self.advance(live)
@@ -65,10 +65,10 @@ class QueueCopies(CopyMachine):
         if self.hours:
             site.broker.advance(hours=self.hours)
         if "backup" in way:
-            place = f"{site.folder}-backup"
-            created = live.run("backup", "create", place, "--strict", *["-t", LOG] * ("-t" in way))
-            ran = site.run("backup", "restore", place)
-            self.require(not (created.code or ran.code), f"{way} failed", (created, ran))
+            location = f"{site.folder}-backup"
+            created = live.run("backup", "create", location, "--strict", *["-t", LOG] * ("-t" in way))
+            result = site.run("backup", "restore", location)
+            self.require(not (created.code or result.code), f"{way} failed", (created, result))
         else:
             may_repeat = {str(self.count)}
             waiting |= self.promote(site, way)

@@ -55,8 +55,8 @@ def _rows(contents: Contents, topic: str) -> dict[int, tuple]:
     return {offset: row for (partition, offset), row in sorted(records.items()) if partition == 0}
 
 
-def _is_subsequence(part: list, whole: list) -> bool:
-    rest = iter(whole)
+def _is_subsequence(part: list, sequence: list) -> bool:
+    rest = iter(sequence)
     return all(each in rest for each in part)
 
 
@@ -117,20 +117,20 @@ class Rescues(CopyMachine):
 
     def run_command(self, *options: str) -> Ran:
         """Run the command. Whatever its status, it may only continue the sequence of the source's records."""
-        site, ran = self.world.live, Ran(1, "", "killed")
+        site, result = self.world.live, Ran(1, "", "killed")
         before = site.contents()
         with suppress(Killed):
-            ran = site.run("log", "rescue", self.directory, *options)
+            result = site.run("log", "rescue", self.directory, *options)
         after = site.contents()
-        self.require(schemas_of(before).items() <= schemas_of(after).items(), "a schema has changed", ran)
+        self.require(schemas_of(before).items() <= schemas_of(after).items(), "a schema has changed", result)
         for topic, published in self.published.items():
             old, wanted = _rows(before, topic), list(_rows(self.source, topic).values())
-            if not any(row in wanted for row in old.values()) and (MAY_REPEAT in ran.err or ran.err == "killed"):
+            if not any(row in wanted for row in old.values()) and (MAY_REPEAT in result.err or result.err == "killed"):
                 published.clear()
             published += [row for offset, row in _rows(after, topic).items() if offset not in old]
             keys = [row[0] for row in published]
-            self.require(_is_subsequence(published, wanted), "repeated or changed records", (topic, keys, ran))
-        return ran
+            self.require(_is_subsequence(published, wanted), "repeated or changed records", (topic, keys, result))
+        return result
 
     @rule(drawn=st.none() | drawn, override=st.sampled_from(OVERRIDES), has_undecided=st.booleans())
     def rescue(self, drawn=None, override=(), has_undecided=False) -> None:
@@ -139,33 +139,41 @@ class Rescues(CopyMachine):
             self.apply(drawn)
             self.may_refuse = True
         before = site.contents()
-        ran = self.run_command("--yes", *override, *["--undecided"] * has_undecided)
+        result = self.run_command("--yes", *override, *["--undecided"] * has_undecided)
         copy = site.contents()
         for topic in before.keys() & copy.keys():
             for name, value in before[topic].configs.items():
-                is_named = f"{name} from {value}" in ran.err or f"{topic}: an earlier rescue was interrupted" in ran.err
-                self.require(is_named or copy[topic].configs.get(name) == value, "a config has changed", (name, ran))
+                is_named = (
+                    f"{name} from {value}" in result.err or f"{topic}: an earlier rescue was interrupted" in result.err
+                )
+                self.require(is_named or copy[topic].configs.get(name) == value, "a config has changed", (name, result))
         if SCHEMAS in copy and "cleanup.policy=delete" in override:
-            is_named = "cleanup.policy=compact" in ran.err
-            self.require(is_named or "compact" in copy[SCHEMAS].configs.values(), "schemas can expire", ran)
-        if ran.code:
-            self.require(override or (self.may_refuse and re.search(r"except for .*-0", ran.err)), "rescue failed", ran)
+            is_named = "cleanup.policy=compact" in result.err
+            self.require(is_named or "compact" in copy[SCHEMAS].configs.values(), "schemas can expire", result)
+        if result.code:
+            self.require(
+                override or (self.may_refuse and re.search(r"except for .*-0", result.err)), "rescue failed", result
+            )
             return
         self.is_rescued = True
-        schemas = [list(_rows(each, SCHEMAS).values()) for each in (self.source, before)]
+        schemas = [list(_rows(contents, SCHEMAS).values()) for contents in (self.source, before)]
         if self.has_reused_id and not _is_subsequence(schemas[0], schemas[1]):
-            self.require(MAY_SHARE in ran.err, "an ID names two schemas", ran)
-        self.require(schemas_of(self.source).items() <= schemas_of(copy).items(), "other schemas", ran)
+            self.require(MAY_SHARE in result.err, "an ID names two schemas", result)
+        self.require(schemas_of(self.source).items() <= schemas_of(copy).items(), "other schemas", result)
         for topic, published in self.published.items():
             counts = len(copy[topic].starts), len(self.source[topic].starts)
-            self.require(counts[0] == counts[1] or f"{topic} has {counts[0]} part" in ran.err, "other partitions", ran)
+            self.require(
+                counts[0] == counts[1] or f"{topic} has {counts[0]} part" in result.err, "other partitions", result
+            )
             left_out = self.undecided if topic == LOG and not has_undecided else None
-            wanted = [row for offset, row in _rows(self.source, topic).items() if offset != left_out]
-            self.require(_is_subsequence(wanted, published), "records are missing", (topic, ran))
+            expected = [row for offset, row in _rows(self.source, topic).items() if offset != left_out]
+            self.require(_is_subsequence(expected, published), "records are missing", (topic, result))
             for name, value in (LIMITS | self.source[topic].configs).items():
-                is_named = f"{name}={value}" in ran.err or any(each.startswith(name) for each in override)
+                is_named = f"{name}={value}" in result.err or any(each.startswith(name) for each in override)
                 self.require(
-                    is_named or (LIMITS | copy[topic].configs).get(name) == value, "other configs", (topic, name, ran)
+                    is_named or (LIMITS | copy[topic].configs).get(name) == value,
+                    "other configs",
+                    (topic, name, result),
                 )
 
     @rule(is_deleted=st.booleans())
@@ -203,20 +211,20 @@ class Rescues(CopyMachine):
                 self.world.transaction(LOG, is_aborted=True),
                 mock.patch("nebula.backup.rescue.TRANSACTION_WAIT_S", 0.2),
             ):
-                ran = [site.run("log", "rescue", self.directory, "--yes") for _ in range(2)]
+                results = [site.run("log", "rescue", self.directory, "--yes") for _ in range(2)]
             copy = site.contents()
             self.published[LOG] += [row for offset, row in _rows(copy, LOG).items() if offset >= end]
             self.published[TABLE] = self.published[TABLE] or list(_rows(copy, TABLE).values())
-            wanted = list(_rows(self.source, LOG).values())
-            self.require(_is_subsequence(self.published[LOG], wanted), "repeated records", ran)
+            expected = list(_rows(self.source, LOG).values())
+            self.require(_is_subsequence(self.published[LOG], expected), "repeated records", results)
 
     @rule()
     def rescue_twice_at_once(self) -> None:
         """A second run publishes between the first one's comparison and its first record, which must not succeed."""
         site, command = self.world.live, ("log", "rescue", self.directory, "--yes", "-t", LOG, "--to", "twice")
         with at_call(Rescue, "_publish", 0, lambda: site.run(*command)):
-            ran = site.run(*command)
-        self.require(ran.code == 1 and "are repeated" in ran.err, "repeated records are not named", ran)
+            result = site.run(*command)
+        self.require(result.code == 1 and "are repeated" in result.err, "repeated records are not named", result)
         site.client.delete_topic("twice")
 
     @rule()
@@ -266,21 +274,26 @@ class OlderCopies(CopyMachine):
             new.broker.advance(days=40)
         source = old.contents()
         world.stop(old)
-        ran = new.run("log", "rescue", str(next(old.folder.rglob("identity.json")).parent), "--yes")
+        result = new.run("log", "rescue", str(next(old.folder.rglob("identity.json")).parent), "--yes")
         copy = new.contents()
         world.stop(new)
         deliveries = [row for row in _rows(copy, LOG).values() if DELIVERY_ID in dict(row[2])]
-        self.require(len(deliveries) <= 1, "a scheduled record is repeated", ran)
-        has_deleted = ("delete_subjects",) in in_copy and "registry differs" in ran.err
-        if ran.code:
-            self.require(has_deleted or "-0 (it has some of them" in ran.err, "rescue failed", ran)
+        self.require(len(deliveries) <= 1, "a scheduled record is repeated", result)
+        has_deleted = ("delete_subjects",) in in_copy and "registry differs" in result.err
+        if result.code:
+            self.require(has_deleted or "-0 (it has some of them" in result.err, "rescue failed", result)
             return
-        self.require(list(_rows(source, LOG).values()) == list(_rows(copy, LOG).values()), "other records", ran)
-        self.require(has_deleted or schemas_of(source).items() <= schemas_of(copy).items(), "other schemas", ran)
+        self.require(list(_rows(source, LOG).values()) == list(_rows(copy, LOG).values()), "other records", result)
+        self.require(has_deleted or schemas_of(source).items() <= schemas_of(copy).items(), "other schemas", result)
         for topic in (TABLE, schedule_topic(LOG)):
             wrong = [
                 key for (_number, key), _value in source[topic].last_values.items() ^ copy[topic].last_values.items()
             ]
-            self.require(not wrong or any(repr(key.decode()) in ran.err for key in wrong), "other keys", (wrong, ran))
-        unread = [sum(at >= each[LOG].positions[GROUP, 0] for at in _rows(each, LOG)) for each in (source, copy)]
-        self.require(unread[0] == unread[1] or GROUP in ran.err, "another position", ran)
+            self.require(
+                not wrong or any(repr(key.decode()) in result.err for key in wrong), "other keys", (wrong, result)
+            )
+        unread = [
+            sum(offset >= contents[LOG].positions[GROUP, 0] for offset in _rows(contents, LOG))
+            for contents in (source, copy)
+        ]
+        self.require(unread[0] == unread[1] or GROUP in result.err, "another position", result)

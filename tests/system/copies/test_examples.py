@@ -77,8 +77,10 @@ class BackupTests(MachineCase):
             self.live.run("backup", "create", self.place)
         self.world.copy_directory(self.world.folder / "saved", self.live.folder)
         self.world.write(LOG)
-        ran = self.live.run("backup", "create", self.place)
-        self.assertEqual((ran.code, "except log-0 from offset 0 on (the cluster has lost" in ran.err), (1, True), ran)
+        result = self.live.run("backup", "create", self.place)
+        self.assertEqual(
+            (result.code, "except log-0 from offset 0 on (the cluster has lost" in result.err), (1, True), result
+        )
 
     def test_a_migration_refuses_stale_keys(self) -> None:
         """If this failed, the second pass of a migration would keep keys whose tombstones have expired."""
@@ -87,8 +89,8 @@ class BackupTests(MachineCase):
         site.run("backup", "restore", self.place, "--keep-closed")
         self.machine.apply([("delete_keys", TABLE), ("expire_tombstones",)])
         self.machine.create_backup()
-        ran = site.run("backup", "restore", self.place)
-        self.assertEqual((ran.code, "table-0 has a record at offset 1 that" in ran.err), (1, True), ran)
+        result = site.run("backup", "restore", self.place)
+        self.assertEqual((result.code, "table-0 has a record at offset 1 that" in result.err), (1, True), result)
 
     def test_a_migration_removes_configs(self) -> None:
         """If this failed, a config that the source has removed between the passes would still delete records in the
@@ -98,9 +100,9 @@ class BackupTests(MachineCase):
         site.run("backup", "restore", self.place, "--keep-closed", "-c", "segment.ms=5000")
         self.machine.apply([("configure", LOG)])
         self.machine.create_backup()
-        ran = site.run("backup", "restore", self.place)
+        result = site.run("backup", "restore", self.place)
         self.assertEqual(site.contents()[LOG].configs, {"retention.ms": "-1", "segment.ms": "5000"})
-        self.assertEqual((ran.code, "log keeps segment.ms=5000, which this backup" in ran.err), (0, True), ran)
+        self.assertEqual((result.code, "log keeps segment.ms=5000, which this backup" in result.err), (0, True), result)
 
     def test_a_migration_names_deleted_topics(self) -> None:
         """If this failed, a topic that the source has deleted between the passes would stay closed unnoticed."""
@@ -109,8 +111,8 @@ class BackupTests(MachineCase):
         site.run("backup", "restore", self.place, "--keep-closed")
         self.live.client.delete_topic(TABLE)
         self.machine.create_backup()
-        ran = site.run("backup", "restore", self.place)
-        self.assertEqual((ran.code, "stay closed to producers: table." in ran.err), (0, True), ran)
+        result = site.run("backup", "restore", self.place)
+        self.assertEqual((result.code, "stay closed to producers: table." in result.err), (0, True), result)
 
     def test_positions_with_a_topic(self) -> None:
         """If this failed, a deleted topic would return without its groups, or a copy of it would not mention them."""
@@ -120,8 +122,8 @@ class BackupTests(MachineCase):
         self.live.client.delete_topic(LOG)
         self.assertEqual(self.live.run("backup", "restore", self.place, "-t", LOG).code, 0)
         self.assertEqual(self.live.contents(), before)
-        ran = self.live.run("backup", "restore", self.place, "-t", f"{LOG}=copy")
-        self.assertIn("the positions of group billing, share group mailers", ran.err)
+        result = self.live.run("backup", "restore", self.place, "-t", f"{LOG}=copy")
+        self.assertIn("the positions of group billing, share group mailers", result.err)
         self.assertEqual(self.live.contents()["copy"].positions, {})
 
     def test_one_backup_is_restored_twice(self) -> None:
@@ -136,7 +138,7 @@ class BackupTests(MachineCase):
                 site.run("backup", "restore", self.place)
             self.assertEqual(site.run("backup", "restore", self.place).code, 0)
         self.machine.apply([("register",)])
-        self.assertEqual([each > MIN_SKIPPED for each in self.world.schema_ids], [False, False, True, True])
+        self.assertEqual([schema_id > MIN_SKIPPED for schema_id in self.world.schema_ids], [False, False, True, True])
 
     def test_a_queue_that_has_not_started(self) -> None:
         """If this failed, a restore or a rescue would turn it into a consumer group, which refuses its workers."""
@@ -144,7 +146,7 @@ class BackupTests(MachineCase):
         restored, rescued = self.new_site(), self.new_site()
         self.assertEqual(restored.run("backup", "restore", self.place).code, 0)
         self.world.stop(self.live)
-        (folder,) = {each.parent for each in self.live.folder.rglob("identity.json")}
+        (folder,) = {path.parent for path in self.live.folder.rglob("identity.json")}
         self.assertEqual(rescued.run("log", "rescue", str(folder), "--yes").code, 0)
         for site in (restored, rescued):
             site.client.publish(LOG, "k", "job")
@@ -158,9 +160,11 @@ class BackupTests(MachineCase):
         ClusterAccess(self.live.client).set_configs(None, {"log.retention.ms": "86400000"})
         ClusterAccess(site.client).set_configs(None, {"log.retention.bytes": "1"})
         self.world.stop(self.live)
-        (folder,) = {each.parent for each in self.live.folder.rglob("identity.json")}
-        ran = site.run("log", "rescue", str(folder), "--yes")
-        self.assertEqual((ran.code, "delete records of other" in ran.err, site.client.topics()), (1, True, ["other"]))
+        (folder,) = {path.parent for path in self.live.folder.rglob("identity.json")}
+        result = site.run("log", "rescue", str(folder), "--yes")
+        self.assertEqual(
+            (result.code, "delete records of other" in result.err, site.client.topics()), (1, True, ["other"])
+        )
         site.client.alter_topic_configs("other", {"retention.ms": "-1"})
         self.assertEqual(site.run("log", "rescue", str(folder), "--yes").code, 0)
         self.assertEqual(site.client.topic_configs(LOG)["retention.bytes"].value, "-1")
@@ -170,16 +174,16 @@ class BackupTests(MachineCase):
         path = self.world.folder / "kept.tar"
         self.assertEqual(self.live.run("backup", "create", str(path), "--strict").code, 0)
         path.write_bytes(path.read_bytes().rstrip(b"\0")[:-10])
-        ran = self.live.run("backup", "create", str(path), "--strict")
-        self.assertEqual((ran.code, f"no warning: {path} is truncated" in ran.err), (1, True), ran)
+        result = self.live.run("backup", "create", str(path), "--strict")
+        self.assertEqual((result.code, f"no warning: {path} is truncated" in result.err), (1, True), result)
         self.assertEqual(self.live.run("backup", "create", str(path), "--strict").code, 0)
 
     def test_a_dry_run_with_a_mistake(self) -> None:
         """If this failed, a dry run would pass a command that then fails."""
         self.machine.create_backup()
         for options, word in ((["-t", "log=a b"], "'a b'"), (["-t", "log=new", "-c", "nope=1"], "nope")):
-            ran = self.live.run("backup", "restore", self.place, "--dry-run", *options)
-            self.assertEqual((ran.code, word in ran.err, ran.out), (1, True, ""), ran)
+            result = self.live.run("backup", "restore", self.place, "--dry-run", *options)
+            self.assertEqual((result.code, word in result.err, result.out), (1, True, ""), result)
 
     def test_a_dry_run_and_expiring_records(self) -> None:
         """If this failed, a dry run would change the cluster, or retention would delete restored records without a
@@ -188,12 +192,14 @@ class BackupTests(MachineCase):
         self.live.client.publish("old", "k", "v", timestamp_ms=1_700_000_000_000)
         self.machine.create_backup()
         site = self.new_site()
-        ran = site.run("backup", "restore", self.place, "--dry-run")
-        self.assertRegex(ran.out, f"would restore 9 offsets of the cluster {self.live.client.cluster_id()} as of .*old")
-        self.assertEqual((ran.code, site.client.topics()), (0, []))
+        result = site.run("backup", "restore", self.place, "--dry-run")
+        self.assertRegex(
+            result.out, f"would restore 9 offsets of the cluster {self.live.client.cluster_id()} as of .*old"
+        )
+        self.assertEqual((result.code, site.client.topics()), (0, []))
         self.assertIn("will soon delete the oldest records of old,", site.run("backup", "restore", self.place).err)
-        ran = site.run("backup", "restore", self.place, "-t", "old=kept", "-c", "retention.ms=-1")
-        self.assertNotIn("soon delete", ran.err)
+        result = site.run("backup", "restore", self.place, "-t", "old=kept", "-c", "retention.ms=-1")
+        self.assertNotIn("soon delete", result.err)
 
     def test_keep_counts_each_selection(self) -> None:
         """If this failed, backups of one topic would evict the only full one, or `create` would remove folders of
@@ -202,7 +208,7 @@ class BackupTests(MachineCase):
         for options in ((), ("-t", LOG), ("-t", LOG), ("-t", LOG)):
             self.live.run("backup", "create", self.place, "--keep", "2", *options)
         listed = json.loads(nebula("backup", "list", self.place, "-o", "json").out)
-        self.assertEqual(([each["topics"] for each in listed], os.path.isdir(other)), ([2, 1, 1], True))
+        self.assertEqual(([backup["topics"] for backup in listed], os.path.isdir(other)), ([2, 1, 1], True))
         self.assertEqual(nebula("backup", "check", self.place, "--strict").code, 0)
 
     def test_strict(self) -> None:
@@ -211,13 +217,13 @@ class BackupTests(MachineCase):
         self.assertEqual(self.live.run("backup", "create", tar, "--strict").code, 0)
         with mock.patch.object(ClusterAccess, "hides_topics", return_value=True):
             self.assertEqual(
-                [self.live.run("backup", "create", tar, *each).code for each in ((), ["--strict"])], [0, 1]
+                [self.live.run("backup", "create", tar, *flags).code for flags in ((), ["--strict"])], [0, 1]
             )
         os.truncate(tar, len(Path(tar).read_bytes().rstrip(b"\0")) - 10)
         with mock.patch.object(ClusterAccess, "available_offsets", return_value={}):
             self.assertEqual(self.live.run("backup", "create", self.place).code, 1)
         for place in (tar, self.place):
-            self.assertEqual([nebula("backup", "check", place, *each).code for each in ((), ["--strict"])], [0, 1])
+            self.assertEqual([nebula("backup", "check", place, *flags).code for flags in ((), ["--strict"])], [0, 1])
 
     def test_the_addresses_of_two_clusters(self) -> None:
         """If this failed, a restore would fail over to another cluster in the middle of a step, and change that one."""
@@ -225,7 +231,7 @@ class BackupTests(MachineCase):
         sites = [self.new_site(), self.new_site()]
 
         def lose_the_target() -> None:
-            self.world.stop(target := next(each for each in sites if each.client.topics()))
+            self.world.stop(target := next(site for site in sites if site.client.topics()))
             sites.remove(target)
             sites[0].client.create_topic(LOG, 1, 1)
 
@@ -233,8 +239,8 @@ class BackupTests(MachineCase):
             at_call(ClusterAccess, "commit", 0, lose_the_target),
             mock.patch.object(backup, "connect", partial(backup.connect, timeout=3)),
         ):
-            ran = nebula("backup", "restore", self.place, "-b", ",".join(each.bootstrap for each in sites))
-        self.assertEqual((bool(ran.code), sites[0].client.groups()), (True, []), ran)
+            result = nebula("backup", "restore", self.place, "-b", ",".join(site.bootstrap for site in sites))
+        self.assertEqual((bool(result.code), sites[0].client.groups()), (True, []), result)
 
     def test_the_age_of_the_last_backup(self) -> None:
         """If this failed, nobody would notice that backups have stopped, or a partial one would hide that."""
@@ -261,15 +267,15 @@ class BackupTests(MachineCase):
             self.live.client.create_topic(name, count, 1, configs | {ORDINARY: "true"})
             self.live.client.publish(name, "k", "v")
         self.machine.create_backup()
-        place = BackupDirectory(self.place)
-        catalog = making.choose_catalog(place, None)
+        location = BackupDirectory(self.place)
+        catalog = making.choose_catalog(location, None)
         for is_from_0_3 in (False, True):
             for name in names if is_from_0_3 else ():
                 del catalog.topics[name].configs[ORDINARY]
                 catalog.topics[name].sealed_from.clear()
-            place.write(f"catalogs/{catalog.made}.json", catalog.encode())
-            ran = (site := self.new_site()).run("backup", "restore", self.place)
-            self.assertEqual((ran.code, site.client.topics()), (0, self.live.client.topics()), ran)
+            location.write(f"catalogs/{catalog.made}.json", catalog.encode())
+            result = (site := self.new_site()).run("backup", "restore", self.place)
+            self.assertEqual((result.code, site.client.topics()), (0, self.live.client.topics()), result)
             self.assertEqual(site.contents(), self.live.contents())
 
     def test_control_characters(self) -> None:
@@ -287,9 +293,9 @@ class BackupTests(MachineCase):
         with mock.patch.object(ClusterAccess, "all_groups", side_effect=TimedOut("no response")):
             self.assertEqual(site.run("backup", "restore", self.place).code, 3)  # the groups may have members
         with mock.patch.object(ClusterAccess, "all_groups", side_effect=[[], [], TimedOut("no response")]):
-            ran = site.run("backup", "restore", self.place)
-        self.assertEqual((ran.code, ran.err.count("not verified")), (0, 1), ran)
-        self.assertIn("not verified: whether this cluster has groups", ran.err)
+            result = site.run("backup", "restore", self.place)
+        self.assertEqual((result.code, result.err.count("not verified")), (0, 1), result)
+        self.assertIn("not verified: whether this cluster has groups", result.err)
 
     def test_acls_refuse_the_groups(self) -> None:
         """If this failed, the topics would open without their offsets, and the restore could not be rerun."""
@@ -304,9 +310,9 @@ class BackupTests(MachineCase):
         with mock.patch.dict(os.environ, NEBULA_USER="bob", NEBULA_PASSWORD_FILE=str(password)):
             self.assertIn("the topics stay closed", nebula("backup", "restore", self.place, "-b", broker.bootstrap).err)
             admin.add_acls([Acl("User:bob", "all", "group", "*")])
-            ran = nebula("backup", "restore", self.place, "-b", broker.bootstrap)
-        self.assertEqual(ran.code, 0)
-        self.assertRegex(ran.err, "keeps what the backup does not have.*the ACL User:bob all topic.*user bob")
+            result = nebula("backup", "restore", self.place, "-b", broker.bootstrap)
+        self.assertEqual(result.code, 0)
+        self.assertRegex(result.err, "keeps what the backup does not have.*the ACL User:bob all topic.*user bob")
         self.assertEqual(admin.group_offsets(GROUP), self.live.client.group_offsets(GROUP))
 
 
@@ -324,8 +330,8 @@ class TargetTests(MachineCase):
     def test_the_defaults_of_the_backup(self) -> None:
         """If this failed, a restore would delete records of a topic that is not in the backup."""
         self.machine.restore_with_defaults({"log.retention.ms": "86400000"}, {}, True, True)
-        ran = self.machine.first_run
-        self.assertEqual((ran.code, "alter TOPIC -c retention.ms=604800000 -b " in ran.err), (1, True), ran)
+        result = self.machine.first_run
+        self.assertEqual((result.code, "alter TOPIC -c retention.ms=604800000 -b " in result.err), (1, True), result)
         self.machine.restore_with_defaults({"log.retention.ms": "-1"}, {}, True, True)
         self.assertEqual(self.machine.first_run.code, 0)
 
@@ -358,24 +364,24 @@ class TierTests(MachineCase):
         machine.apply([("schedule",), ("register",)])
         machine.create_backup()
         site = self.new_site(tier="s3://events/new")
-        ran = site.run("backup", "restore", machine.place, "-c", f"{TIERED}=true")
-        wanted = {topic: each.configs for topic, each in self.world.live.contents().items()}
-        wanted[LOG][TIERED] = "true"
-        self.assertEqual({topic: each.configs for topic, each in site.contents().items()}, wanted)
-        self.assertEqual((ran.code, "is not applied to compacted topics" in ran.err), (0, True), ran)
+        result = site.run("backup", "restore", machine.place, "-c", f"{TIERED}=true")
+        expected = {topic: topic_contents.configs for topic, topic_contents in self.world.live.contents().items()}
+        expected[LOG][TIERED] = "true"
+        self.assertEqual({topic: topic_contents.configs for topic, topic_contents in site.contents().items()}, expected)
+        self.assertEqual((result.code, "is not applied to compacted topics" in result.err), (0, True), result)
 
     def test_a_migration_refuses_to_compact_a_tiered_topic(self) -> None:
         """If this failed, a topic that the source has compacted since the first pass would open with the policy
         `delete`."""
         self.begin(TieredBackups, False)
         live, site = self.world.live, self.new_site(tier="s3://events/new")
-        place = str(self.world.folder / "kept")
-        live.run("backup", "create", place)
-        site.run("backup", "restore", place, "--keep-closed")
+        location = str(self.world.folder / "kept")
+        live.run("backup", "create", location)
+        site.run("backup", "restore", location, "--keep-closed")
         self.machine.apply([("switch_tier_off", ARCHIVE, None), ("enable_compaction", ARCHIVE)])
-        live.run("backup", "create", place)
-        ran = site.run("backup", "restore", place)
-        self.assertEqual((ran.code, "archive is tiered here, and compacted in" in ran.err), (1, True), ran)
+        live.run("backup", "create", location)
+        result = site.run("backup", "restore", location)
+        self.assertEqual((result.code, "archive is tiered here, and compacted in" in result.err), (1, True), result)
         self.assertEqual(site.contents()[ARCHIVE].configs["nebula.restoring"], "true")
 
     def test_a_migration_keeps_its_tier(self) -> None:
@@ -383,18 +389,18 @@ class TierTests(MachineCase):
         delete the records that the copy has only in its bucket."""
         self.begin(TieredBackups, False)
         live, site = self.world.live, self.new_site(tier="s3://events/new")
-        place = str(self.world.folder / "kept")
-        live.run("backup", "create", place)
-        site.run("backup", "restore", place, "--keep-closed")
+        location = str(self.world.folder / "kept")
+        live.run("backup", "create", location)
+        site.run("backup", "restore", location, "--keep-closed")
         site.delete_local_segments()
         self.world.switch_tier_off(ARCHIVE)
-        live.run("backup", "create", place)
-        ran = site.run("backup", "restore", place)
+        live.run("backup", "create", location)
+        result = site.run("backup", "restore", location)
         site.broker.advance(minutes=6)
-        self.assertEqual(site.contents()[ARCHIVE].records, live.contents()[ARCHIVE].records, ran)
-        self.assertEqual((ran.code, "this backup switches tiered storage off" in ran.err), (1, True), ran)
-        ran = site.run("backup", "restore", place, "-c", "remote.storage.enable=true")
-        self.assertEqual((ran.code, site.contents()[ARCHIVE].records), (0, live.contents()[ARCHIVE].records), ran)
+        self.assertEqual(site.contents()[ARCHIVE].records, live.contents()[ARCHIVE].records, result)
+        self.assertEqual((result.code, "this backup switches tiered storage off" in result.err), (1, True), result)
+        result = site.run("backup", "restore", location, "-c", "remote.storage.enable=true")
+        self.assertEqual((result.code, site.contents()[ARCHIVE].records), (0, live.contents()[ARCHIVE].records), result)
 
     def test_a_queue_that_has_not_started(self) -> None:
         """If this failed, a restore from the tier would turn it into a consumer group, which refuses its workers."""
@@ -423,8 +429,10 @@ class TierTests(MachineCase):
 
     def check_uploaded_schemas(self, has_backup: bool) -> None:
         before, url = self.lose_with_a_schema(has_backup, is_uploaded=True)
-        ran = self.world.live.run("backup", "restore", url)
-        self.assertEqual((ran.code, "schema" in ran.err, schemas_of(self.world.live.contents())), (0, False, before))
+        result = self.world.live.run("backup", "restore", url)
+        self.assertEqual(
+            (result.code, "schema" in result.err, schemas_of(self.world.live.contents())), (0, False, before)
+        )
         self.machine.apply([("register",)])
 
     def test_schemas_after_the_backup(self) -> None:
@@ -439,8 +447,8 @@ class TierTests(MachineCase):
         """If this failed, records in a bucket of release 0.4.0 would be decoded with the next schema that is
         registered."""
         _before, url = self.lose_with_a_schema(has_backup=False, is_uploaded=False)
-        ran = self.world.live.run("backup", "restore", url)
-        self.assertEqual((ran.code, "seem to name the IDs 1." in ran.err), (0, True), ran)
+        result = self.world.live.run("backup", "restore", url)
+        self.assertEqual((result.code, "seem to name the IDs 1." in result.err), (0, True), result)
         self.machine.apply([("register",)])
 
     def test_a_cluster_with_its_own_registry(self) -> None:
@@ -448,8 +456,8 @@ class TierTests(MachineCase):
         use."""
         _before, url = self.lose_with_a_schema(has_backup=False, is_uploaded=True)
         self.world.register()
-        ran = self.world.live.run("backup", "restore", url)
-        self.assertEqual((ran.code, "this cluster has a registry" in ran.err), (0, True), ran)
+        result = self.world.live.run("backup", "restore", url)
+        self.assertEqual((result.code, "this cluster has a registry" in result.err), (0, True), result)
 
     def test_the_backup_of_a_predecessor(self) -> None:
         """If this failed, a restore would take a dead cluster's backup for the newest data, or invent a partition
@@ -461,7 +469,7 @@ class TierTests(MachineCase):
         machine = self.begin(TieredBackups, True)
         machine.check(is_deleted=True)
         listed = json.loads(nebula("backup", "list", machine.url, "-o", "json").out)
-        self.assertEqual([each["complete"] for each in listed], [False, True])
+        self.assertEqual([backup["complete"] for backup in listed], [False, True])
 
     def test_a_deleted_topic_returns(self) -> None:
         """If this failed, a topic that is deleted by mistake would not return with its positions, a restore of
@@ -472,8 +480,8 @@ class TierTests(MachineCase):
         before, topic_id = live.contents(), live.client.describe_topic(ARCHIVE).id.hex()
         live.client.delete_topic(ARCHIVE)
         live.wait("its time", lambda: any("/deleted/" in name for name in [*objects]))
-        ran = (site := self.new_site()).run("backup", "restore", machine.url)
-        self.assertEqual((ran.code, f"-t {topic_id}=NEW" in ran.err, site.client.topics()), (0, True, []), ran)
+        result = (site := self.new_site()).run("backup", "restore", machine.url)
+        self.assertEqual((result.code, f"-t {topic_id}=NEW" in result.err, site.client.topics()), (0, True, []), result)
         self.assertEqual(live.run("backup", "restore", machine.url, "-t", ARCHIVE).code, 0)
         self.assertEqual(live.contents(), before)
         machine.change([("trim", ARCHIVE)])
@@ -502,8 +510,8 @@ class TierTests(MachineCase):
         self.assertEqual(("--with-deleted" in warning, "topic alter" in warning), (True, False), warning)
         live.wait("the deletion", lambda: ARCHIVE in live.run("tier", "purge").out)
         options = "-t", f"{ARCHIVE}={LOG}2", "--with-deleted"
-        ran = live.run("backup", "restore", machine.url, *options)
-        self.assertEqual(live.contents()[f"{LOG}2"].records, before, ran)
+        result = live.run("backup", "restore", machine.url, *options)
+        self.assertEqual(live.contents()[f"{LOG}2"].records, before, result)
 
     def test_trimmed_records_return(self) -> None:
         """If this failed, a backup that runs after a mistaken trim would hide the records that are still kept."""
@@ -532,7 +540,7 @@ class TierTests(MachineCase):
         """If this failed, a shorter period would delete objects without --yes, or nobody would learn that it is 0."""
         machine = self.begin(TieredBackups, False)
         live = self.world.live
-        self.assertEqual([live.run("tier", "grace", each).code for each in ("soon", "0")], [2, 0])
+        self.assertEqual([live.run("tier", "grace", grace).code for grace in ("soon", "0")], [2, 0])
         self.assertEqual(live.run("tier", "grace").out, "24 hours\n")
         self.assertNotIn("tier grace", live.run("doctor").out)
         self.assertEqual(live.run("backup", "create", machine.url).err.count("\n"), 1)
@@ -555,20 +563,20 @@ class TierTests(MachineCase):
         machine.change([("write", ARCHIVE)])
         live, objects = self.world.live, self.world.stores[machine.url].objects
         self.assertEqual(live.run("tier", "check").code, 0)
-        name = max(each for each in [*objects] if each.startswith("tiers"))
-        whole, objects[name] = objects[name], objects[name][:-9]
-        ran = live.run("tier", "check")
-        self.assertEqual((ran.code, f"{name} is corrupt" in ran.err), (10, True), ran)
-        objects[name] = whole
+        name = max(object_name for object_name in [*objects] if object_name.startswith("tiers"))
+        complete, objects[name] = objects[name], objects[name][:-9]
+        result = live.run("tier", "check")
+        self.assertEqual((result.code, f"{name} is corrupt" in result.err), (10, True), result)
+        objects[name] = complete
         self.assertEqual(live.run("tier", "check").code, 0)
 
 
 class SwitchTests(MachineCase):
-    def switch_back(self, way: str, drawn) -> tuple[list[str], str]:
+    def switch_back(self, method: str, drawn) -> tuple[list[str], str]:
         """Switch, make changes, and create the mirror for the way back. Return the topics that it refuses, and its
         status."""
         machine = self.begin(Switches)
-        machine.switch([("update", TABLE), ("schedule",)], [], way)
+        machine.switch([("update", TABLE), ("schedule",)], [], method)
         machine.apply(drawn)
         name = self.world.live.folder.name
         machine.standby.mirror("create", name)
@@ -623,20 +631,20 @@ class SwitchTests(MachineCase):
     def test_a_queue_and_its_configs(self) -> None:
         """If this failed, a queue would repeat its jobs after a switch, or lose its configs."""
         machine = self.begin(Switches)
-        for way in ("planned", "now"):
-            machine.switch([("write", LOG), ("finish_jobs", LOG)], [("write", LOG)], way, lock_s=len(way) + 20)
+        for method in ("planned", "now"):
+            machine.switch([("write", LOG), ("finish_jobs", LOG)], [("write", LOG)], method, lock_s=len(method) + 20)
 
     def test_a_queue_that_starts_after_it_was_copied(self) -> None:
         """If this failed, the standby would keep it as a consumer group, which refuses its workers."""
         machine = self.begin(Switches)
         ClusterAccess(self.world.live.client).commit(GROUP, {TopicPartition(LOG, 0): StoredOffset(1, "")})
         machine.switch([("position_queue", LOG)], [], "planned")
-        ran = self.world.live.run("group", "reset", GROUP, "-t", LOG, "--to", "latest", "--queue", "--yes")
-        self.assertEqual(ran.code, 1)  # a consumer group stays one
+        result = self.world.live.run("group", "reset", GROUP, "-t", LOG, "--to", "latest", "--queue", "--yes")
+        self.assertEqual(result.code, 1)  # a consumer group stays one
         machine.switch([("write", LOG), ("finish_jobs", LOG)], [], "planned")
 
     def test_other_defaults_of_queues(self) -> None:
-        """If this failed, a queue would give up its jobs sooner after a switch, without a word."""
+        """If this failed, a queue would give up its jobs sooner after a switch silently."""
         machine, name = self.begin(Switches), self.world.live.folder.name
         machine.standby.mirror("create", name)
         machine.wait_for_mirror()
@@ -647,8 +655,8 @@ class SwitchTests(MachineCase):
     def test_the_nodes_finish_a_promotion(self) -> None:
         """If this failed, a killed command would leave the schedules stopped, or schema IDs would be reused."""
         machine = self.begin(Switches)
-        for way in ("killed", "killed now"):
-            machine.switch([("schedule",), ("register",)], [], way)
+        for method in ("killed", "killed now"):
+            machine.switch([("schedule",), ("register",)], [], method)
 
     def test_a_fence(self) -> None:
         """If this failed, the source would accept records after a promotion, or stay closed after the switch back."""
@@ -657,7 +665,7 @@ class SwitchTests(MachineCase):
             machine.switch([("schedule",), ("write", LOG), ("register",)], [], "fenced")
 
     def test_hidden_names(self) -> None:
-        """If this failed, a promotion would leave the topics and groups behind that ACLs hide, without a word."""
+        """If this failed, a promotion would leave the topics and groups behind that ACLs hide silently."""
         password = Path(self.mktemp())
         password.touch(0o600)
         password.write_text(PASSWORD)
@@ -681,8 +689,8 @@ class FailoverTests(MachineCase):
     def test_schema_ids(self) -> None:
         """If this failed, a standby or its backup would give out the IDs that its lost source has given out."""
         machine = self.begin(Failovers)
-        for way in ("restore", "restore topics", "delete"):
-            machine.lose_the_source([], way)
+        for method in ("restore", "restore topics", "delete"):
+            machine.lose_the_source([], method)
         machine.restore_with_own_registry([])
         machine.delete_and_resume([])
 
@@ -699,7 +707,7 @@ class FailoverTests(MachineCase):
         self.begin(Failovers).promote_some_topics([], is_narrowed=False)
 
     def test_groups_that_no_longer_match(self) -> None:
-        """If this failed, groups would continue at outdated positions after a promotion, without a word."""
+        """If this failed, groups would continue at outdated positions after a promotion silently."""
         machine = self.begin(Failovers)
         for pattern in ("other", ""):
             machine.promote_some_groups([], pattern)
@@ -713,13 +721,13 @@ class FailoverTests(MachineCase):
         self.begin(Failovers).promote_with_fence([], is_reopened=True)
 
     def test_an_unwritten_dead_letter(self) -> None:
-        """If this failed, a rejected job would run again after a promotion, without a word."""
+        """If this failed, a rejected job would run again after a promotion silently."""
         machine = self.begin(Failovers)
         for _ in range(2):
             machine.promote_without_a_dead_letter([])
 
     def test_leftovers(self) -> None:
-        """If this failed, topics would stay fenced after a promotion, or schedules paused, without a word."""
+        """If this failed, topics would stay fenced after a promotion, or schedules paused silently."""
         self.begin(Failovers).promote_with_leftovers([])
 
     def test_an_abandoned_promotion(self) -> None:

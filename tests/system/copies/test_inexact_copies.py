@@ -39,7 +39,7 @@ class BackupTests(test_examples.MachineCase):
         self.assertEqual(site.client.topic_configs("copy")["retention.ms"].value, "2592000000")
 
     def test_records_behind_an_open_transaction(self) -> None:
-        """If this failed, a backup would lack acknowledged records without a word."""
+        """If this failed, a backup would lack acknowledged records silently."""
         self.begin(Backups).back_up_during_transactions([], is_open=True)
 
     def test_transactions_that_never_pause(self) -> None:
@@ -49,7 +49,7 @@ class BackupTests(test_examples.MachineCase):
 
 class MirrorTests(test_examples.MachineCase):
     def test_changed_compaction(self) -> None:
-        """If this failed, a promoted or restored standby would have deleted keys without a word."""
+        """If this failed, a promoted or restored standby would have deleted keys silently."""
         machine = self.begin(Failovers)
         for change in LASTING_CHANGES:
             machine.change_compaction([], change)
@@ -59,7 +59,7 @@ class MirrorTests(test_examples.MachineCase):
         self.begin(Failovers).stop_compacting([], "source", is_restarted=True)
 
     def test_only_the_standby_has_compacted(self) -> None:
-        """If this failed, a promoted topic without compaction would lack records of its source without a word."""
+        """If this failed, a promoted topic without compaction would lack records of its source silently."""
         self.begin(Failovers).stop_compacting([], "standby", is_restarted=False)
 
     def test_equal_records_are_no_obstacle(self) -> None:

@@ -57,17 +57,19 @@ def decoded_with(registry, number, subject) -> list:
     direct = registry.store.named(number, subject)[:1]
     for each in itertools.islice(direct, 20):
         references = registry.store.referred(each.subject, each.content) if each else ()
-        direct += [registry.store.subjects.get(there, {}).get(version) for _name, there, version in references]
-    ways = [[each and each.content["schema"] for each in direct]]
+        direct += [
+            registry.store.subjects.get(referenced, {}).get(version) for _name, referenced, version in references
+        ]
+    ways = [[version and version.content["schema"] for version in direct]]
     for qualifies in (False, True):
-        found = [registry(f"GET schemas/ids/{number}?subject={subject}")]
-        for each in itertools.islice(found, 20):
+        responses = [registry(f"GET schemas/ids/{number}?subject={subject}")]
+        for each in itertools.islice(responses, 20):
             for reference in each.get("references", ()) if isinstance(each, dict) else ():
                 there = reference["subject"]
                 if qualifies and not there.startswith(":") and each["subject"].startswith(":"):
                     there = f":.x:{there}"
-                found.append(registry(f"GET subjects/{there}/versions/{reference['version']}?deleted=true"))
-        ways.append([each["schema"] if isinstance(each, dict) else None for each in found])
+                responses.append(registry(f"GET subjects/{there}/versions/{reference['version']}?deleted=true"))
+        ways.append([each["schema"] if isinstance(each, dict) else None for each in responses])
     return ways
 
 
@@ -84,11 +86,11 @@ def changed_lookups(origin, other, numbers) -> set:
 
 def changed_versions(origin, merged, versions) -> list:
     """The versions that a request for their subject finds in the origin, and not in the merged registry."""
-    requests = {f"GET subjects/{each.subject}/versions/{each.version}": each for each in versions}
+    requests = {f"GET subjects/{version.subject}/versions/{version.version}": version for version in versions}
 
     def finds(registry, request) -> bool:
-        found = registry(request)
-        return isinstance(found, dict) and found["subject"] == requests[request].subject
+        response = registry(request)
+        return isinstance(response, dict) and response["subject"] == requests[request].subject
 
     return [request for request in requests if finds(origin, request) and not finds(merged, request)]
 
@@ -96,11 +98,13 @@ def changed_versions(origin, merged, versions) -> list:
 def schemas_by_id(log) -> set:
     """Context, ID and schema of every version that a registry ever had."""
     values = (json.loads(value) for _key, value in log if value)
-    return {(each["subject"][0] == ":", each["id"], each["schema"]) for each in values if "schema" in each}
+    return {(value["subject"][0] == ":", value["id"], value["schema"]) for value in values if "schema" in value}
 
 
 def as_records(log) -> list[Record]:
-    return [Record(offset=at, timestamp=0, key=key, value=value, headers=()) for at, (key, value) in enumerate(log)]
+    return [
+        Record(offset=offset, timestamp=0, key=key, value=value, headers=()) for offset, (key, value) in enumerate(log)
+    ]
 
 
 class RegistryMergeTests(SynchronousTestCase):
@@ -125,30 +129,36 @@ class RegistryMergeTests(SynchronousTestCase):
         can be merged."""
         source, serial = ManualRegistry(), itertools.count()
         change(source, [("register", "a", "a"), ("register", "b", "b"), *before], serial)
-        shared, copied = len(source.log), {each[:3] for each in source.store.everything()}
+        shared, copied = len(source.log), {version[:3] for version in source.store.everything()}
         copy = ManualRegistry([*source.log, *source.store.reservations(0)])
         change(source, in_source, serial)
         change(copy, in_copy, serial)
         merge = compare_registries(as_records(copy.log), as_records(source.log), shared)
         self.assertTrue(in_copy or not merge.conflicts, "an unchanged copy is refused")
         appended = ManualRegistry([*copy.log, *source.log[shared:]])
-        own = [each for each in copy.store.everything() if each[:3] not in copied]
-        own = [each for each in own if f"version {each.version} of {each.subject}" not in merge.replaced]
-        in_both = {each[:3] for each in source.store.everything()} & {each[:3] for each in copy.store.everything()}
-        only_own = [each for each in own if each[:3] not in in_both]
-        added = [each for each in source.store.everything() if each[:3] not in copied | in_both]
+        own = [version for version in copy.store.everything() if version[:3] not in copied]
+        own = [version for version in own if f"version {version.version} of {version.subject}" not in merge.replaced]
+        in_both = {version[:3] for version in source.store.everything()} & {
+            version[:3] for version in copy.store.everything()
+        }
+        only_own = [version for version in own if version[:3] not in in_both]
+        added = [version for version in source.store.everything() if version[:3] not in copied | in_both]
         common = {number for _subject, _version, number in in_both}
         changed_in_copy = changed_lookups(copy, ManualRegistry(source.log[:shared]), common)
         given = schemas_by_id(appended.log)
-        faults = ["one ID has two schemas"] if len({each[:2] for each in given}) < len(given) else []
+        faults = ["one ID has two schemas"] if len({version[:2] for version in given}) < len(given) else []
         for merged in (appended, appended.compacted()):
-            faults += changed_lookups(source, merged, {each.id for each in source.store.everything()})
-            faults += changed_lookups(copy, merged, {each.id for each in only_own})
+            faults += changed_lookups(source, merged, {version.id for version in source.store.everything()})
+            faults += changed_lookups(copy, merged, {version.id for version in only_own})
             faults += changed_lookups(copy, merged, common) & changed_in_copy
             faults += changed_versions(source, merged, added) + changed_versions(copy, merged, only_own)
-            faults += [each for each in own if merged.store.subjects.get(each.subject, {}).get(each.version) != each]
+            faults += [
+                version
+                for version in own
+                if merged.store.subjects.get(version.subject, {}).get(version.version) != version
+            ]
         for subject in SUBJECTS:
-            old, new = (each(f"GET config/{subject}") for each in (copy, appended))
+            old, new = (registry(f"GET config/{subject}") for registry in (copy, appended))
             if isinstance(old, dict) and old != new:
                 self.assertIn(f"the config of {subject}", merge.replaced)
         self.assertEqual(bool(merge.conflicts), bool(faults), (merge.conflicts, faults))

@@ -20,7 +20,7 @@ ALSO_TESTS = ("backup",)
 
 class RescueTests(test_examples.MachineCase):
     def test_seeded(self) -> None:
-        """If this failed, a rescue would repeat, reorder or change records, or leave other configs without a word."""
+        """If this failed, a rescue would repeat, reorder or change records, or leave other configs silently."""
         run_examples(Rescues, 3)
 
     def test_a_rerun_after_compaction(self) -> None:
@@ -29,8 +29,8 @@ class RescueTests(test_examples.MachineCase):
         machine.rescue()
         self.world.live.client.publish(TABLE, "kd", "only the last record is replaced")
         machine.rescue([("compact",), ("trim", LOG)])
-        ran = machine.run_command("--yes")
-        self.assertRegex(ran.err, rf"except for .*{LOG}-0 \(.*{TABLE}-0 \(")
+        result = machine.run_command("--yes")
+        self.assertRegex(result.err, rf"except for .*{LOG}-0 \(.*{TABLE}-0 \(")
         self.assertIn(f"will not be rescued: the records of {TABLE}-0", machine.run_command().err)
 
     def test_a_rerun_after_all_records_are_deleted(self) -> None:
@@ -78,9 +78,9 @@ class RescueTests(test_examples.MachineCase):
         machine.interrupt(0)
         machine.register()
         self.world.live.client.publish(TABLE, "ka", "newer")
-        ran = machine.run_command("--yes")
-        self.assertIn("replace the values of the same keys", ran.err)
-        self.assertIn("also those that were changed or removed", ran.err)
+        result = machine.run_command("--yes")
+        self.assertIn("replace the values of the same keys", result.err)
+        self.assertIn("also those that were changed or removed", result.err)
 
     def test_records_without_a_timestamp(self) -> None:
         """If this failed, one such record would abort every run, after later records were published."""
@@ -104,9 +104,9 @@ class RescueTests(test_examples.MachineCase):
 
     def test_compaction_of_a_topic_that_had_none(self) -> None:
         """If this failed, -c would let compaction delete rescued records without a warning."""
-        ran = self.begin(Rescues, [], "usual", False, None).run_command("-c", "cleanup.policy=compact")
-        self.assertIn(f"{LOG}: compaction will delete", ran.err)
-        self.assertNotIn(f"{TABLE}: compaction", ran.err)
+        result = self.begin(Rescues, [], "usual", False, None).run_command("-c", "cleanup.policy=compact")
+        self.assertIn(f"{LOG}: compaction will delete", result.err)
+        self.assertNotIn(f"{TABLE}: compaction", result.err)
 
     def test_a_registry_with_other_schemas(self) -> None:
         """If this failed, one ID would name two schemas, and records would be decoded with the wrong one."""
@@ -135,9 +135,9 @@ class RescueTests(test_examples.MachineCase):
         subject = json.loads(next(iter(machine.source[SCHEMAS].last_values.values())))["subject"]
         reserve_schema_ids(self.world.live.client)
         number = registry(self.world.live.broker, f"/subjects/{subject}/versions", {"schema": '"int"'})["id"]
-        ran = machine.run_command("--yes")
-        self.assertEqual(ran.code, 1)
-        self.assertIn(f"version 1 of {subject}", ran.err)
+        result = machine.run_command("--yes")
+        self.assertEqual(result.code, 1)
+        self.assertIn(f"version 1 of {subject}", result.err)
         self.assertEqual(registry(self.world.live.broker, f"/subjects/{subject}/versions/1")["id"], number)
 
     def test_schemas_that_the_survivor_lacks(self) -> None:
@@ -145,9 +145,9 @@ class RescueTests(test_examples.MachineCase):
         machine = self.begin(Rescues, [], "usual", False, None)
         machine.rescue()
         machine.register()
-        ran = machine.run_command("--yes")
-        self.assertEqual(ran.code, 0)
-        self.assertNotIn(LAST_ID, ran.err)
+        result = machine.run_command("--yes")
+        self.assertEqual(result.code, 0)
+        self.assertNotIn(LAST_ID, result.err)
 
     def test_a_topic_with_more_partitions(self) -> None:
         """If this failed, the later records of a key would go to another partition without a warning."""
@@ -155,9 +155,9 @@ class RescueTests(test_examples.MachineCase):
 
     def test_one_topic_without_its_schemas_and_schedules(self) -> None:
         """If this failed, -t would leave them out without a warning."""
-        ran = self.begin(Rescues, [("schedule",)], "usual", False, None).run_command("-t", LOG)
+        result = self.begin(Rescues, [("schedule",)], "usual", False, None).run_command("-t", LOG)
         for name in (SCHEMAS, schedule_topic(LOG)):
-            self.assertIn(f"not rescued without -t {name}", ran.err)
+            self.assertIn(f"not rescued without -t {name}", result.err)
 
     def older_copy(self, drawn, schedule, in_copy=()) -> None:
         machine = OlderCopies()

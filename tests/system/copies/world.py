@@ -148,7 +148,7 @@ class World(ExitStack):
         self.callback(remove_directory, str(self.folder))
         self.stores: dict[str, DatedStore] = {}
         self.sites: list[Site] = []
-        self.callback(lambda: [each.stop() for each in self.sites])
+        self.callback(lambda: [site.stop() for site in self.sites])
         self.live: Site
         self.schema_ids: dict[int, str] = {}
         """The schema to which each ID was given first."""
@@ -259,7 +259,8 @@ class World(ExitStack):
         site.wait(
             "the markers",
             lambda: (
-                cluster.high_watermarks(partitions) == {tp: at[1] for tp, at in cluster.offsets(partitions).items()}
+                cluster.high_watermarks(partitions)
+                == {tp: bounds[1] for tp, bounds in cluster.offsets(partitions).items()}
             ),
         )
 
@@ -330,13 +331,13 @@ class World(ExitStack):
         self.live.client.reset_group(GROUP, topic, "latest")
 
     def position_queue(self, topic: str) -> None:
-        """Without `--queue`, a new group becomes a share group only with its first worker."""
-        ran = self.live.run("group", "reset", QUEUE, "-t", topic, "--to", "latest", "--yes")
-        assert ran.code == 0, ran
+        """Position a queue. Without `--queue`, a new group becomes a share group only with its first worker."""
+        result = self.live.run("group", "reset", QUEUE, "-t", topic, "--to", "latest", "--yes")
+        assert result.code == 0, result
 
     def finish_jobs(self, topic: str) -> None:
-        ran = self.live.run("group", "reset", QUEUE, "-t", topic, "--to", "latest", "--queue", "--yes")
-        assert (QUEUE, "share") in [(each.name, each.kind) for each in self.live.client.groups()], ran
+        result = self.live.run("group", "reset", QUEUE, "-t", topic, "--to", "latest", "--queue", "--yes")
+        assert (QUEUE, "share") in [(group.name, group.kind) for group in self.live.client.groups()], result
 
     def schedule(self) -> None:
         self.live.client.publish(LOG, "k", "later", at=timedelta(days=300), schedule_id=f"s{next(self._serial)}")

@@ -21,28 +21,28 @@ NAMES = ("publish", "consume", "leader", "bench_publish", "failover_test")
 
 
 def run(name: str, *arguments: str, given: str = "", code: int = 0, brokers: str = "127.0.0.1:1") -> tuple[str, str]:
-    """What it printed, and what it complained about."""
+    """Run an example, and return its standard output and standard error."""
     argv = [sys.executable, str(EXAMPLES / f"{name}.py"), *arguments]
     environ = {**os.environ, "NEBULA_BROKERS": brokers}
-    done = subprocess.run(argv, input=given, capture_output=True, text=True, timeout=240, env=environ)
-    if done.returncode != code:
+    result = subprocess.run(argv, input=given, capture_output=True, text=True, timeout=240, env=environ)
+    if result.returncode != code:
         raise AssertionError(
-            f"{name} {arguments}: exit {done.returncode}\n{done.stdout[-2000:]}\n{done.stderr[-2000:]}"
+            f"{name} {arguments}: exit {result.returncode}\n{result.stdout[-2000:]}\n{result.stderr[-2000:]}"
         )
-    return done.stdout, done.stderr
+    return result.stdout, result.stderr
 
 
 class HelpTests(SynchronousTestCase):
-    """Without a cluster."""
+    """The examples' help, without a cluster."""
 
     def test_help(self) -> None:
         """If this failed, an example would not say how it is used, or not with the same flags as the others."""
         for name in NAMES:
-            said, _ = run(name, "--help")
+            output, _ = run(name, "--help")
             for flag in ("--brokers", "--topic", "--timeout", f"examples/{name}.py"):
-                self.assertIn(flag, said)
+                self.assertIn(flag, output)
 
-    def test_nobody_there(self) -> None:
+    def test_no_node_at_the_address(self) -> None:
         """If this failed, a wrong address would end in a traceback."""
         for name in ("publish", "consume", "leader", "bench_publish"):
             _, complaint = run(name, *(["x"] if name == "publish" else []), code=1)
@@ -51,24 +51,24 @@ class HelpTests(SynchronousTestCase):
 
 
 class ExampleTests(SynchronousTestCase):
-    """With one."""
+    """The examples with a cluster."""
 
     def test_against_real_nodes(self) -> None:
         """If this failed, an example would not do what its first lines say."""
         with ProcessCluster(3, settings={"GROUP_INITIAL_DELAY": "0"}) as cluster:
-            at = cluster.bootstrap
-            said, _ = run("publish", "Hello, NebulaCore!", "--key", "key1", brokers=at)
-            self.assertRegex(said, r"^alerts partition \d offset 0\n$")
-            said, _ = run("publish", "--topic", "numbers", given="1\n2\n3\n", brokers=at)
-            self.assertEqual(len(said.splitlines()), 3)
-            said, _ = run("consume", "--end", brokers=at)
-            self.assertRegex(said, r"^\d\t0\tkey1\tHello, NebulaCore!\n$")
+            brokers = cluster.bootstrap
+            output, _ = run("publish", "Hello, NebulaCore!", "--key", "key1", brokers=brokers)
+            self.assertRegex(output, r"^alerts partition \d offset 0\n$")
+            output, _ = run("publish", "--topic", "numbers", given="1\n2\n3\n", brokers=brokers)
+            self.assertEqual(len(output.splitlines()), 3)
+            output, _ = run("consume", "--end", brokers=brokers)
+            self.assertRegex(output, r"^\d\t0\tkey1\tHello, NebulaCore!\n$")
             for idle, expected in (("60", 3), ("5", 0)):  # the group remembers
-                said, _ = run("consume", "-t", "numbers", "--group", "g", "-n", "3", "--idle", idle, brokers=at)
-                self.assertEqual(len(said.splitlines()), expected)
-            said, _ = run("leader", brokers=at)
-            self.assertEqual(len(said.splitlines()), 4)
-            self.bench(at)
+                output, _ = run("consume", "-t", "numbers", "--group", "g", "-n", "3", "--idle", idle, brokers=brokers)
+                self.assertEqual(len(output.splitlines()), expected)
+            output, _ = run("leader", brokers=brokers)
+            self.assertEqual(len(output.splitlines()), 4)
+            self.bench(brokers)
 
     def bench(self, at: str) -> None:
         with tempfile.TemporaryDirectory() as folder:
@@ -78,12 +78,12 @@ class ExampleTests(SynchronousTestCase):
             self.assertEqual(figures["records"], 500)
             self.assertLessEqual(figures["p50_ms"], figures["p99.99_ms"])
             self.assertIn("Percentile", Path(file).read_text())
-        said, _ = run("bench_publish", "--records", "2000", "--warm-up", "100", "--compression", "lz4", brokers=at)
-        self.assertIn("records_per_s", said)
+        output, _ = run("bench_publish", "--records", "2000", "--warm-up", "100", "--compression", "lz4", brokers=at)
+        self.assertIn("records_per_s", output)
 
     def test_failover(self) -> None:
         """If this failed, a kill -9 of the leader would lose or double an acknowledged record,
         or the check be wrong."""
-        said, _ = run("failover_test", "--kills", "1")
-        self.assertIn("kill 1: n", said)
-        self.assertIn(" 0 violations", said)
+        output, _ = run("failover_test", "--kills", "1")
+        self.assertIn("kill 1: n", output)
+        self.assertIn(" 0 violations", output)

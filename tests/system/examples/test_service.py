@@ -24,12 +24,12 @@ class ServiceTests(SynchronousTestCase):
     """`examples/service`."""
 
     def test_its_tests(self) -> None:
-        """If this failed, the example that people copy would lose orders,
+        """If this failed, the example that users copy would lose orders,
         or its tests would not run as the manual says."""
         command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", str(SERVICE)]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=600)
-        self.assertEqual(done.returncode, 0, done.stdout[-5000:] + done.stderr[-2000:])
-        self.assertIn("6 passed", done.stdout)
+        result = subprocess.run(command, capture_output=True, text=True, timeout=600)
+        self.assertEqual(result.returncode, 0, result.stdout[-5000:] + result.stderr[-2000:])
+        self.assertIn("6 passed", result.stdout)
 
     def test_sigterm(self) -> None:
         """If this failed, a deployment would leave members in their groups, or records uncommitted."""

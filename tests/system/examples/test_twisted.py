@@ -61,18 +61,18 @@ class TwistedExampleTests(SynchronousTestCase):
         self.stop(node, "embedded_node")
         self.start_node()
         with NebulaClient(self.brokers) as client:
-            self.assertIn("stopped", [each.text() for each in client.consume("load", until_end=True)])
+            self.assertIn("stopped", [record.text() for record in client.consume("load", until_end=True)])
 
     def test_the_manuals_page(self):
         """If this failed, the page would show another .tac file than the one that is tested, or a test that fails."""
-        tac, test = (each.text for each in blocks((ROOT / "docs/twisted.md").read_text()))
+        tac, test = (block.text for block in blocks((ROOT / "docs/twisted.md").read_text()))
         self.assertIn(tac, (EXAMPLES / "billing.tac").read_text())
         (self.folder / "test_billing.py").write_text(test)
         command = [sys.executable, "-m", "twisted.trial", "test_billing"]
-        done = subprocess.run(command, cwd=self.folder, env=self.environ, capture_output=True, text=True, timeout=120)
-        self.assertIn("PASSED (successes=1)", done.stdout, done.stdout + done.stderr)
+        result = subprocess.run(command, cwd=self.folder, env=self.environ, capture_output=True, text=True, timeout=120)
+        self.assertIn("PASSED (successes=1)", result.stdout, result.stdout + result.stderr)
 
     def test_the_package_is_the_command(self):
         """If this failed, `python -m nebula` would not work where the command is not on the path."""
-        done = subprocess.run([sys.executable, "-m", "nebula", "--help"], capture_output=True, text=True, timeout=120)
-        self.assertEqual((done.returncode, done.stdout.split()[:2]), (0, ["Usage:", "nebula"]))
+        result = subprocess.run([sys.executable, "-m", "nebula", "--help"], capture_output=True, text=True, timeout=120)
+        self.assertEqual((result.returncode, result.stdout.split()[:2]), (0, ["Usage:", "nebula"]))

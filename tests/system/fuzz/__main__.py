@@ -1,5 +1,4 @@
-"""Feeds hostile bytes to every parser that strangers reach, one parser after the other,
-and prints each input that fails."""
+"""Feeds hostile bytes to each parser of untrusted input in turn, and prints each input that fails."""
 
 from __future__ import annotations
 
@@ -30,7 +29,7 @@ def run(name: str, folder: Path, inputs: int, seed: int) -> bool:
 
 def feed(name: str, folder: Path, inputs: int, seed: int, guided: bool) -> bool:
     """Feed it in a process of its own, and say what came of it. Did the process get through?"""
-    began = time.monotonic()
+    started_at = time.monotonic()
     child = os.fork()
     if not child:
         try:
@@ -40,22 +39,22 @@ def feed(name: str, folder: Path, inputs: int, seed: int, guided: bool) -> bool:
         os._exit(1)
     _, status, used = os.wait4(child, 0)
     ended = "" if not status else f", ENDED EARLY with status {status}: see {folder / 'log'}"
-    seconds = f"{used.ru_utime + used.ru_stime:.0f} s of processor, {time.monotonic() - began:.0f} s"
-    what = f"{inputs} {'guided' if guided else 'swift'} inputs, seed {seed}"
+    seconds = f"{used.ru_utime + used.ru_stime:.0f} s of processor, {time.monotonic() - started_at:.0f} s"
+    label = f"{inputs} {'guided' if guided else 'swift'} inputs, seed {seed}"
     faults = len(list(folder.glob("fault-*.txt")))
-    print(f"{name}: {what}, {faults} faults, {seconds}, {used.ru_maxrss >> 10} MiB{ended}", flush=True)
+    print(f"{name}: {label}, {faults} faults, {seconds}, {used.ru_maxrss >> 10} MiB{ended}", flush=True)
     return not status
 
 
 def main() -> int:
     """Run; 1 if something was found."""
-    given = argparse.ArgumentParser(prog="python -m tests.system.fuzz", description=__doc__)
-    given.add_argument("parsers", nargs="*", help=f"those of {', '.join(PARSERS)}; all by default")
-    given.add_argument("--inputs", type=int, default=100_000, help="for each parser")
-    given.add_argument("--rounds", type=int, default=1, help="how often each parser has its turn")
-    given.add_argument("--seed", type=int, default=int(time.time()))
-    given.add_argument("--folder", type=Path, default=FOLDER, help="keeps what was found")
-    chosen = given.parse_args()
+    parser = argparse.ArgumentParser(prog="python -m tests.system.fuzz", description=__doc__)
+    parser.add_argument("parsers", nargs="*", help=f"those of {', '.join(PARSERS)}; all by default")
+    parser.add_argument("--inputs", type=int, default=100_000, help="for each parser")
+    parser.add_argument("--rounds", type=int, default=1, help="how often each parser has its turn")
+    parser.add_argument("--seed", type=int, default=int(time.time()))
+    parser.add_argument("--folder", type=Path, default=FOLDER, help="keeps what was found")
+    chosen = parser.parse_args()
     names = chosen.parsers or list(PARSERS)
     good = [
         run(name, chosen.folder / name, chosen.inputs, chosen.seed + round_)

@@ -49,9 +49,9 @@ def watch(parser: Parser) -> int:
         called.add(frame.f_code)
 
     rng = random.Random(1)
-    some = [*parser.seeds, *(mutated(rng, parser.seeds) for _ in range(TRIED))]
+    samples = [*parser.seeds, *(mutated(rng, parser.seeds) for _ in range(TRIED))]
     sys.setprofile(note)
-    for data in some:
+    for data in samples:
         try:
             parser.attempt(data)
         except Exception:  # found again in a moment
@@ -96,15 +96,15 @@ def fuzz(name: str, folder: Path, inputs: int, seed: int, guided: bool) -> None:
     clock = time.thread_time
 
     def seconds(data: bytes) -> float:
-        began = clock()
+        started_at = clock()
         try:
             parser.attempt(data)
         except Exception as error:
             last = traceback.extract_tb(error.__traceback__)[-1]
             faults.note(data, traceback.format_exc(), (type(error), last.filename, last.lineno))
-        return clock() - began
+        return clock() - started_at
 
-    def one(data: bytes) -> None:
+    def feed(data: bytes) -> None:
         took = seconds(data)
         for _ in range(1, TRIES):
             if took <= parser.slow_s:
@@ -121,7 +121,7 @@ def fuzz(name: str, folder: Path, inputs: int, seed: int, guided: bool) -> None:
     if guided:
         rng = random.Random(seed)
         for _ in range(STRETCHED):
-            one(stretched(rng, parser.seeds))
+            feed(stretched(rng, parser.seeds))
         watch(parser)
     gc.collect()
     gc.freeze()  # what is there stays: no need to look through it again and again
@@ -133,5 +133,5 @@ def fuzz(name: str, folder: Path, inputs: int, seed: int, guided: bool) -> None:
         "-timeout=60",
         f"-keep_seed={int(not guided)}",
     ]
-    atheris.Setup([sys.argv[0], *options, f"-artifact_prefix={folder}/", str(corpus)], one)
+    atheris.Setup([sys.argv[0], *options, f"-artifact_prefix={folder}/", str(corpus)], feed)
     atheris.Fuzz()

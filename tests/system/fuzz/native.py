@@ -24,14 +24,14 @@ from tests.tables.test_batches import rows_by, some_batches
 
 
 def damaged(rng: random.Random, data: bytearray) -> bytearray:
-    """The same bytes, or with some of them changed, or without an end."""
+    """Return the bytes unchanged, partly changed, or truncated."""
     if data and rng.random() < 0.3:
         data[rng.randrange(len(data))] = rng.getrandbits(8)
     return data[: rng.randint(0, len(data))] if rng.random() < 0.3 else data
 
 
 def remembered(extension: Any, data: Any) -> Any:
-    """What an extension remembers of the producers of a run, or that it refuses it."""
+    """Return an extension's state of the producers of a run, or its refusal."""
     known: dict[int, bytes] = {}
     try:
         return extension.remember(data, known), list(known.items())
@@ -42,21 +42,21 @@ def remembered(extension: Any, data: Any) -> Any:
 def compare(extension: Any, rng: random.Random, seed: int) -> None:
     """One input for each function. :raises AssertionError: C and Python differ."""
     run, every = array("B", damaged(rng, some_run(rng))), rng.choice((0, 1, 1000))
-    pairs = {"follow": [each.follow(run, 5, 3, every) for each in (extension, reference)]}
-    whole = array("B", run[: reference.follow(run, 5, 3, 0)[0]])
-    pairs["remember"] = [remembered(each, whole) for each in (extension, reference)]
+    pairs = {"follow": [implementation.follow(run, 5, 3, every) for implementation in (extension, reference)]}
+    complete = array("B", run[: reference.follow(run, 5, 3, 0)[0]])
+    pairs["remember"] = [remembered(implementation, complete) for implementation in (extension, reference)]
     remembered(extension, run)  # what is no run may be refused later than in Python, but nothing is read behind it
-    some = array("B", damaged(rng, some_batches(rng)))
-    pairs["columns"] = [rows_by(each, some) for each in (extension, None)]
-    extension.columns(array("B", mutated(rng, [bytes(some) or b"\0", b"\0"])), 0, 1 << 62, False)
+    data = array("B", damaged(rng, some_batches(rng)))
+    pairs["columns"] = [rows_by(implementation, data) for implementation in (extension, None)]
+    extension.columns(array("B", mutated(rng, [bytes(data) or b"\0", b"\0"])), 0, 1 << 62, False)
     with suppress(ValueError):
-        extension.json_lines(array("i", (rng.randint(-1, len(some) + 1) for _ in range(rng.randrange(4)))), some)
+        extension.json_lines(array("i", (rng.randint(-1, len(data) + 1) for _ in range(rng.randrange(4)))), data)
     compare_publishes(extension, rng)
     compare_appends(extension, rng)
     compare_fetches(extension, rng)
     compare_transactions(extension, rng, 15)
-    for name, (found, expected) in pairs.items():
-        assert found == expected, f"{name}, input {seed}: {bytes(run).hex()}"
+    for name, (actual, expected) in pairs.items():
+        assert actual == expected, f"{name}, input {seed}: {bytes(run).hex()}"
 
 
 def main() -> None:

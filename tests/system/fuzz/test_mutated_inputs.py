@@ -1,5 +1,4 @@
-"""A short ration of hostile bytes for every parser that strangers reach.
-`python -m tests.system.fuzz` has the long one."""
+"""A short fuzzing run of every parser of untrusted input. `python -m tests.system.fuzz` is the long run."""
 
 from __future__ import annotations
 
@@ -19,11 +18,11 @@ MEMORY = 8 << 20
 
 
 class FuzzTests(SynchronousTestCase):
-    """Other inputs at each change of the parsers' seeds, and the same ones each time."""
+    """The inputs are deterministic, and change with the parsers' seeds."""
 
     def test_hostile_bytes(self) -> None:
-        """Broken: a stranger's few bytes end a connection's turn with an exception that nobody expects,
-        or fill the memory."""
+        """If this fails, an unauthenticated client's few bytes end a connection's turn with an exception that nobody
+        expects, or fill the memory."""
         tracemalloc.start()
         self.addCleanup(tracemalloc.stop)
         for name, parser in PARSERS.items():
@@ -38,7 +37,7 @@ class FuzzTests(SynchronousTestCase):
             tracemalloc.reset_peak()
 
     def test_seeds_are_valid(self) -> None:
-        """Broken: the inputs end at the first byte of a parser, and prove nothing."""
+        """If this fails, the inputs end at the first byte of a parser, and prove nothing."""
         for parser in PARSERS.values():
             for seed in parser.seeds:
                 parser.parse(seed)

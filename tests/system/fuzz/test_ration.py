@@ -1,5 +1,4 @@
-"""A short ration of guided inputs for every parser that strangers reach.
-`python -m tests.system.fuzz` has the long one."""
+"""A short coverage-guided run of every parser of untrusted input. `python -m tests.system.fuzz` is the long run."""
 
 from __future__ import annotations
 
@@ -15,11 +14,12 @@ INPUTS = 5000
 
 
 class RationTests(SynchronousTestCase):
-    """The same inputs each time, as long as the parsers are the same;
-    what fails is printed as a file that can be tried again."""
+    """The inputs are deterministic while the parsers are unchanged.
+    A failing input is printed as a file that can be replayed."""
 
     def test_all_parsers(self) -> None:
-        """Broken: a stranger's few bytes raise what nobody expects, take long, or fill the memory."""
+        """If this fails, an unauthenticated client's few bytes raise what nobody expects, take long,
+        or fill the memory."""
         words = ["--inputs", str(INPUTS), "--seed", "1", "--folder", self.mktemp()]
-        out, _said = run([sys.executable, "-m", "tests.system.fuzz", *words], seconds=1500)
+        out, _stderr = run([sys.executable, "-m", "tests.system.fuzz", *words], seconds=1500)
         self.assertNotIn(b"FAULT", out)

@@ -27,7 +27,7 @@ class CommittedRecords:
         self._consumer.assign([TopicPartition(topic, number, 0) for number in range(partitions)])
 
     def read(self, seconds: float = 0.3) -> int:
-        """How many values have come. :raises KafkaException: reading has failed for good."""
+        """Read, and return the number of values so far. :raises KafkaException: reading has failed permanently."""
         for record in self._consumer.consume(500, seconds):
             error = record.error()
             if error is None:

@@ -37,15 +37,15 @@ SETTINGS = {
 
 
 class ConnectWorker:
-    """One worker. It may be killed and started again; what it knows is in the cluster."""
+    """A Kafka Connect worker. Its state is in the cluster, so it may be killed and restarted."""
 
     def __init__(self, bootstrap: str, folder: str) -> None:
         """`folder` is there, and gets the worker's settings and messages."""
         self._folder = folder
         self._address = f"127.0.0.1:{free_base(1)}"
         self._process: subprocess.Popen[bytes] | None = None
-        given = {**SETTINGS, "bootstrap.servers": bootstrap, "listeners": f"http://{self._address}"}
-        self._write("worker.properties", "".join(f"{name}={value}\n" for name, value in given.items()))
+        settings = {**SETTINGS, "bootstrap.servers": bootstrap, "listeners": f"http://{self._address}"}
+        self._write("worker.properties", "".join(f"{name}={value}\n" for name, value in settings.items()))
         # Connect looks for sources by this file.
         self._write("META-INF/services/org.apache.kafka.connect.source.SourceConnector", SOURCE)
 
@@ -70,8 +70,8 @@ class ConnectWorker:
             self._process.wait(180)
 
     def ask(self, method: str, path: str, given: Any = None) -> Any:
-        """What its REST interface answers. :raises OSError: it refuses, or does not listen yet."""
+        """Return the response of the worker's REST interface. :raises OSError: it refuses, or does not listen yet."""
         body = None if given is None else json.dumps(given).encode()
         request = Request(f"http://{self._address}{path}", body, {"Content-Type": "application/json"}, method=method)
-        with urlopen(request, timeout=30) as answer:
-            return json.load(answer)
+        with urlopen(request, timeout=30) as response:
+            return json.load(response)

@@ -31,7 +31,7 @@ PATIENCE_S = 300.0
 
 
 class Copied(NamedTuple):
-    """What has arrived in one topic."""
+    """The records that have arrived in one topic."""
 
     records: int
     missing: int
@@ -60,18 +60,20 @@ def copy(name: str, records: int) -> dict[str, Copied]:
         def arrived() -> list[int]:
             for reader in readers:
                 reader.read(0.02)
-            return [len({value for each in reader.values.values() for value in each}) for reader in readers]
+            return [len({value for values in reader.values.values() for value in values}) for reader in readers]
 
         def wait(number: int) -> None:
             try:
                 eventually(f"{number} copies in each of {topics}", lambda: min(arrived()) >= number, PATIENCE_S)
             except ClusterFailed as late:
                 lines = log.read_text(errors="replace").splitlines()
-                said = "\n".join(
+                output = "\n".join(
                     [line[:300] for line in lines if not line.startswith("\t") and "FirstTry" not in line][-80:]
                 )
-                groups = [client.describe_group(each.name) for each in client.groups()]
-                raise ClusterFailed(f"{late}: there are {arrived()}\n{groups}\n{cluster.surprises()}\n{said}") from None
+                groups = [client.describe_group(group.name) for group in client.groups()]
+                raise ClusterFailed(
+                    f"{late}: there are {arrived()}\n{groups}\n{cluster.surprises()}\n{output}"
+                ) from None
 
         ends = [records * turn // len(cluster.names) for turn in range(len(cluster.names) + 1)]
         for node, first, end in zip(cluster.names, ends, ends[1:], strict=False):
@@ -84,23 +86,26 @@ def copy(name: str, records: int) -> dict[str, Copied]:
         wait(records)
         running.kill()
         found = {topic: committed(cluster.bootstrap, topic, PARTITIONS).values() for topic in topics}
-    times = {topic: Counter(int(value) for each in values for value in each) for topic, values in found.items()}
+    times = {
+        topic: Counter(int(value) for partition_values in values for value in partition_values)
+        for topic, values in found.items()
+    }
     return {
-        topic: Copied(each.total(), len(set(range(records)) - each.keys()), each.total() - len(each))
-        for topic, each in times.items()
+        topic: Copied(counts.total(), len(set(range(records)) - counts.keys()), counts.total() - len(counts))
+        for topic, counts in times.items()
     }
 
 
 def main() -> int:
     """1 if a record is missing, or double where exactly-once is promised."""
-    given = argparse.ArgumentParser(prog="python -m tests.system.interop.copies", description=__doc__)
-    given.add_argument("programs", nargs="*", choices=[*PROGRAMS, []], help="all by default")
-    given.add_argument("--records", type=int, default=3000, help="3000 by default")
-    chosen, wrong = given.parse_args(), False
+    parser = argparse.ArgumentParser(prog="python -m tests.system.interop.copies", description=__doc__)
+    parser.add_argument("programs", nargs="*", choices=[*PROGRAMS, []], help="all by default")
+    parser.add_argument("--records", type=int, default=3000, help="3000 by default")
+    chosen, wrong = parser.parse_args(), False
     for name in chosen.programs or PROGRAMS:
-        began = time.monotonic()
+        started_at = time.monotonic()
         for topic, each in copy(name, chosen.records).items():
-            print(f"{name}, {topic}: {each} after {time.monotonic() - began:.0f} s", flush=True)
+            print(f"{name}, {topic}: {each} after {time.monotonic() - started_at:.0f} s", flush=True)
             wrong |= bool(each.missing or (each.double and topic != QUEUE))
     return int(wrong)
 

@@ -34,15 +34,15 @@ PATIENCE_S = 240.0
 
 
 def faults(results: Iterable[str], numbers: int) -> list[str]:
-    """What is wrong with the results of 0, 1 … `numbers` - 1; `exactly_once_workers` says what a result is."""
+    """Return the faults in the results of 0, 1 … `numbers` - 1. `exactly_once_workers` defines a result."""
     rows = [result.split() for result in results]
     times = Counter(f"{number}{half}" for number, half, _transaction, _size in rows)
-    wanted = {f"{number}{half}" for number in range(numbers) for half in "ab"}
-    seen = Counter((transaction, int(size)) for _number, _half, transaction, size in rows)
+    expected = {f"{number}{half}" for number in range(numbers) for half in "ab"}
+    counts = Counter((transaction, int(size)) for _number, _half, transaction, size in rows)
     return [
-        *(f"{result} is lost" for result in sorted(wanted - times.keys())),
+        *(f"{result} is lost" for result in sorted(expected - times.keys())),
         *(f"{result} is there {count} times" for result, count in sorted(times.items()) if count > 1),
-        *(f"{count} of {size} results of {name} are seen" for (name, size), count in seen.items() if count != size),
+        *(f"{count} of {size} results of {name} are seen" for (name, size), count in counts.items() if count != size),
     ]
 
 
@@ -52,7 +52,9 @@ class Run:
     def __init__(self, cluster: ProcessCluster, client: str, seed: int) -> None:
         self._cluster, self._client, self._rng = cluster, client, Random(seed)
         self._name = f"{client}-{seed}"
-        self._group, self._numbers, self._results = (f"{what}-{self._name}" for what in ("group", "numbers", "results"))
+        self._group, self._numbers, self._results = (
+            f"{prefix}-{self._name}" for prefix in ("group", "numbers", "results")
+        )
         self._workers: dict[int, NodeProcess] = {}
 
     def play(self) -> list[str]:
@@ -76,7 +78,7 @@ class Run:
                 self._end(signal.SIGKILL)
             self._wait("no open transaction", lambda: not client.open_transactions(self._results))
             values = committed(self._cluster.bootstrap, self._results, PARTITIONS).values()
-            wrong = faults([value for each in values for value in each], NUMBERS)
+            wrong = faults([value for partition_values in values for value in partition_values], NUMBERS)
             for topic in () if wrong else topics:
                 client.delete_topic(topic)
         return wrong
@@ -94,22 +96,22 @@ class Run:
         """Kill a worker, a node or both, and start them again, each time that so many results can be read."""
         records = CommittedRecords(self._cluster.bootstrap, self._results, PARTITIONS)
         try:
-            for moment in sorted(self._rng.sample(range(1, 2 * NUMBERS), DEATHS)):
-                self._wait(f"{moment} results", lambda moment=moment: records.read() >= moment)
+            for count in sorted(self._rng.sample(range(1, 2 * NUMBERS), DEATHS)):
+                self._wait(f"{count} results", lambda moment=count: records.read() >= moment)
                 self._kill(self._rng.choice(("worker", "node", "both")))
         finally:
             records.close()
 
-    def _kill(self, who: str) -> None:
+    def _kill(self, target: str) -> None:
         number, node = self._rng.randrange(WORKERS), self._rng.choice(self._cluster.names)
-        if who != "node":
+        if target != "node":
             self._workers[number].kill()
             self._workers[number].wait(20)
-        if who != "worker":
+        if target != "worker":
             self._cluster.kill(node)
-        if who != "node":
+        if target != "node":
             self._begin(number)
-        if who != "worker":
+        if target != "worker":
             self._cluster.restart(node)
 
     def _end(self, how: int) -> None:
@@ -139,18 +141,18 @@ class Run:
         try:
             eventually(what, holds, PATIENCE_S)
         except ClusterFailed as failed:
-            said = [Path(self._log(number)).read_text(errors="replace")[-2000:] for number in range(WORKERS)]
-            raise ClusterFailed("\n".join([f"{self._name}: {failed}", *said])) from failed
+            log_tails = [Path(self._log(number)).read_text(errors="replace")[-2000:] for number in range(WORKERS)]
+            raise ClusterFailed("\n".join([f"{self._name}: {failed}", *log_tails])) from failed
 
 
 def main() -> int:
     """1 if something was lost, doubled or half seen, or did not get to its end."""
-    given = argparse.ArgumentParser(prog="python -m tests.system.interop.exactly_once_runs", description=__doc__)
-    given.add_argument("--runs", type=int, default=10, help="10 by default")
-    given.add_argument("--client", nargs="+", choices=CLIENTS, default=CLIENTS, help="all by default; they take turns")
-    given.add_argument("--seed", type=int, default=1, help="the first run's; the others count on")
-    given.add_argument("--directory", type=os.path.abspath, help="a folder that keeps the nodes' data and all logs")
-    chosen = given.parse_args()
+    parser = argparse.ArgumentParser(prog="python -m tests.system.interop.exactly_once_runs", description=__doc__)
+    parser.add_argument("--runs", type=int, default=10, help="10 by default")
+    parser.add_argument("--client", nargs="+", choices=CLIENTS, default=CLIENTS, help="all by default; they take turns")
+    parser.add_argument("--seed", type=int, default=1, help="the first run's; the others count on")
+    parser.add_argument("--directory", type=os.path.abspath, help="a folder that keeps the nodes' data and all logs")
+    chosen = parser.parse_args()
     folder = chosen.directory or tempfile.mkdtemp(prefix="exactly-once-")
     os.makedirs(folder, exist_ok=not chosen.directory)
     print(f"The nodes' data and all logs are in {folder}", flush=True)
@@ -165,13 +167,13 @@ def play_all(cluster: ProcessCluster, clients: Sequence[str], seeds: Sequence[in
     """Play the runs of these seeds, and say how each went. How many had a fault?"""
     good: Counter[str] = Counter()
     for seed in seeds:
-        client, began = clients[seed % len(clients)], time.monotonic()
+        client, started_at = clients[seed % len(clients)], time.monotonic()
         try:
             wrong = Run(cluster, client, seed).play()
         except ClusterFailed as failed:
             wrong = [str(failed)]
         good[client] += not wrong
-        print(f"seed {seed}, {client}: {time.monotonic() - began:.1f} s", *wrong[:20] or ["good"], flush=True)
+        print(f"seed {seed}, {client}: {time.monotonic() - started_at:.1f} s", *wrong[:20] or ["good"], flush=True)
     total = good.total()
     print(f"{total} of {len(seeds)} runs are good:", *(f"{name} {count}" for name, count in good.items()), flush=True)
     return len(seeds) - total

@@ -37,7 +37,7 @@ over = Event()
 
 
 class Order(NamedTuple):
-    """What a worker is told."""
+    """A worker's parameters."""
 
     bootstrap: str
     name: str
@@ -57,7 +57,7 @@ def start_worker(client: str, order: Order, log: str) -> NodeProcess:
     if client in PROGRAMS:
         calls = [(f"{__name__}:main", [client, *order])]
         return fork_server().start(calls, os.environ, str(ROOT), log)
-    given = [
+    arguments = [
         order.bootstrap,
         order.name,
         order.group,
@@ -67,7 +67,7 @@ def start_worker(client: str, order: Order, log: str) -> NodeProcess:
         RECORDS_PER_TRANSACTION,
         SESSION_MS,
     ]
-    argv = [*OTHERS[client](), *map(str, given)]
+    argv = [*OTHERS[client](), *map(str, arguments)]
     with open(log, "ab") as output:
         return subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True)
 
@@ -88,7 +88,7 @@ class Results:
         self._transactions += 1
         end = f"{self._name}/{os.getpid()}/{self._transactions} {2 * len(numbers)}"
         read = [int(number or b"") for number in numbers]
-        return [((n + at) % PARTITIONS, f"{n} {half} {end}") for n in read for at, half in enumerate("ab")]
+        return [((n + index) % PARTITIONS, f"{n} {half} {end}") for n in read for index, half in enumerate("ab")]
 
     def may_be_committed(self) -> None:
         """:raises GivenUp: this transaction is one of those that are given up."""
@@ -111,12 +111,12 @@ def nebula(order: Order) -> None:
     with NebulaClient(order.bootstrap, transactional_id=order.name, **settings) as client:
         records = client.consume(order.numbers, group=order.group)
         while not over.is_set():
-            found = records.poll(timeout=POLL_S, max_records=RECORDS_PER_TRANSACTION)
-            if not found:
+            received = records.poll(timeout=POLL_S, max_records=RECORDS_PER_TRANSACTION)
+            if not received:
                 continue
             try:
                 with client.transaction(records):
-                    for partition, text in results.of([record.value for record in found]):
+                    for partition, text in results.of([record.value for record in received]):
                         client.publish_later(order.results, None, text, partition=partition)
                     results.may_be_committed()
             except (GivenUp, TransactionAborted, TransactionUnknown) as error:
@@ -139,17 +139,17 @@ def librdkafka(order: Order) -> None:
             producer.init_transactions(60)
             consumer.subscribe([order.numbers])
             while not over.is_set():
-                found = [
+                records = [
                     record for record in consumer.consume(RECORDS_PER_TRANSACTION, POLL_S) if record.error() is None
                 ]
-                if not found:
+                if not records:
                     continue
                 producer.begin_transaction()
-                for partition, text in results.of([record.value() for record in found]):
+                for partition, text in results.of([record.value() for record in records]):
                     producer.produce(order.results, text, partition=partition)
-                ends = {record.partition(): record.offset() + 1 for record in found}
-                places = [TopicPartition(order.numbers, partition, end) for partition, end in ends.items()]
-                producer.send_offsets_to_transaction(places, consumer.consumer_group_metadata(), 60)
+                ends = {record.partition(): record.offset() + 1 for record in records}
+                partitions = [TopicPartition(order.numbers, partition, end) for partition, end in ends.items()]
+                producer.send_offsets_to_transaction(partitions, consumer.consumer_group_metadata(), 60)
                 try:
                     results.may_be_committed()
                 except GivenUp:
@@ -174,7 +174,7 @@ def aiokafka(order: Order) -> None:
     from aiokafka.errors import KafkaError
 
     results = Results(order.name)
-    places = [TopicPartition(order.numbers, each) for each in range(order.number, PARTITIONS, WORKERS)]
+    partitions = [TopicPartition(order.numbers, partition) for partition in range(order.number, PARTITIONS, WORKERS)]
 
     async def work(producer: AIOKafkaProducer) -> None:
         consumer = AIOKafkaConsumer(
@@ -184,17 +184,21 @@ def aiokafka(order: Order) -> None:
             auto_offset_reset="earliest",
             isolation_level="read_committed",
         )
-        consumer.assign(places)
+        consumer.assign(partitions)
         async with consumer:
             while not over.is_set():
-                found = await consumer.getmany(timeout_ms=int(POLL_S * 1000), max_records=RECORDS_PER_TRANSACTION)
-                records = [record for each in found.values() for record in each]
+                received = await consumer.getmany(timeout_ms=int(POLL_S * 1000), max_records=RECORDS_PER_TRANSACTION)
+                records = [record for partition_records in received.values() for record in partition_records]
                 if not records:
                     continue
                 async with producer.transaction():
                     for partition, text in results.of([record.value for record in records]):
                         await producer.send(order.results, text.encode(), partition=partition)
-                    ends = {place: each[-1].offset + 1 for place, each in found.items() if each}
+                    ends = {
+                        tp: partition_records[-1].offset + 1
+                        for tp, partition_records in received.items()
+                        if partition_records
+                    }
                     await producer.send_offsets_to_transaction(ends, order.group)
                     results.may_be_committed()
 
@@ -223,20 +227,24 @@ def kafka_python(order: Order) -> None:
     def work(consumer: KafkaConsumer, producer: KafkaProducer) -> None:
         producer.init_transactions()
         while not over.is_set():
-            found = consumer.poll(timeout_ms=int(POLL_S * 1000), max_records=RECORDS_PER_TRANSACTION)
-            if any(found.values()):
+            records = consumer.poll(timeout_ms=int(POLL_S * 1000), max_records=RECORDS_PER_TRANSACTION)
+            if any(records.values()):
                 signal.alarm(LIMIT_S)
                 try:
-                    transform(found, consumer, producer)
+                    transform(records, consumer, producer)
                 finally:
                     signal.alarm(0)
 
-    def transform(found: Mapping[Any, Any], consumer: KafkaConsumer, producer: KafkaProducer) -> None:
-        records = [record for each in found.values() for record in each]
+    def transform(received: Mapping[Any, Any], consumer: KafkaConsumer, producer: KafkaProducer) -> None:
+        records = [record for partition_records in received.values() for record in partition_records]
         producer.begin_transaction()
         for partition, text in results.of([record.value for record in records]):
             producer.send(order.results, text.encode(), partition=partition)
-        ends = {place: OffsetAndMetadata(each[-1].offset + 1, "", -1) for place, each in found.items() if each}
+        ends = {
+            tp: OffsetAndMetadata(partition_records[-1].offset + 1, "", -1)
+            for tp, partition_records in received.items()
+            if partition_records
+        }
         producer.send_offsets_to_transaction(ends, consumer.group_metadata())
         try:
             results.may_be_committed()

@@ -1,5 +1,4 @@
-"""Members of consumer groups in processes of their own, of every client:
-what is assigned to them, and how to hurt them."""
+"""Members of consumer groups in separate processes, for every client: their assignments, and faults to inject."""
 
 from __future__ import annotations
 
@@ -58,8 +57,8 @@ class MemberProcess:
         if self.kind == "java":
             argv = command("VerifiableConsumer", "--bootstrap-server", bootstrap, "--topic", self.topic)
             if self._assignor == SERVER_SIDE:
-                told = ["--group-id", group, "--reset-policy", "earliest", "--group-protocol", "consumer"]
-                return [*argv, *told, "--group-remote-assignor", SERVER_SIDE]
+                flags = ["--group-id", group, "--reset-policy", "earliest", "--group-protocol", "consumer"]
+                return [*argv, *flags, "--group-remote-assignor", SERVER_SIDE]
             argv += [
                 "--command-config",
                 str(JAVA),
@@ -82,13 +81,13 @@ class MemberProcess:
         return Path(self._output.name).read_text(errors="replace")
 
     def partitions(self) -> list[int] | None:
-        """What it has now, as it says; None before it said anything, or when it has ended."""
+        """Return the member's reported assignment, or None before its first report and after its exit."""
         if self._process.poll() is not None:
             return None
         return {"java": self._of_java, "kcat": self._of_kcat}.get(self.kind, self._of_python)()
 
     def changes(self) -> int:
-        """How often its assignment changed."""
+        """Return the number of changes of the member's assignment."""
         words = {"java": '"partitions_assigned"', "kcat": "assigned"}
         return self.output().count(words.get(self.kind, "["))
 
@@ -97,15 +96,15 @@ class MemberProcess:
         return list(json.loads(lines[-1])) if lines else None
 
     def _of_java(self) -> list[int] | None:
-        found: set[int] | None = None
+        partitions: set[int] | None = None
         for line in self.output().splitlines():
             event = json.loads(line) if line.startswith("{") else {}
             rows = {row["partition"] for row in event.get("partitions", []) if "partition" in row}
             if event.get("name") == "partitions_assigned":
-                found = (found or set()) | rows
+                partitions = (partitions or set()) | rows
             elif event.get("name") == "partitions_revoked":
-                found = (found or set()) - rows
-        return sorted(found) if found is not None else None
+                partitions = (partitions or set()) - rows
+        return sorted(partitions) if partitions is not None else None
 
     def _of_kcat(self) -> list[int] | None:
         lines = [line for line in self.output().splitlines() if "rebalanced" in line]
@@ -117,7 +116,8 @@ class MemberProcess:
         return sorted(int(row.split("[")[1].split("]")[0]) for row in rows if "[" in row)
 
     def leave(self) -> None:
-        """Ctrl-C, or SIGTERM for Java, which ignores Ctrl-C if whoever started the tests does: it says goodbye."""
+        """Make the member leave its group: with SIGINT, or SIGTERM for Java,
+        which ignores SIGINT if its parent does."""
         self._process.send_signal(signal.SIGTERM if self.kind == "java" else signal.SIGINT)
         self._process.wait(60)
 
@@ -148,7 +148,7 @@ def nebula(bootstrap: str, topic: str, group: str, instance: str = "", assignor:
             while True:
                 records.poll(0.1)
                 records.commit()
-                now = sorted(place.partition for place in records.assignment())
+                now = sorted(tp.partition for tp in records.assignment())
                 if now != known:
                     known = now
                     print(json.dumps(now), flush=True)
@@ -174,15 +174,15 @@ def confluent(bootstrap: str, topic: str, group: str, instance: str = "", assign
             **({"group.instance.id": instance} if instance else {}),
         }
     )
-    has: set[Any] = set()
+    received: set[Any] = set()
 
     def assigned(_consumer: Any, rows: list[Any]) -> None:
-        has.update(rows)
-        show(has)
+        received.update(rows)
+        show(received)
 
     def revoked(_consumer: Any, rows: list[Any]) -> None:
-        has.difference_update(rows)
-        show(has)
+        received.difference_update(rows)
+        show(received)
 
     consumer.subscribe([topic], on_assign=assigned, on_revoke=revoked, on_lost=revoked)
     while True:

@@ -1,5 +1,4 @@
-"""Stories of consumer groups, told to a broker of either kind:
-what each request is answered, with members by number."""
+"""Scenarios of consumer groups for Kafka and Nebula, which record each response with numbered members."""
 
 from __future__ import annotations
 
@@ -34,28 +33,30 @@ class Teller:
         for client in self._clients.values():
             client.close()
 
-    def client(self, who: str) -> WireClient:
+    def client(self, client_name: str) -> WireClient:
         """A connection of its own for everybody who may have to wait."""
-        if who not in self._clients:
-            self._clients[who] = WireClient(self.address, 60)
-        return self._clients[who]
+        if client_name not in self._clients:
+            self._clients[client_name] = WireClient(self.address, 60)
+        return self._clients[client_name]
 
-    def ask(self, what: str, api: int, version: int, who: str = "", **body: Any) -> dict[str, Any]:
+    def ask(self, what: str, api: int, version: int, client_name: str = "", **body: Any) -> dict[str, Any]:
         """One request and its answer."""
         for _ in range(100):
             try:
-                answer = self.client(who).call(api, version, {"group_id": self.group, **body})
+                response = self.client(client_name).call(api, version, {"group_id": self.group, **body})
             except ConnectionError:
-                del self._clients[who]
-                answer = {"closed": True}
-            if answer.get("error_code") not in RETRY and not RETRY & {row.get("error_code") for row in rows(answer)}:
+                del self._clients[client_name]
+                response = {"closed": True}
+            if response.get("error_code") not in RETRY and not RETRY & {
+                row.get("error_code") for row in rows(response)
+            }:
                 break
             time.sleep(0.1)
-        self.told.append((what, self.named(answer)))
-        return answer
+        self.told.append((what, self.named(response)))
+        return response
 
     def named(self, value: Any) -> Any:
-        """With members' ids as m1, m2, in the order of their appearance; without what always differs."""
+        """Replace member IDs with m1, m2 in the order of their appearance, and omit the fields that always differ."""
         if isinstance(value, dict):
             kept = {key: v for key, v in value.items() if key not in LEFT_OUT}
             return {key: self._id(v) if key in ("member_id", "leader") else self.named(v) for key, v in kept.items()}
@@ -69,7 +70,7 @@ class Teller:
 
     # ── the calls, with what is usual ───────────────────────────────────────────────────────────────────────────────
 
-    def join_body(self, **more: Any) -> dict[str, Any]:
+    def join_body(self, **overrides: Any) -> dict[str, Any]:
         return {
             "group_id": self.group,
             "session_timeout_ms": 60_000,
@@ -77,35 +78,51 @@ class Teller:
             "member_id": "",
             "protocol_type": "consumer",
             "protocols": [{"name": "range", "metadata": SUBSCRIPTION}],
-            **more,
+            **overrides,
         }
 
-    def join(self, what: str, version: int = 5, who: str = "", **more: Any) -> dict[str, Any]:
-        return self.ask(what, Api.JoinGroup, version, who, **self.join_body(**more))
+    def join(self, what: str, version: int = 5, client_name: str = "", **options: Any) -> dict[str, Any]:
+        return self.ask(what, Api.JoinGroup, version, client_name, **self.join_body(**options))
 
-    def member(self, version: int = 5, **more: Any) -> dict[str, Any]:
+    def member(self, version: int = 5, **options: Any) -> dict[str, Any]:
         """Join as a new member that gets its id first, as every client since KIP-394."""
-        first = self.join("a new member", version, **more)
-        return self.join("with its id", version, **{**more, "member_id": first["member_id"]})
+        first = self.join("a new member", version, **options)
+        return self.join("with its id", version, **{**options, "member_id": first["member_id"]})
 
-    def sync(self, what: str, joined: dict[str, Any], version: int = 3, who: str = "", **more: Any) -> dict[str, Any]:
-        body = {"generation_id": joined["generation_id"], "member_id": joined["member_id"], "assignments": [], **more}
-        return self.ask(what, Api.SyncGroup, version, who, **body)
+    def sync(
+        self, what: str, joined: dict[str, Any], version: int = 3, client_name: str = "", **overrides: Any
+    ) -> dict[str, Any]:
+        body = {
+            "generation_id": joined["generation_id"],
+            "member_id": joined["member_id"],
+            "assignments": [],
+            **overrides,
+        }
+        return self.ask(what, Api.SyncGroup, version, client_name, **body)
 
-    def beat(self, what: str, joined: dict[str, Any], version: int = 3, **more: Any) -> dict[str, Any]:
-        body = {"generation_id": joined["generation_id"], "member_id": joined["member_id"], **more}
+    def beat(self, what: str, joined: dict[str, Any], version: int = 3, **overrides: Any) -> dict[str, Any]:
+        body = {"generation_id": joined["generation_id"], "member_id": joined["member_id"], **overrides}
         return self.ask(what, Api.Heartbeat, version, **body)
 
-    def commit(self, what: str, version: int = 7, who: str = "", **more: Any) -> dict[str, Any]:
-        part = {"partition_index": more.pop("partition", 0), "committed_offset": more.pop("offset", 5)}
-        part |= {"committed_metadata": more.pop("metadata", "m"), "committed_leader_epoch": more.pop("epoch", -1)}
-        topics = [{"name": more.pop("topic", TOPIC), "partitions": [part]}]
-        body = {"generation_id_or_member_epoch": -1, "member_id": "", "retention_time_ms": -1, "topics": topics, **more}
-        return self.ask(what, Api.OffsetCommit, version, who, **body)
+    def commit(self, what: str, version: int = 7, client_name: str = "", **overrides: Any) -> dict[str, Any]:
+        part = {"partition_index": overrides.pop("partition", 0), "committed_offset": overrides.pop("offset", 5)}
+        part |= {
+            "committed_metadata": overrides.pop("metadata", "m"),
+            "committed_leader_epoch": overrides.pop("epoch", -1),
+        }
+        topics = [{"name": overrides.pop("topic", TOPIC), "partitions": [part]}]
+        body = {
+            "generation_id_or_member_epoch": -1,
+            "member_id": "",
+            "retention_time_ms": -1,
+            "topics": topics,
+            **overrides,
+        }
+        return self.ask(what, Api.OffsetCommit, version, client_name, **body)
 
-    def offsets(self, what: str, version: int = 7, **more: Any) -> dict[str, Any]:
-        asked = [{"name": TOPIC, "partition_indexes": [0]}]
-        return self.ask(what, Api.OffsetFetch, version, topics=more.pop("topics", asked), **more)
+    def offsets(self, what: str, version: int = 7, **options: Any) -> dict[str, Any]:
+        topics = [{"name": TOPIC, "partition_indexes": [0]}]
+        return self.ask(what, Api.OffsetFetch, version, topics=options.pop("topics", topics), **options)
 
     def tick(self, what: str) -> None:
         """Describe and list."""
@@ -115,7 +132,7 @@ class Teller:
 
 
 def rows(answer: dict[str, Any]) -> Iterator[dict[str, Any]]:
-    """What a batch of groups is answered."""
+    """Return the rows of a response for a batch of groups."""
     for key in ("groups", "results", "topics"):
         for row in answer.get(key) or []:
             yield row
@@ -130,7 +147,7 @@ def assigned(joined: dict[str, Any], data: bytes = b"all") -> dict[str, Any]:
 
 
 def one_member(t: Teller) -> None:
-    """From an empty group to an empty group."""
+    """One member joins an empty group and leaves it."""
     t.tick("before")
     joined = t.member()
     t.commit("commit before the assignment", member_id=joined["member_id"], generation_id_or_member_epoch=1)
@@ -318,7 +335,7 @@ def finding(t: Teller) -> None:
 
 
 def late_and_wrong(t: Teller) -> None:
-    """What a member may get wrong while its group is being assigned, and in old versions."""
+    """A member's invalid requests during an assignment, and in old versions."""
     old = t.join("version 0", 0, rebalance_timeout_ms=0)
     t.join("the same again, unchanged", 0, member_id=old["member_id"])
     t.sync("another protocol's name", old, 5, protocol_type="consumer", protocol_name="other")
@@ -343,9 +360,9 @@ def filters(t: Teller) -> None:
     t.commit("one empty group")
     for states in (["Empty"], ["empty"], ["Stable"], ["Stable", "EMPTY"], ["NoState"]):
         for kinds in ([], ["classic"], ["Classic"], ["consumer"], ["nokind"]):
-            answer = t.ask(f"{states} {kinds}", Api.ListGroups, 5, states_filter=states, types_filter=kinds)
-            ours = [g for g in answer["groups"] if g["group_id"] == t.group]
-            t.told[-1] = (t.told[-1][0], (answer["error_code"], t.named(ours)))
+            response = t.ask(f"{states} {kinds}", Api.ListGroups, 5, states_filter=states, types_filter=kinds)
+            ours = [g for g in response["groups"] if g["group_id"] == t.group]
+            t.told[-1] = (t.told[-1][0], (response["error_code"], t.named(ours)))
 
 
 STORIES: dict[str, Callable[[Teller], None]] = {

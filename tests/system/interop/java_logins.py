@@ -1,4 +1,4 @@
-"""How Kafka's Java client is told to log in: the files that its tools take as ``--command-config``."""
+"""The authentication settings of Kafka's Java client: the files that its tools take as ``--command-config``."""
 
 from __future__ import annotations
 

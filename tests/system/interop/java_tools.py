@@ -114,7 +114,8 @@ class CommandServer:
     def run(
         self, name: str, arguments: Sequence[str], given: bytes, tokens: str, seconds: float
     ) -> tuple[int, bytes, str]:
-        """A command's exit code, its output and its messages. :raises AssertionError: it took longer than `seconds`."""
+        """Return a command's exit status, output and messages. :raises AssertionError:
+        it took longer than `seconds`."""
         words = "\0".join([f"file://{tokens}" if tokens else "", _full(name), *arguments]).encode()
         late = Timer(seconds, self._process.kill)
         with self._lock:

@@ -72,11 +72,11 @@ class Requirements:
     @property
     def settings(self) -> dict[str, str]:
         """The nodes' settings."""
-        found = {"GROUP_INITIAL_DELAY": "0"}
+        settings = {"GROUP_INITIAL_DELAY": "0"}
         for name, (setting, divisor) in NODE_SETTINGS.items():
             if name in self.properties:
-                found[setting] = f"{int(self.properties[name]) / divisor:g}"
-        return found
+                settings[setting] = f"{int(self.properties[name]) / divisor:g}"
+        return settings
 
     @property
     def configs(self) -> dict[str, dict[str, str]]:

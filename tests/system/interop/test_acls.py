@@ -46,7 +46,7 @@ ALSO_TESTS = ("broker/kafka/auth",)
 PAGE = ROOT / "docs/permissions.md"
 
 
-def config(user: str = "admin", **more: Any) -> dict[str, Any]:
+def config(user: str = "admin", **overrides: Any) -> dict[str, Any]:
     return {
         "bootstrap.servers": the_node().bootstrap,
         "security.protocol": "SASL_PLAINTEXT",
@@ -54,7 +54,7 @@ def config(user: str = "admin", **more: Any) -> dict[str, Any]:
         "sasl.username": user,
         "sasl.password": PASSWORD,
         "log_level": 0,
-        **more,
+        **overrides,
     }
 
 
@@ -63,7 +63,7 @@ def done(futures: dict[Any, Any]) -> list[Any]:
 
 
 def credential(user: str) -> UserScramCredentialUpsertion:
-    """What makes a user."""
+    """Return the credential that creates a user."""
     info = ScramCredentialInfo(ScramMechanism.SCRAM_SHA_256, 4096)
     return UserScramCredentialUpsertion(user, info, PASSWORD.encode())
 
@@ -72,24 +72,26 @@ class ConfluentTests(SynchronousTestCase):
     """librdkafka."""
 
     def test_alice_reads_and_writes_what_she_may(self) -> None:
-        """Broken: somebody who was given the rights to a topic cannot use it, or can use others."""
+        """If this fails, a user who was given the rights to a topic cannot use it, or can use others."""
         admin, name = AdminClient(config()), fresh("orders")
         done(admin.alter_user_scram_credentials([credential("alice")]))
         done(admin.create_topics([NewTopic(name, 1, 1), NewTopic(f"{name}-secret", 1, 1)]))
-        said: list[KafkaError | None] = []
+        errors_seen: list[KafkaError | None] = []
 
         def publish(topic: str) -> KafkaError | None:
             producer = Producer(config("alice"))  # one that was refused does not ask again for a while
-            producer.produce(topic, b"x", on_delivery=lambda error, _message: said.append(error))
+            producer.produce(topic, b"x", on_delivery=lambda error, _message: errors_seen.append(error))
             producer.flush(20)
-            return said.pop()
+            return errors_seen.pop()
 
         refused = publish(name)
         assert refused is not None
         self.assertEqual(refused.code(), KafkaError.TOPIC_AUTHORIZATION_FAILED)
         rules = [
-            AclBinding(kind, thing, ResourcePatternType.LITERAL, "User:alice", "*", operation, AclPermissionType.ALLOW)
-            for kind, thing, operation in (
+            AclBinding(
+                kind, resource_name, ResourcePatternType.LITERAL, "User:alice", "*", operation, AclPermissionType.ALLOW
+            )
+            for kind, resource_name, operation in (
                 (ResourceType.TOPIC, name, AclOperation.WRITE),
                 (ResourceType.TOPIC, name, AclOperation.READ),
                 (ResourceType.GROUP, name, AclOperation.READ),
@@ -104,7 +106,7 @@ class ConfluentTests(SynchronousTestCase):
         self.assertEqual(message.value(), b"x")
         self.assertEqual(set(AdminClient(config("alice")).list_topics(timeout=10).topics), {name})
         anywhere: Any = None
-        mine = AclBindingFilter(
+        acl_filter = AclBindingFilter(
             ResourceType.ANY,
             anywhere,
             ResourcePatternType.ANY,
@@ -113,8 +115,8 @@ class ConfluentTests(SynchronousTestCase):
             AclOperation.ANY,
             AclPermissionType.ANY,
         )
-        self.assertEqual(set(admin.describe_acls(mine).result(20)), set(rules))
-        (removed,) = done(admin.delete_acls([mine]))
+        self.assertEqual(set(admin.describe_acls(acl_filter).result(20)), set(rules))
+        (removed,) = done(admin.delete_acls([acl_filter]))
         self.assertEqual(set(removed), set(rules))
 
 
@@ -122,7 +124,7 @@ class KafkaPythonTests(SynchronousTestCase):
     """kafka-python's administrator."""
 
     def test_acls(self) -> None:
-        """Broken: scripts that use kafka-python cannot manage ACLs."""
+        """If this fails, scripts that use kafka-python cannot manage ACLs."""
         client = KafkaAdminClient(
             bootstrap_servers=the_node().bootstrap,
             security_protocol="SASL_PLAINTEXT",
@@ -136,10 +138,10 @@ class KafkaPythonTests(SynchronousTestCase):
         rule = ACL("User:bob", "*", ACLOperation.READ, ACLPermissionType.ALLOW, pattern)
         client.create_acls([rule])
         anywhere = ResourcePatternFilter(KafkaResourceType.TOPIC, f"{name}-2026", ACLResourcePatternType.MATCH)
-        wanted = ACLFilter("User:bob", None, ACLOperation.ANY, ACLPermissionType.ANY, anywhere)
-        self.assertEqual(client.describe_acls(wanted)[0], [rule])
-        client.delete_acls([wanted])
-        self.assertEqual(client.describe_acls(wanted)[0], [])
+        acl_filter = ACLFilter("User:bob", None, ACLOperation.ANY, ACLPermissionType.ANY, anywhere)
+        self.assertEqual(client.describe_acls(acl_filter)[0], [rule])
+        client.delete_acls([acl_filter])
+        self.assertEqual(client.describe_acls(acl_filter)[0], [])
 
 
 class ManualTests(SynchronousTestCase):
@@ -154,12 +156,12 @@ class ManualTests(SynchronousTestCase):
         self.addCleanup(environ.stop)
 
     def test_the_usual_cases(self) -> None:
-        """Broken: somebody who gives rights as the manual says gives too few, or too many."""
+        """If this fails, a user who gives rights as the manual says gives too few, or too many."""
         lines = [line for line in PAGE.read_text().splitlines() if line.startswith("nebula acl ")]
         for line in lines:
-            ran = nebula(*shlex.split(line)[1:])
-            self.assertEqual(ran.code, 0, (line, ran))
-        for asked, answer in (
+            result = nebula(*shlex.split(line)[1:])
+            self.assertEqual(result.code, 0, (line, result))
+        for question, answer in (
             ("shop write topic shop.orders", "by the ACL: shop may perform any operation on topic shop.…\n"),
             ("shop read group shop.billing", "yes"),
             ("shop create topic dlq.shop.mailers", "yes"),
@@ -175,46 +177,46 @@ class ManualTests(SynchronousTestCase):
             ("mallory read topic news", "by the ACL: mallory may do nothing with topic news\n"),
             ("alice read topic orders", "no"),
         ):
-            ran = nebula("acl", "check", *asked.split())
-            self.assertIn(answer, ran.out, asked)
-            self.assertEqual(ran.code, 0 if ran.out.startswith("yes") else 10, asked)
+            result = nebula("acl", "check", *question.split())
+            self.assertIn(answer, result.out, question)
+            self.assertEqual(result.code, 0 if result.out.startswith("yes") else 10, question)
         self.assertGreater(len(lines), 15)
 
     def test_one_of_two_that_are_alike(self) -> None:
-        """Broken: somebody who takes back a rule that denies takes away the one that allows, too."""
+        """If this fails, a user who takes back a rule that denies takes away the one that allows, too."""
         add, name = ["acl", "add", "user:dora", "read", "topic"], fresh("twins")
-        for more in ([], ["--deny"], ["--prefix"]):
-            self.assertEqual(nebula(*add, name, *more).code, 0)
+        for extra in ([], ["--deny"], ["--prefix"]):
+            self.assertEqual(nebula(*add, name, *extra).code, 0)
         line = ["acl", "remove", "dora", "read", "topic", name]
         self.assertEqual(nebula(*line, "--deny").code, 2)
         self.assertIn("removed 1 ACL", nebula(*line, "--exact", "--deny", "--yes").err)
         self.assertIn("yes", nebula("acl", "check", "dora", "read", "topic", name).out)
         self.assertIn("removed 2 ACLs", nebula(*line, "--yes").err)
 
-    def test_what_cannot_be(self) -> None:
-        """Broken: a slip of the keyboard is a traceback, or a rule that nobody meant."""
-        for line, said in (
+    def test_invalid_rules(self) -> None:
+        """If this failed, a typing mistake would cause a traceback, or create an unintended rule."""
+        for line, message in (
             ("add alice reed topic orders", "Choose from all, read"),
             ("add alice read orders", "for example: topic orders"),
             ("add alice read topic", "The topic name is missing"),
             ("add alice read topic orders --host db.example", "IP address"),
         ):
-            ran = nebula("acl", *line.split())
-            self.assertIn(said, ran.err, line)
-            self.assertNotEqual(ran.code, 0)
+            result = nebula("acl", *line.split())
+            self.assertIn(message, result.err, line)
+            self.assertNotEqual(result.code, 0)
 
     def test_a_program_without_rights(self) -> None:
-        """Broken: somebody who lacks a right does not hear which one, and whom to ask for what."""
+        """If this fails, a user who lacks a right does not learn which one, and whom to ask for what."""
         name = fresh("bills")
         nebula("topic", "create", name)
         admin = AdminClient(config())
         done(admin.alter_user_scram_credentials([credential("carol")]))
         with mock.patch.dict("os.environ", {"NEBULA_USER": "carol"}):
             for command, deed in (("produce", "write"), ("consume", "read")):
-                ran = nebula("topic", command, name, *(["-e"] if command == "consume" else []), text="x\n")
+                result = nebula("topic", command, name, *(["-e"] if command == "consume" else []), text="x\n")
                 hint = (
                     f"carol is not authorized to {deed} topic {name}. To allow it, run: "
                     f"nebula acl add carol {deed} topic {name}"
                 )
-                self.assertIn(hint, ran.err)
+                self.assertIn(hint, result.err)
                 self.assertEqual(nebula("acl", "add", "carol", deed, "topic", name).code, 1)

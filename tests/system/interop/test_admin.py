@@ -43,18 +43,18 @@ class Base(SynchronousTestCase):
         name = fresh(prefix)
         rows = [{"name": key.replace("_", "."), "value": value} for key, value in configs.items()]
         row = {"name": name, "num_partitions": partitions, "replication_factor": replicas, "assignments": []}
-        answer = self.call(
+        response = self.call(
             Api.CreateTopics, 5, {"topics": [{**row, "configs": rows}], "timeout_ms": 9000, "validate_only": False}
         )
-        self.assertEqual(answer["topics"][0]["error_code"], 0, answer)
+        self.assertEqual(response["topics"][0]["error_code"], 0, response)
         wait_for_topic(self.cluster, name)
         return name
 
-    def produced(self, topic: str, *values: bytes, partition: int = 0, **more: int) -> int:
+    def produced(self, topic: str, *values: bytes, partition: int = 0, **options: int) -> int:
         """The error code of publishing one batch at the leader."""
         leader = self.cluster.leader_of(topic, partition)
         with WireClient(self.cluster.client_address(leader)) as client:
-            return int(client.produce(topic, partition, [(b"k", value) for value in values], **more)["error_code"])
+            return int(client.produce(topic, partition, [(b"k", value) for value in values], **options)["error_code"])
 
     def folders(self, node: str, partition: str) -> list[Path]:
         """A node's directory of one partition; none if it holds no replica."""
@@ -86,12 +86,12 @@ class LiveConfigTests(Base):
     def test_min_insync_replicas(self) -> None:
         """If this failed, a topic that asks for all its replicas, or for more than it has, would take no publish."""
         topic = self.made("insync")
-        for wanted in ("3", "4"):
-            self.edit(topic, ("min.insync.replicas", SET, wanted))
+        for value in ("3", "4"):
+            self.edit(topic, ("min.insync.replicas", SET, value))
             eventually("on all three", lambda: self.produced(topic, b"v") == 0)
 
     def test_timestamp_type(self) -> None:
-        """If this failed, consumers would go on seeing producers' times."""
+        """If this failed, consumers would keep seeing producers' times."""
         topic = self.made("stamped")
         self.edit(topic, ("message.timestamp.type", SET, "LogAppendTime"))
 
@@ -136,10 +136,10 @@ class LiveConfigTests(Base):
         self.assertEqual(self.call(Api.IncrementalAlterConfigs, 1, body)["responses"][0]["error_code"], 0)
         try:
             eventually("too large", lambda: self.produced(topic, bytes(5000)) == 10)
-            wanted = {"resource_type": TOPIC, "resource_name": topic, "configuration_keys": ["max.message.bytes"]}
-            described = self.call(Api.DescribeConfigs, 4, {"resources": [wanted], "include_synonyms": True})["results"][
-                0
-            ]["configs"][0]
+            resource = {"resource_type": TOPIC, "resource_name": topic, "configuration_keys": ["max.message.bytes"]}
+            described = self.call(Api.DescribeConfigs, 4, {"resources": [resource], "include_synonyms": True})[
+                "results"
+            ][0]["configs"][0]
             self.assertEqual((described["value"], described["config_source"]), ("2000", 3))
             self.assertEqual(
                 [(row["name"], row["value"], row["source"]) for row in described["synonyms"]],
@@ -159,8 +159,8 @@ class MovingTests(Base):
     def test_move_and_back_with_records(self) -> None:
         """If this failed, a reassigned partition would lose records, stop answering, or leave its files behind."""
         topic = self.made("moved")
-        wanted = [b"v%d" % i for i in range(50)]
-        self.assertEqual(self.produced(topic, *wanted), 0)
+        expected = [b"v%d" % i for i in range(50)]
+        self.assertEqual(self.produced(topic, *expected), 0)
         before = self.row(topic)["replica_nodes"]
         new = next(i for i in range(1, 5) if i not in before)
         target = [new, *before[1:]]
@@ -170,18 +170,18 @@ class MovingTests(Base):
         eventually("the new preferred leader", lambda: self.leader_id(topic) == new)
         self.assertEqual(self.listed(), [])
         eventually("files gone", lambda: not self.folders(leader_name, f"{topic}-0"))
-        self.assertEqual(self.values(topic), wanted)
+        self.assertEqual(self.values(topic), expected)
         self.assertEqual(self.moved(topic, before), 0)
         eventually("the old replicas", lambda: self.row(topic)["replica_nodes"] == before)
-        self.assertEqual(self.values(topic), wanted)
+        self.assertEqual(self.values(topic), expected)
 
     def values(self, topic: str) -> list[bytes]:
         with WireClient(self.cluster.client_address(self.cluster.leader_of(topic, 0))) as client:
             return [value for _offset, value in client.fetch(topic, 0, 0)["values"]]
 
     def moved(self, topic: str, replicas: list[int] | None, at: str = "n1") -> int:
-        answer = self.call(Api.AlterPartitionReassignments, 1, moved(topic, 0, replicas), at)
-        return int(answer["responses"][0]["partitions"][0]["error_code"])
+        response = self.call(Api.AlterPartitionReassignments, 1, moved(topic, 0, replicas), at)
+        return int(response["responses"][0]["partitions"][0]["error_code"])
 
     def listed(self, at: str = "n1") -> list[Any]:
         return list(self.call(Api.ListPartitionReassignments, 0, {"timeout_ms": 5000, "topics": None}, at)["topics"])
@@ -192,17 +192,17 @@ class MovingTests(Base):
         before = self.row(topic)["replica_nodes"]
         new = next(i for i in range(1, 5) if i not in before)
         down = self.cluster.node_of(new)
-        at = next(name for name in self.cluster.names if name != down)
+        node_name = next(name for name in self.cluster.names if name != down)
         self.cluster.kill(down)
         try:
             target = [*before[:2], new]  # the node may have been the controller: then another is elected first
-            eventually("asked for", lambda: self.moved(topic, target, at) == 0)
-            row = eventually("listed", lambda: self.listed(at))[0]["partitions"][0]
+            eventually("asked for", lambda: self.moved(topic, target, node_name) == 0)
+            row = eventually("listed", lambda: self.listed(node_name))[0]["partitions"][0]
             self.assertEqual((row["adding_replicas"], row["removing_replicas"]), ([new], [before[2]]))
-            self.assertEqual(self.row(topic, at=at)["replica_nodes"], [*before[:2], new, before[2]])
-            self.assertEqual(self.moved(topic, None, at), 0)
-            eventually("listed no more", lambda: not self.listed(at))
-            self.assertEqual(self.row(topic, at=at)["replica_nodes"], before)
+            self.assertEqual(self.row(topic, at=node_name)["replica_nodes"], [*before[:2], new, before[2]])
+            self.assertEqual(self.moved(topic, None, node_name), 0)
+            eventually("listed no more", lambda: not self.listed(node_name))
+            self.assertEqual(self.row(topic, at=node_name)["replica_nodes"], before)
         finally:
             self.cluster.restart(down)
         eventually("no files on the node", lambda: not self.folders(down, f"{topic}-0"))
@@ -225,8 +225,10 @@ class MovingTests(Base):
 
     def test_quorum(self) -> None:
         """If this failed, kafka-metadata-quorum would show nothing, or another group than the one asked for."""
-        for at in self.cluster.names:
-            part = self.call(Api.DescribeQuorum, 2, quorum("__cluster_metadata"), at)["topics"][0]["partitions"][0]
+        for node_name in self.cluster.names:
+            part = self.call(Api.DescribeQuorum, 2, quorum("__cluster_metadata"), node_name)["topics"][0]["partitions"][
+                0
+            ]
             self.assertEqual(part["error_code"], 0, part)
             voters = [row["replica_id"] for row in part["current_voters"]]
             self.assertEqual(sorted(voters + [row["replica_id"] for row in part["observers"]]), [1, 2, 3, 4])
@@ -253,7 +255,7 @@ class ConfluentTests(Base):
         self.admin.create_partitions([NewPartitions(topic, 3)])[topic].result(10)
         eventually("three", lambda: len(self.admin.list_topics(topic, 5).topics[topic].partitions) == 3)
         described = self.admin.describe_topics(TopicCollection([topic]))[topic].result(10)
-        self.assertEqual([len(p.replicas) for p in described.partitions], [3, 3, 3])
+        self.assertEqual([len(partition.replicas) for partition in described.partitions], [3, 3, 3])
         self.admin.delete_topics([topic])[topic].result(10)
 
     def test_replaced_configs(self) -> None:
@@ -282,7 +284,7 @@ class ConfluentTests(Base):
         topic = self.made("chosen")
         self.cluster.leader_of(topic, 0)
         outcome = self.admin.elect_leaders(ElectionType.PREFERRED, [TopicPartition(topic, 0)]).result(15)
-        self.assertIn(topic, [place.topic for place in outcome])
+        self.assertIn(topic, [tp.topic for tp in outcome])
 
     def test_limits(self) -> None:
         """If this failed, one request for 10,000 topics could take the cluster away from the others."""
@@ -290,7 +292,7 @@ class ConfluentTests(Base):
             {"name": f"flood-{i}", "num_partitions": 3, "replication_factor": 3, "assignments": [], "configs": []}
             for i in range(10_000)
         ]
-        answer = self.call(Api.CreateTopics, 5, {"topics": rows, "timeout_ms": 9000, "validate_only": False})
-        self.assertEqual({row["error_code"] for row in answer["topics"]}, {44})
-        self.assertEqual(len(answer["topics"]), 10_000)
+        response = self.call(Api.CreateTopics, 5, {"topics": rows, "timeout_ms": 9000, "validate_only": False})
+        self.assertEqual({row["error_code"] for row in response["topics"]}, {44})
+        self.assertEqual(len(response["topics"]), 10_000)
         self.assertNotIn("flood-0", self.admin.list_topics(timeout=10).topics)

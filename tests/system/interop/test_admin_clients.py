@@ -30,7 +30,7 @@ RETENTION, USUAL = "retention.ms", "604800000"
 
 
 class Stories(Base):
-    """What every client is to do."""
+    """The scenarios that every client runs."""
 
     refused: type[Exception]
     """What the client raises where the cluster says no."""
@@ -77,14 +77,14 @@ class ConfluentTests(Stories):
         self.admin.create_partitions([NewPartitions(topic, count)])[topic].result(10)
 
     def change(self, topic: str, value: str | None) -> None:
-        how = AlterConfigOpType.DELETE if value is None else AlterConfigOpType.SET
-        entry = ConfigEntry(RETENTION, value, incremental_operation=how)
+        operation = AlterConfigOpType.DELETE if value is None else AlterConfigOpType.SET
+        entry = ConfigEntry(RETENTION, value, incremental_operation=operation)
         resource = RdConfigResource(RdResourceType.TOPIC, topic, incremental_configs=[entry])
         next(iter(self.admin.incremental_alter_configs([resource]).values())).result(10)
 
     def retention(self, topic: str) -> str:
-        asked = self.admin.describe_configs([RdConfigResource(RdResourceType.TOPIC, topic)])
-        return str(next(iter(asked.values())).result(10)[RETENTION].value)
+        futures = self.admin.describe_configs([RdConfigResource(RdResourceType.TOPIC, topic)])
+        return str(next(iter(futures.values())).result(10)[RETENTION].value)
 
 
 class KafkaPythonTests(Stories):
@@ -106,15 +106,15 @@ class KafkaPythonTests(Stories):
         change([ConfigResource(ConfigResourceType.TOPIC, topic, {RETENTION: value})])
 
     def retention(self, topic: str) -> str:
-        found = self.admin.describe_configs([ConfigResource(ConfigResourceType.TOPIC, topic)], config_filter="all")
-        return str(next(iter(found.values()))[topic][RETENTION]["value"])
+        configs = self.admin.describe_configs([ConfigResource(ConfigResourceType.TOPIC, topic)], config_filter="all")
+        return str(next(iter(configs.values()))[topic][RETENTION]["value"])
 
     def test_places(self) -> None:
         """If this failed, kafka-python could not move replicas or leaders, nor see the quorum."""
         topic = self.made("placed")
-        place, before = TopicPartition(topic, 0), self.row(topic)["replica_nodes"]
+        tp, before = TopicPartition(topic, 0), self.row(topic)["replica_nodes"]
         turned = [before[1], before[0], before[2]]
-        self.assertEqual(self.admin.alter_partition_reassignments({place: turned}), {place: None})
+        self.assertEqual(self.admin.alter_partition_reassignments({tp: turned}), {tp: None})
         eventually("turned", lambda: self.row(topic)["replica_nodes"] == turned)
         self.assertEqual(self.admin.list_partition_reassignments(), {})
         self.admin.elect_leaders(0, {topic: [0]}, raise_errors=False)
@@ -148,8 +148,8 @@ class AiokafkaTests(Stories):
         self.with_admin(lambda admin: admin.alter_configs([resource]))
 
     def retention(self, topic: str) -> str:
-        wanted = AsyncConfigResource(AsyncConfigResourceType.TOPIC, topic)
-        answers = self.with_admin(lambda admin: admin.describe_configs([wanted]))
+        resource = AsyncConfigResource(AsyncConfigResourceType.TOPIC, topic)
+        answers = self.with_admin(lambda admin: admin.describe_configs([resource]))
         return str(next(row[1] for row in answers[0].resources[0][4] if row[0] == RETENTION))
 
 
@@ -168,8 +168,8 @@ class JavaTests(Stories):
         self.run_tool("TopicCommand", "--alter", "--topic", topic, "--partitions", str(count))
 
     def change(self, topic: str, value: str | None) -> None:
-        what = ("--delete-config", RETENTION) if value is None else ("--add-config", f"{RETENTION}={value}")
-        self.configs(topic, "--alter", *what)
+        flags = ("--delete-config", RETENTION) if value is None else ("--add-config", f"{RETENTION}={value}")
+        self.configs(topic, "--alter", *flags)
 
     def retention(self, topic: str) -> str:
         lines = self.configs(topic, "--describe", "--all").split()

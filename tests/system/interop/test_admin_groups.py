@@ -45,19 +45,19 @@ class ConfluentTests(GroupBase):
         """If this failed, librdkafka's admin could not see or set how far a group has come."""
 
         def committed() -> list[tuple[str, int]]:
-            asked = self.admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(self.group)])
-            return [(each.topic, each.offset) for each in asked[self.group].result(20).topic_partitions]
+            futures = self.admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(self.group)])
+            return [(tp.topic, tp.offset) for tp in futures[self.group].result(20).topic_partitions]
 
         self.assertEqual(committed(), [(self.topic, 7)])
-        wanted = ConsumerGroupTopicPartitions(self.group, [Place(self.topic, 0, 3)])
-        self.admin.alter_consumer_group_offsets([wanted])[self.group].result(20)
+        offsets = ConsumerGroupTopicPartitions(self.group, [Place(self.topic, 0, 3)])
+        self.admin.alter_consumer_group_offsets([offsets])[self.group].result(20)
         self.assertEqual(committed(), [(self.topic, 3)])
 
     def test_groups_by_state(self) -> None:
         """If this failed, a tool that looks for idle groups would be shown the others, or none."""
 
         def listed(state: ConsumerGroupState) -> list[str]:
-            return [each.group_id for each in self.admin.list_consumer_groups(states={state}).result(20).valid]
+            return [group.group_id for group in self.admin.list_consumer_groups(states={state}).result(20).valid]
 
         self.assertIn(self.group, listed(ConsumerGroupState.EMPTY))
         self.assertNotIn(self.group, listed(ConsumerGroupState.STABLE))
@@ -65,13 +65,13 @@ class ConfluentTests(GroupBase):
     def test_offsets_of_a_topic(self) -> None:
         """If this failed, librdkafka's admin would tell other ends than the topic has."""
         for spec, offset in ((OffsetSpec.earliest(), 0), (OffsetSpec.latest(), 10), (OffsetSpec.for_timestamp(0), 0)):
-            (asked,) = self.admin.list_offsets({Place(self.topic, 0): spec}).values()
-            self.assertEqual(asked.result(20).offset, offset)
+            (future,) = self.admin.list_offsets({Place(self.topic, 0): spec}).values()
+            self.assertEqual(future.result(20).offset, offset)
 
     def test_what_is_not_configured(self) -> None:
         """If this failed, a tool that lists users would fail at a cluster that has none."""
-        asked: Any = self.admin.describe_user_scram_credentials()
-        self.assertEqual(asked.result(20), {})
+        future: Any = self.admin.describe_user_scram_credentials()
+        self.assertEqual(future.result(20), {})
 
 
 class KafkaPythonTests(GroupBase):
@@ -84,8 +84,8 @@ class KafkaPythonTests(GroupBase):
         self.place = TopicPartition(self.topic, 0)
 
     def committed(self) -> int | None:
-        found = self.admin.list_group_offsets([self.group])[self.group].get(self.place)
-        return None if found is None else int(found.offset)
+        committed = self.admin.list_group_offsets([self.group])[self.group].get(self.place)
+        return None if committed is None else int(committed.offset)
 
     def test_life_of_a_group(self) -> None:
         """If this failed, kafka-python could not look a group over, set its offsets, or remove it."""
@@ -152,4 +152,4 @@ class AiokafkaTests(GroupBase):
 
         node, offsets = asyncio.run(ask())
         self.assertIn(node, (1, 2, 3, 4))
-        self.assertEqual({place.topic: found.offset for place, found in offsets.items()}, {self.topic: 7})
+        self.assertEqual({tp.topic: committed.offset for tp, committed in offsets.items()}, {self.topic: 7})

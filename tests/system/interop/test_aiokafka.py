@@ -64,8 +64,8 @@ class AiokafkaTests(SynchronousTestCase):
             self.cluster.leader_of(topic, 0)
             self.play(self.send(topic, [{"value": b"%d" % i, "partition": 0} for i in range(30)], **config))
             wait_for_end(self.cluster, topic, 30)
-            found = self.play(self.read(topic, 30))
-            self.assertEqual([r.value for r in found], [b"%d" % i for i in range(30)], config)
+            records = self.play(self.read(topic, 30))
+            self.assertEqual([record.value for record in records], [b"%d" % i for i in range(30)], config)
 
     def test_codecs_are_kept(self) -> None:
         """If this failed, a codec would not be understood, or batches would be stored in another form than sent."""
@@ -85,29 +85,29 @@ class AiokafkaTests(SynchronousTestCase):
             for i, (k, v) in enumerate(zip(keys, PAYLOADS, strict=True))
         ]
         self.play(self.send(topic, rows))
-        found = self.play(self.read(topic, len(rows)))
-        self.assertEqual([(r.key, r.value) for r in found], list(zip(keys, PAYLOADS, strict=True)))
-        self.assertEqual([list(r.headers) for r in found], [headers] * len(found))
+        records = self.play(self.read(topic, len(rows)))
+        self.assertEqual([(record.key, record.value) for record in records], list(zip(keys, PAYLOADS, strict=True)))
+        self.assertEqual([list(record.headers) for record in records], [headers] * len(records))
 
     def test_positions(self) -> None:
         """If this failed, a consumer would begin somewhere else than it asked."""
         topic = fresh("positions")
-        place = TopicPartition(topic, 0)
+        tp = TopicPartition(topic, 0)
         rows = [{"value": b"%d" % i, "partition": 0, "timestamp_ms": 1000 + 10 * i} for i in range(20)]
         self.play(self.send(topic, rows))
 
         async def ask() -> tuple[Any, ...]:
             async with AIOKafkaConsumer(bootstrap_servers=self.cluster.bootstrap) as consumer:
-                consumer.assign([place])
-                at = await consumer.offsets_for_times({place: 1051})
-                late = await consumer.offsets_for_times({place: 9000})
-                ends = (await consumer.beginning_offsets([place]), await consumer.end_offsets([place]))
-                await consumer.seek_to_end(place)
-                position = await consumer.position(place)
+                consumer.assign([tp])
+                by_time = await consumer.offsets_for_times({tp: 1051})
+                late = await consumer.offsets_for_times({tp: 9000})
+                ends = (await consumer.beginning_offsets([tp]), await consumer.end_offsets([tp]))
+                await consumer.seek_to_end(tp)
+                position = await consumer.position(tp)
                 await self.send(topic, [{"value": b"new", "partition": 0}])
-                return at[place].offset, late[place], ends, position, (await consumer.getone()).value
+                return by_time[tp].offset, late[tp], ends, position, (await consumer.getone()).value
 
-        self.assertEqual(self.play(ask()), (6, None, ({place: 0}, {place: 20}), 20, b"new"))
+        self.assertEqual(self.play(ask()), (6, None, ({tp: 0}, {tp: 20}), 20, b"new"))
         self.assertEqual([r.offset for r in self.play(self.read(topic, 13, 7))], list(range(7, 20)))
 
     def test_oversize_is_refused(self) -> None:

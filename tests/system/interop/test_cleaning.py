@@ -40,8 +40,10 @@ class Base(SynchronousTestCase):
         rows = [{"name": key.replace("_", "."), "value": value} for key, value in configs.items()]
         wanted = {"name": topic, "num_partitions": 1, "replication_factor": 3, "assignments": [], "configs": rows}
         with WireClient(self.cluster.client_address("n1")) as client:
-            answer = client.call(Api.CreateTopics, 5, {"topics": [wanted], "timeout_ms": 5000, "validate_only": False})
-        self.assertEqual(answer["topics"][0]["error_code"], 0, answer)
+            response = client.call(
+                Api.CreateTopics, 5, {"topics": [wanted], "timeout_ms": 5000, "validate_only": False}
+            )
+        self.assertEqual(response["topics"][0]["error_code"], 0, response)
         wait_for_topic(self.cluster, topic)
         return topic
 
@@ -63,7 +65,7 @@ class Base(SynchronousTestCase):
         return dict(self.leader(topic).call(Api.DeleteRecords, version, body)["topics"][0]["partitions"][0])
 
     def start_on(self, name: str, topic: str) -> int:
-        """Where the replica on `name` durably begins, by its start file."""
+        """Return the durable log start of the replica on `name`, from its start file."""
         root = os.path.join(self.cluster.data_dir(name), "partitions")
         folder = next(f for f in os.listdir(root) if f.endswith(f"-{topic}-0"))
         with open(os.path.join(root, folder, "start"), "rb") as file:
@@ -85,7 +87,7 @@ class DeleteRecordsTests(Base):
     """KIP-107."""
 
     def test_every_replica_follows(self) -> None:
-        """Broken: an answered deletion is undone by a fail-over, or followers keep the files for ever."""
+        """If this fails, an answered deletion is undone by a fail-over, or followers keep the files indefinitely."""
         topic = self.create()
         self.fill(topic, 10)
         for version in (0, 1, 2):
@@ -96,7 +98,7 @@ class DeleteRecordsTests(Base):
         )
 
     def test_bounds_and_errors(self) -> None:
-        """Broken: what is not committed is deleted, or tools hear another error than Kafka's."""
+        """If this fails, what is not committed is deleted, or tools hear another error than Kafka's."""
         topic = self.create()
         self.fill(topic, 5)
         self.assertEqual(self.delete(topic, 6)["error_code"], errors.OFFSET_OUT_OF_RANGE)
@@ -108,8 +110,8 @@ class DeleteRecordsTests(Base):
         row = client.call(Api.DeleteRecords, 2, body)["topics"][0]["partitions"][0]
         self.assertEqual(row["error_code"], errors.UNKNOWN_TOPIC_OR_PARTITION)
 
-    def test_what_readers_are_told(self) -> None:
-        """Broken: a consumer below the start waits for ever, or is sent what was deleted."""
+    def test_responses_to_consumers(self) -> None:
+        """If this fails, a consumer below the start waits indefinitely, or is sent what was deleted."""
         topic = self.create()
         self.fill(topic, 8)
         self.delete(topic, 5)
@@ -123,7 +125,7 @@ class DeleteRecordsTests(Base):
         self.assertEqual(client.fetch(topic, 0, 8)["log_start_offset"], 5)
 
     def test_confluent(self) -> None:
-        """Broken: librdkafka's admin client cannot delete, or its consumer does not notice."""
+        """If this fails, librdkafka's admin client cannot delete, or its consumer does not notice."""
         topic = self.create()
         self.fill(topic, 8)
         admin = AdminClient({"bootstrap.servers": self.cluster.bootstrap})
@@ -142,37 +144,37 @@ class DeleteRecordsTests(Base):
         self.assertEqual(refused.error().code(), KafkaError._AUTO_OFFSET_RESET)
 
     def test_kafka_python(self) -> None:
-        """Broken: kafka-python's consumer does not begin where the log does."""
+        """If this fails, kafka-python's consumer does not begin where the log does."""
         topic = self.create()
         self.fill(topic, 8)
         self.delete(topic, 6)
-        place = PythonPartition(topic, 0)
+        tp = PythonPartition(topic, 0)
         consumer = KafkaConsumer(bootstrap_servers=self.cluster.bootstrap, auto_offset_reset="earliest", group_id=None)
         self.addCleanup(consumer.close)
-        consumer.assign([place])
-        self.assertEqual(consumer.beginning_offsets([place]), {place: 6})
-        consumer.seek(place, 1)
-        found = consumer.poll(20_000)
-        self.assertEqual([row.offset for row in found[place]], [6, 7])
+        consumer.assign([tp])
+        self.assertEqual(consumer.beginning_offsets([tp]), {tp: 6})
+        consumer.seek(tp, 1)
+        polled = consumer.poll(20_000)
+        self.assertEqual([row.offset for row in polled[tp]], [6, 7])
         strict = KafkaConsumer(bootstrap_servers=self.cluster.bootstrap, auto_offset_reset="none", group_id=None)
         self.addCleanup(strict.close)
-        strict.assign([place])
-        strict.seek(place, 1)
+        strict.assign([tp])
+        strict.seek(tp, 1)
         with self.assertRaises(OffsetOutOfRangeError):
             for _ in range(20):
                 strict.poll(1000)
 
     def test_java_tool(self) -> None:
-        """Broken: kafka-delete-records.sh fails, or says another low watermark."""
+        """If this fails, kafka-delete-records.sh fails, or says another low watermark."""
         topic = self.create()
         self.fill(topic, 8)
         path = os.path.join(self.cluster.directory, f"{topic}.json")
         with open(path, "w") as file:
             json.dump({"partitions": [{"topic": topic, "partition": 0, "offset": 4}], "version": 1}, file)
-        at = ("--bootstrap-server", self.cluster.bootstrap)
-        out, _ = tool("DeleteRecordsCommand", *at, "--offset-json-file", path, alone=True)
+        connect_flags = ("--bootstrap-server", self.cluster.bootstrap)
+        out, _ = tool("DeleteRecordsCommand", *connect_flags, "--offset-json-file", path, alone=True)
         self.assertIn(f"partition: {topic}-0\tlow_watermark: 4", out.decode())
-        out, _ = tool("GetOffsetShell", *at, "--topic", topic, "--time", "-2", alone=True)
+        out, _ = tool("GetOffsetShell", *connect_flags, "--topic", topic, "--time", "-2", alone=True)
         self.assertIn(f"{topic}:0:4", out.decode())
 
 
@@ -180,7 +182,7 @@ class RetentionTests(Base):
     """Segments of a few records, and rounds three times a second."""
 
     def test_by_bytes_on_every_replica(self) -> None:
-        """Broken: disks fill up, on the leader or on those that follow."""
+        """If this fails, disks fill up, on the leader or on those that follow."""
         topic = self.create(segment_bytes="1024", retention_bytes="3000")
         self.fill(topic, 60, 200)
         eventually("the leader deletes", lambda: self.earliest(topic) > 30)
@@ -191,7 +193,7 @@ class RetentionTests(Base):
         )
 
     def test_by_time_the_last_records_too(self) -> None:
-        """Broken: a quiet topic keeps its last records for ever."""
+        """If this fails, a quiet topic keeps its last records indefinitely."""
         topic = self.create(retention_ms="500")
         self.fill(topic, 5)
         eventually("all is deleted", lambda: self.earliest(topic) == 5)
@@ -199,7 +201,8 @@ class RetentionTests(Base):
         self.assertEqual(self.earliest(topic), 5)
 
     def test_segments_end_by_their_age(self) -> None:
-        """Broken: `segment.ms` has no effect: a quiet topic's records stay in one file, which never can be deleted."""
+        """If this fails, `segment.ms` has no effect: a quiet topic's records stay in one file,
+        which never can be deleted."""
         topic = self.create(segment_ms="300")
 
         def rolled() -> bool:
@@ -215,13 +218,13 @@ class RetentionTests(Base):
         return sum(file.endswith(".log") for folder in folders for file in os.listdir(os.path.join(root, folder)))
 
     def test_by_number_of_segments(self) -> None:
-        """Broken: `nebula.retention.segments` has no effect."""
+        """If this fails, `nebula.retention.segments` has no effect."""
         topic = self.create(segment_bytes="1024", nebula_retention_segments="2")
         self.fill(topic, 40, 200)
         eventually("segments go", lambda: self.earliest(topic) > 25)
 
     def test_a_live_group_is_waited_for(self) -> None:
-        """Broken: a group that lags loses what it has not read, whichever node coordinates it."""
+        """If this fails, a group that lags loses what it has not read, whichever node coordinates it."""
         topic = self.create(segment_bytes="1024", retention_bytes="1100")
         free = self.create(segment_bytes="1024", retention_bytes="1100", nebula_retention_groups="false")
         group = fresh("slow")
@@ -235,8 +238,8 @@ class RetentionTests(Base):
         consumer.commit(offsets=[TopicPartition(topic, 0, 44)], asynchronous=False)
         eventually("and goes once it is consumed", lambda: self.earliest(topic) > 30)
 
-    def test_what_everybody_consumed_goes(self) -> None:
-        """Broken: a queue keeps what all its groups have done with."""
+    def test_records_that_all_groups_consumed_are_deleted(self) -> None:
+        """If this fails, a queue keeps what all its groups have done with."""
         topic = self.create(segment_bytes="1024", nebula_retention_consumed="true")
         self.fill(topic, 40, 200)
         for group, offset in ((fresh("slow"), 20), (fresh("fast"), 38)):  # alone, the fast one would decide
@@ -247,7 +250,7 @@ class RetentionTests(Base):
 
 
 class CompactionTests(Base):
-    """Compacted topics, and what clients make of their gaps."""
+    """Compacted topics, and the clients' handling of their gaps."""
 
     def compacted(self, **configs: str) -> str:
         """A topic with three keys, compacted on every replica; offsets 0 to 60."""
@@ -259,7 +262,7 @@ class CompactionTests(Base):
         return topic
 
     def bytes_on(self, name: str, topic: str) -> int:
-        """What the segments of the replica on `name` hold."""
+        """Return the bytes in the segments of the replica on `name`."""
         root = os.path.join(self.cluster.data_dir(name), "partitions")
         folder = os.path.join(root, next(f for f in os.listdir(root) if f.endswith(f"-{topic}-0")))
         total = 0
@@ -278,7 +281,7 @@ class CompactionTests(Base):
         self.assertLess(len(rows), 40)
 
     def test_confluent(self) -> None:
-        """Broken: librdkafka stalls at a gap, or is given replaced records (gotcha 20)."""
+        """If this fails, librdkafka stalls at a gap, or is given replaced records (gotcha 20)."""
         topic = self.compacted()
         consumer = self.confluent(**{"auto.offset.reset": "earliest", "enable.partition.eof": True})
         consumer.assign([TopicPartition(topic, 0, 0)])
@@ -297,9 +300,9 @@ class CompactionTests(Base):
             self.assertGreaterEqual(message.offset(), offset)
 
     def test_kafka_python(self) -> None:
-        """Broken: kafka-python stalls at a gap, or is given replaced records."""
+        """If this fails, kafka-python stalls at a gap, or is given replaced records."""
         topic = self.compacted()
-        place = PythonPartition(topic, 0)
+        tp = PythonPartition(topic, 0)
         consumer = KafkaConsumer(
             bootstrap_servers=self.cluster.bootstrap,
             auto_offset_reset="earliest",
@@ -307,7 +310,7 @@ class CompactionTests(Base):
             consumer_timeout_ms=60_000,
         )
         self.addCleanup(consumer.close)
-        consumer.assign([place])
+        consumer.assign([tp])
         rows = []
         for record in consumer:
             rows.append((record.offset, record.key))
@@ -316,18 +319,18 @@ class CompactionTests(Base):
         self.expect(rows)
 
     def test_java(self) -> None:
-        """Broken: the Java consumer stalls at a gap, or is given replaced records."""
+        """If this fails, the Java consumer stalls at a gap, or is given replaced records."""
         topic = self.compacted()
-        at = ("--bootstrap-server", self.cluster.bootstrap)
-        place = ("--topic", topic, "--partition", "0", "--offset", "0", "--timeout-ms", "10000")
-        wanted = ("print.key=true", "print.offset=true", "print.value=false")
-        shown = [part for each in wanted for part in ("--formatter-property", each)]
-        out, _said = tool("consumer.ConsoleConsumer", *at, *place, *shown)
+        connect_flags = ("--bootstrap-server", self.cluster.bootstrap)
+        flags = ("--topic", topic, "--partition", "0", "--offset", "0", "--timeout-ms", "10000")
+        properties = ("print.key=true", "print.offset=true", "print.value=false")
+        shown = [part for prop in properties for part in ("--formatter-property", prop)]
+        out, _stderr = tool("consumer.ConsoleConsumer", *connect_flags, *flags, *shown)
         rows = [line.split(b"\t") for line in out.splitlines() if line.startswith(b"Offset:")]
         self.expect([(int(offset.split(b":")[1]), key) for offset, key in rows])
 
     def test_deletions(self) -> None:
-        """Broken: a deleted key stays for ever, or comes back on the replica that leads next."""
+        """If this fails, a deleted key stays indefinitely, or comes back on the replica that leads next."""
         topic = self.compacted(delete_retention_ms="100")
         with WireClient(self.cluster.client_address(self.cluster.leader_of(topic, 0)), 10) as client:
             client.produce(topic, 0, [(b"k0", None)], int(time.time() * 1000))
@@ -345,8 +348,8 @@ class CompactionTests(Base):
         eventually("few records are left", gone)
 
     def test_nothing_waits_for_longer_than_it_may(self) -> None:
-        """Broken: `max.compaction.lag.ms` has no effect: a quiet topic's replaced records stay in
-        its active segment."""
+        """If this fails, `max.compaction.lag.ms` has no effect:
+        a quiet topic's replaced records stay in its active segment."""
         topic = self.create(cleanup_policy="compact", min_cleanable_dirty_ratio="1", max_compaction_lag_ms="500")
         for _ in range(2):  # the second time a part is clean already, and the ratio will never be reached
             self.fill(topic, 20, 1000)
@@ -355,7 +358,7 @@ class CompactionTests(Base):
             )
 
     def test_keys_are_needed(self) -> None:
-        """Broken: a compacted topic fills with records that nothing can replace (gotcha 23)."""
+        """If this fails, a compacted topic fills with records that nothing can replace (gotcha 23)."""
         topic = self.create(cleanup_policy="compact")
         batch = build_batch([(b"a", b"1", (), 0), (None, b"2", (), 0), (None, b"3", (), 0)])
         row = self.leader(topic).call(Api.Produce, 9, produce_body(batch, topic))["responses"][0][
@@ -365,7 +368,7 @@ class CompactionTests(Base):
         self.assertEqual([error["batch_index"] for error in row["record_errors"]], [1, 2])
 
     def test_delete_records_needs_the_policy(self) -> None:
-        """Broken: a compacted topic loses keys by DeleteRecords, which Kafka refuses."""
+        """If this fails, a compacted topic loses keys by DeleteRecords, which Kafka refuses."""
         self.assertEqual(self.delete(self.create(cleanup_policy="compact"), 0)["error_code"], errors.POLICY_VIOLATION)
         both = self.create(cleanup_policy="compact,delete")
         self.fill(both, 5)

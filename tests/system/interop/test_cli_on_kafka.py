@@ -1,4 +1,4 @@
-"""The command `nebula` against Apache Kafka: the calls that both have work, and what only Nebula has says so."""
+"""The `nebula` command against Apache Kafka: common APIs work, and features that only Nebula has give a clear error."""
 
 from __future__ import annotations
 
@@ -28,40 +28,42 @@ class CommandTests(SynchronousTestCase):
     """Topics, groups, nodes and figures."""
 
     def done(self, *arguments: str, text: str = "") -> Ran:
-        """It must work, in words rather than tracebacks."""
-        ran = nebula(*arguments, text=text)
-        self.assertEqual(ran.code, 0, (arguments, ran))
-        return ran
+        """Run a command that must succeed without a traceback."""
+        result = nebula(*arguments, text=text)
+        self.assertEqual(result.code, 0, (arguments, result))
+        return result
 
-    def refused(self, said: str, *arguments: str, code: int = 1, text: str = "") -> None:
-        """It must be refused in at most four lines, nothing of it where data belongs."""
-        ran = nebula(*arguments, text=text)
-        self.assertEqual((ran.code, ran.out), (code, ""), (arguments, ran))
-        self.assertIn(said, ran.err)
-        self.assertNotIn("Traceback", ran.err)
-        self.assertLessEqual(len(ran.err.splitlines()), 4, ran.err)
+    def refused(self, message: str, *arguments: str, code: int = 1, text: str = "") -> None:
+        """Run a command that must be refused in at most four lines, none of them on standard output."""
+        result = nebula(*arguments, text=text)
+        self.assertEqual((result.code, result.out), (code, ""), (arguments, result))
+        self.assertIn(message, result.err)
+        self.assertNotIn("Traceback", result.err)
+        self.assertLessEqual(len(result.err.splitlines()), 4, result.err)
 
     def test_topics(self) -> None:
         """If this failed, topics of a Kafka cluster could not be made, looked at, changed or removed by the command."""
-        made = self.done("topic", "create", "cli-life", "-p", "2", "-c", "retention.ms=60000")
-        self.assertIn("created cli-life: 2 partitions on 1 node each", made.err)
+        result = self.done("topic", "create", "cli-life", "-p", "2", "-c", "retention.ms=60000")
+        self.assertIn("created cli-life: 2 partitions on 1 node each", result.err)
         self.refused("NEB-1104", "topic", "create", "cli-life")
         self.refused("NEB-1103", "topic", "create", "a/b")
         self.refused("NEB-1102", "topic", "create", "cli-x", "-c", "retention.sm=1")
         self.refused("NEB-1106", "topic", "create", "cli-x", "-r", "9")
-        self.assertEqual([r["records"] for r in rows("topic", "describe", "cli-life")], [0, 0])
+        self.assertEqual([row["records"] for row in rows("topic", "describe", "cli-life")], [0, 0])
         self.done("topic", "alter", "cli-life", "-p", "4", "-c", "retention.ms=70000")
         eventually("four partitions", lambda: len(rows("topic", "describe", "cli-life")) == 4)
         self.refused("NEB-1105", "topic", "alter", "cli-life", "-p", "3")
 
         def retention() -> tuple[str, bool]:
-            found = {r["config"]: (r["value"], r["set_here"]) for r in rows("topic", "describe", "cli-life", "-c")}
+            found = {
+                row["config"]: (row["value"], row["set_here"]) for row in rows("topic", "describe", "cli-life", "-c")
+            }
             return found["retention.ms"]
 
         eventually("the config is changed", lambda: retention() == ("70000", True))
         self.done("topic", "alter", "cli-life", "--unset", "retention.ms")
         eventually("the config is as it was", lambda: not retention()[1])
-        self.assertIn("cli-life", [r["topic"] for r in rows("topic", "list")])
+        self.assertIn("cli-life", [row["topic"] for row in rows("topic", "list")])
         self.assertIn("add --yes", self.done("topic", "delete", "cli-life").err)
         self.done("topic", "delete", "cli-life", "--yes")
         eventually("it is gone", lambda: nebula("topic", "describe", "cli-life").code == 1)
@@ -72,8 +74,8 @@ class CommandTests(SynchronousTestCase):
         self.done("topic", "create", "cli-lines", "-p", "2")
         lines = "k1=one\nk2=a=b\nno key\nk3=\n"
         self.done("topic", "produce", "cli-lines", "-K", "=", "-p", "1", "-H", "h=x", "-z", "zstd", text=lines)
-        ran = self.done("topic", "consume", "cli-lines", "-e", "-p", "1", "-f", r"%o %k|%s|%h %p\n")
-        self.assertEqual(ran.out, "0 k1|one|h=x 1\n1 k2|a=b|h=x 1\n2 |no key|h=x 1\n3 k3||h=x 1\n")
+        result = self.done("topic", "consume", "cli-lines", "-e", "-p", "1", "-f", r"%o %k|%s|%h %p\n")
+        self.assertEqual(result.out, "0 k1|one|h=x 1\n1 k2|a=b|h=x 1\n2 |no key|h=x 1\n3 k3||h=x 1\n")
         self.assertEqual(self.done("topic", "trim", "cli-lines", "1", "2", "--yes").code, 0)
         self.assertEqual(self.done("topic", "consume", "cli-lines", "-e", "-f", "%k,").out, ",k3,")
         self.refused("NEB-3301", "topic", "trim", "cli-lines", "1", "99", "--yes")
@@ -84,15 +86,15 @@ class CommandTests(SynchronousTestCase):
         self.done("topic", "create", "cli-work", "-p", "1")
         self.done("topic", "produce", "cli-work", text="".join(f"{n}\n" for n in range(10)))
         self.assertEqual(self.done("topic", "consume", "cli-work", "-g", "cli", "-n", "4").out, "0\n1\n2\n3\n")
-        self.assertIn("cli", [r["group"] for r in rows("group", "list")])
+        self.assertIn("cli", [row["group"] for row in rows("group", "list")])
         self.assertIn("Empty", self.done("group", "describe", "cli").err)
-        self.assertEqual([(r["committed"], r["lag"]) for r in rows("group", "lag", "cli")], [(4, 6)])
+        self.assertEqual([(row["committed"], row["lag"]) for row in rows("group", "lag", "cli")], [(4, 6)])
         self.assertIn("total lag is 6 records", self.done("explain", "cli").out)
         self.assertIn(
             "nothing was changed", self.done("group", "reset", "cli", "-t", "cli-work", "--to", "earliest").err
         )
         self.done("group", "reset", "cli", "-t", "cli-work", "--to", "1", "--yes")
-        self.assertEqual([(r["committed"], r["lag"]) for r in rows("group", "lag", "cli")], [(1, 9)])
+        self.assertEqual([(row["committed"], row["lag"]) for row in rows("group", "lag", "cli")], [(1, 9)])
         self.assertIn("add --yes", self.done("group", "delete", "cli").err)
         self.done("group", "delete", "cli", "--yes")
         for command in ("describe", "lag"):
@@ -118,18 +120,21 @@ class CommandTests(SynchronousTestCase):
         self.assertEqual(rows("bench", "consume", "cli-speed")["records"], 2001)
         self.assertEqual(rows("bench", "latency", "cli-speed", "-r", "100", "-t", "0.3")["records"], 30)
         self.assertEqual(rows("leader", "cli-speed", "0")["address"], f"127.0.0.1:{port}")
-        said = self.done("explain", "cli-speed-0").out
-        self.assertIn("cli-speed-0 is stored on node 1; it must have a record before it is acknowledged.", said)
-        self.assertNotIn("disk", said)  # Kafka answers from its page cache
+        output = self.done("explain", "cli-speed-0").out
+        self.assertIn("cli-speed-0 is stored on node 1; it must have a record before it is acknowledged.", output)
+        self.assertNotIn("disk", output)  # Kafka answers from its page cache
         self.refused("no topic, partition or group", "explain", "cli-nothing", code=2)
 
-    def test_what_only_nebula_has(self) -> None:
-        """If this failed, a user of Kafka would wait for pages that no Kafka broker has, or be told that it is ill."""
+    def test_features_that_only_nebula_has(self) -> None:
+        """If this failed, a user of Kafka would wait for pages that no Kafka broker has, or the broker would be
+        reported as unhealthy."""
         for arguments in (("raft",), ("raft", "cli-speed-0"), ("raft", "-w")):
             self.refused("not Nebula", *arguments)
 
-        def found() -> dict[str, str]:
-            return {each["check"]: each["status"] for each in rows("doctor")}
+        def check_statuses() -> dict[str, str]:
+            return {row["check"]: row["status"] for row in rows("doctor")}
 
-        eventually("nothing is bad", lambda: "bad" not in found().values())
-        self.assertEqual((found()["a controller is elected"], found()["readiness"]), ("ok", "unknown"))
+        eventually("nothing is bad", lambda: "bad" not in check_statuses().values())
+        self.assertEqual(
+            (check_statuses()["a controller is elected"], check_statuses()["readiness"]), ("ok", "unknown")
+        )

@@ -1,5 +1,4 @@
-"""Both clients against Apache Kafka: what works with Nebula works there too,
-and groups are shared with other clients."""
+"""Both Python clients against Apache Kafka, also in groups that they share with other clients."""
 
 from __future__ import annotations
 
@@ -38,12 +37,12 @@ class KafkaTests(TestCase):
         self.broker = broker()
 
     def blocking(self, **settings: Any) -> NebulaClient:
-        made = NebulaClient(*self.broker.address, heartbeat_interval=0.3, **settings)
-        self.addCleanup(made.close)
-        return made
+        client = NebulaClient(*self.broker.address, heartbeat_interval=0.3, **settings)
+        self.addCleanup(client.close)
+        return client
 
     async def here(self, work: Any) -> None:
-        """In a thread: a blocking client must not stop the reactor of the test."""
+        """Run `work` in a thread, because a blocking client must not stall the test's reactor."""
         await threads.deferToThread(work)
 
     def test_publish_and_consume(self) -> Any:
@@ -119,7 +118,7 @@ class KafkaTests(TestCase):
         }
         group = f"shared-{assignors[0]}"
         ours = client.consume("shared", group=group, assignors=assignors)
-        theirs = KafkaConsumer(
+        kafka_consumer = KafkaConsumer(
             "shared",
             bootstrap_servers="%s:%d" % self.broker.address,
             group_id=group,
@@ -127,17 +126,17 @@ class KafkaTests(TestCase):
             auto_offset_reset="earliest",
             partition_assignment_strategy=[known[name] for name in assignors],
         )
-        hear_of_partitions(theirs, "shared")
+        hear_of_partitions(kafka_consumer, "shared")
         try:
             for _ in range(200):
                 ours.poll(0.1)
-                theirs.poll(100)
-                if len(ours.assignment()) == len(theirs.assignment()) == 2:
+                kafka_consumer.poll(100)
+                if len(ours.assignment()) == len(kafka_consumer.assignment()) == 2:
                     break
-            places = {(p.topic, p.partition) for p in theirs.assignment()} | set(ours.assignment())
-            self.assertEqual((len(ours.assignment()), len(places)), (2, 4))
+            partitions = {(tp.topic, tp.partition) for tp in kafka_consumer.assignment()} | set(ours.assignment())
+            self.assertEqual((len(ours.assignment()), len(partitions)), (2, 4))
         finally:
-            theirs.close()
+            kafka_consumer.close()
             ours.close()
 
     def test_kafka_assigns(self) -> Any:
@@ -180,12 +179,12 @@ class KafkaTests(TestCase):
         return defer.ensureDeferred(self.here(work))
 
     def poll_until(self, shares: list[int], *members: Records) -> None:
-        """Until they have so many partitions, in any order."""
+        """Poll until the members have these numbers of partitions, in any order."""
 
         def done() -> bool:
-            for each in members:
-                each.poll(0.1)
-            return sorted(len(each.assignment()) for each in members) == shares
+            for member in members:
+                member.poll(0.1)
+            return sorted(len(peer.assignment()) for peer in members) == shares
 
         eventually(f"{shares} partitions", done, 60)
 
@@ -195,8 +194,8 @@ class KafkaTests(TestCase):
 
         client = Client(reactor, *self.broker.address, heartbeat_interval=0.3)
         self.addCleanup(client.close)
-        places = await defer.gatherResults([client.publish("deferred", f"k{n}", str(n)) for n in range(200)])
-        self.assertEqual(len({(each["partition"], each["offset"]) for each in places}), 200)
+        results = await defer.gatherResults([client.publish("deferred", f"k{n}", str(n)) for n in range(200)])
+        self.assertEqual(len({(row["partition"], row["offset"]) for row in results}), 200)
         reader = await client.consume("deferred", group="deferred")
         seen: set[tuple[int, int]] = set()
         while len(seen) < 200:

@@ -24,7 +24,7 @@ PAYLOADS = [b"plain", b"", None, b"line\nbreak", b"x" * 900_000]
 
 
 class ClientTests(SynchronousTestCase):
-    """Each publishes to a topic nobody has heard of, and reads it back by assignment."""
+    """Each client publishes to a new topic, and reads it back by manual assignment."""
 
     def setUp(self) -> None:
         self.cluster = shared(__name__)
@@ -39,14 +39,14 @@ class ClientTests(SynchronousTestCase):
             }
         )
         consumer.assign([TopicPartition(topic, 0, offset)])
-        found: list[tuple[int, object]] = []
+        records: list[tuple[int, object]] = []
         deadline = time.monotonic() + 20
-        while len(found) < count and time.monotonic() < deadline:
+        while len(records) < count and time.monotonic() < deadline:
             message: Any = consumer.poll(0.5)
             if message is not None and message.error() is None:
-                found.append((message.offset(), message.value()))
+                records.append((message.offset(), message.value()))
         consumer.close()
-        return found
+        return records
 
     def test_confluent_every_codec_and_acks(self) -> None:
         """If this failed, librdkafka's users could not move here."""
@@ -85,14 +85,12 @@ class ClientTests(SynchronousTestCase):
         self.assertEqual(sent, list(range(20)))
         producer.close()
         consumer = KafkaConsumer(bootstrap_servers=self.cluster.bootstrap.split(","), consumer_timeout_ms=5000)
-        place = KTopicPartition("kp", 0)
-        consumer.assign([place])
-        consumer.seek_to_beginning(place)
+        tp = KTopicPartition("kp", 0)
+        consumer.assign([tp])
+        consumer.seek_to_beginning(tp)
         self.assertEqual([next(consumer).value for _ in range(20)], [b"%d" % i for i in range(20)])
-        self.assertEqual(
-            (consumer.beginning_offsets([place]), consumer.end_offsets([place])), ({place: 0}, {place: 20})
-        )
-        consumer.seek(place, 7)
+        self.assertEqual((consumer.beginning_offsets([tp]), consumer.end_offsets([tp])), ({tp: 0}, {tp: 20}))
+        consumer.seek(tp, 7)
         self.assertEqual(next(consumer).offset, 7)
         consumer.close()
 
@@ -107,12 +105,12 @@ class ClientTests(SynchronousTestCase):
             await producer.stop()
             consumer = aiokafka.AIOKafkaConsumer(bootstrap_servers=self.cluster.bootstrap)
             await consumer.start()
-            place = aiokafka.TopicPartition("aio", 0)
-            consumer.assign([place])
-            await consumer.seek_to_beginning(place)
-            found = [(await asyncio.wait_for(consumer.getone(), 20)).value for _ in range(10)]
+            tp = aiokafka.TopicPartition("aio", 0)
+            consumer.assign([tp])
+            await consumer.seek_to_beginning(tp)
+            records = [(await asyncio.wait_for(consumer.getone(), 20)).value for _ in range(10)]
             await consumer.stop()
-            return found
+            return records
 
         self.assertEqual(asyncio.run(story()), [b"%d" % i for i in range(10)])
 
@@ -122,8 +120,10 @@ class ClientTests(SynchronousTestCase):
         need("kcat")
         base = ["kcat", "-b", self.cluster.bootstrap, "-t", "kc", "-p", "0"]
         subprocess.run([*base, "-P", "-z", "gzip"], input=lines, check=True, timeout=30)
-        done = subprocess.run([*base, "-C", "-o", "beginning", "-e", "-q"], capture_output=True, check=True, timeout=30)
-        self.assertEqual(done.stdout, lines)
+        result = subprocess.run(
+            [*base, "-C", "-o", "beginning", "-e", "-q"], capture_output=True, check=True, timeout=30
+        )
+        self.assertEqual(result.stdout, lines)
 
     def test_oversize_is_refused(self) -> None:
         """If this failed, a record above max.message.bytes would be stored, or the connection would hang."""

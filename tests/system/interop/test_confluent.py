@@ -68,15 +68,15 @@ class Base(SynchronousTestCase):
 
     def take(self, consumer: Consumer, number: int) -> list[Message]:
         """The next `number` records."""
-        found: list[Message] = []
+        records: list[Message] = []
         deadline = time.monotonic() + PATIENT_S
-        while len(found) < number and time.monotonic() < deadline:
+        while len(records) < number and time.monotonic() < deadline:
             message = consumer.poll(0.5)
             if message is not None:
                 self.assertIsNone(message.error())
-                found.append(message)
-        self.assertEqual(len(found), number)
-        return found
+                records.append(message)
+        self.assertEqual(len(records), number)
+        return records
 
     def read(self, topic: str, number: int, offset: int = OFFSET_BEGINNING) -> list[Message]:
         consumer = self.consumer()
@@ -85,7 +85,7 @@ class Base(SynchronousTestCase):
 
 
 class PublishTests(Base):
-    """What a producer can ask for."""
+    """The producer's options."""
 
     def test_default_config_and_a_topic_nobody_made(self) -> None:
         """If this failed, the first three lines a newcomer writes would not work."""
@@ -106,7 +106,9 @@ class PublishTests(Base):
             errors = self.produce(topic, [{"value": b"%d" % i, "partition": 0} for i in range(50)], acks=acks)
             self.assertEqual(errors, [None] * 50, acks)
             wait_for_end(self.cluster, topic, 50)
-            self.assertEqual([m.value() for m in self.read(topic, 50)], [b"%d" % i for i in range(50)], acks)
+            self.assertEqual(
+                [message.value() for message in self.read(topic, 50)], [b"%d" % i for i in range(50)], acks
+            )
 
     def test_codecs_are_kept(self) -> None:
         """If this failed, batches would be stored in another form than sent,
@@ -116,7 +118,7 @@ class PublishTests(Base):
             rows = [{"value": b"abc" * 500, "partition": 0} for _ in range(40)]
             self.assertEqual(self.produce(topic, rows, **{"compression.type": codec, "linger.ms": 100}), [None] * 40)
             self.assertEqual({header.codec for header in stored(self.cluster, topic)}, {number}, codec)
-            self.assertEqual([m.value() for m in self.read(topic, 40)], [b"abc" * 500] * 40, codec)
+            self.assertEqual([message.value() for message in self.read(topic, 40)], [b"abc" * 500] * 40, codec)
 
     def test_every_kind_of_payload_idempotent(self) -> None:
         """If this failed, null would become empty, a header would be lost, or a binary value would be changed."""
@@ -128,11 +130,13 @@ class PublishTests(Base):
             for i, (k, v) in enumerate(zip(keys, PAYLOADS, strict=True))
         ]
         self.assertEqual(self.produce(topic, rows, **{"enable.idempotence": True}), [None] * len(rows))
-        found = self.read(topic, len(rows))
-        self.assertEqual([m.value() for m in found], PAYLOADS)
-        self.assertEqual([m.key() for m in found], keys)
-        self.assertEqual([m.headers() for m in found], [headers] * len(rows))
-        self.assertEqual([m.timestamp()[1] for m in found], [1_700_000_000_000 + i for i in range(len(rows))])
+        records = self.read(topic, len(rows))
+        self.assertEqual([message.value() for message in records], PAYLOADS)
+        self.assertEqual([message.key() for message in records], keys)
+        self.assertEqual([message.headers() for message in records], [headers] * len(rows))
+        self.assertEqual(
+            [message.timestamp()[1] for message in records], [1_700_000_000_000 + i for i in range(len(rows))]
+        )
         self.assertTrue(all(header.producer_id >= 0 for header in stored(self.cluster, topic)))
 
     def test_a_topic_that_is_made_again_meanwhile(self) -> None:
@@ -152,7 +156,7 @@ class PublishTests(Base):
         self.assertEqual(errors, [None] * 300)
 
     def test_a_topic_that_is_made_again_on_another_node(self) -> None:
-        """If this failed, a producer would go on asking the old topic's leader:
+        """If this failed, a producer would keep asking the old topic's leader:
         it believes only epochs that are not lower."""
         topic, stored_at = fresh("moved"), list[int | None]()
         admin = AdminClient({"bootstrap.servers": self.cluster.bootstrap, "log_level": 0})
@@ -185,7 +189,7 @@ class PublishTests(Base):
         errors = self.produce(topic, rows, **{"message.max.bytes": 3_000_000, "batch.num.messages": 1})
         refused = [error.code() for error in errors if error is not None]
         self.assertEqual(refused, [KafkaError.MSG_SIZE_TOO_LARGE])
-        self.assertEqual([m.value() for m in self.read(topic, 2)], [b"before", b"after"])
+        self.assertEqual([message.value() for message in self.read(topic, 2)], [b"before", b"after"])
 
     def test_an_illegal_topic_is_refused_at_once(self) -> None:
         """If this failed, a producer with a mistyped topic would retry until its timeout instead of saying so."""
@@ -203,31 +207,31 @@ class PublishTests(Base):
         for number in range(4):
             producer.begin_transaction()
             producer.produce(topic, b"%d" % number, partition=0)
-            place = TopicPartition(topic, 0, number + 1)
-            producer.send_offsets_to_transaction([place], consumer.consumer_group_metadata(), 60)
+            tp = TopicPartition(topic, 0, number + 1)
+            producer.send_offsets_to_transaction([tp], consumer.consumer_group_metadata(), 60)
             if number % 2:
                 producer.abort_transaction(60)
             else:
                 producer.commit_transaction(60)
-        self.assertEqual([m.value() for m in self.read(topic, 2)], [b"0", b"2"])
+        self.assertEqual([message.value() for message in self.read(topic, 2)], [b"0", b"2"])
         self.assertEqual(consumer.committed([TopicPartition(topic, 0)], 60)[0].offset, 3)
 
 
 class ConsumeTests(Base):
-    """Where a consumer can begin."""
+    """The consumer's start positions."""
 
     def test_positions(self) -> None:
         """If this failed, a consumer would begin somewhere else than it asked."""
         topic = fresh("positions")
         rows = [{"value": b"%d" % i, "partition": 0, "timestamp": 1_000_000 + 10 * i} for i in range(20)]
         self.assertEqual(self.produce(topic, rows), [None] * 20)
-        place = TopicPartition(topic, 0)
+        tp = TopicPartition(topic, 0)
         consumer = self.consumer()
-        self.assertEqual(consumer.get_watermark_offsets(place, timeout=10), (0, 20))
-        self.assertEqual([m.offset() for m in self.read(topic, 13, 7)], list(range(7, 20)))
+        self.assertEqual(consumer.get_watermark_offsets(tp, timeout=10), (0, 20))
+        self.assertEqual([message.offset() for message in self.read(topic, 13, 7)], list(range(7, 20)))
         for timestamp, expected in ((0, 0), (1_000_050, 5), (1_000_051, 6), (1_000_190, 19)):
-            found = consumer.offsets_for_times([TopicPartition(topic, 0, timestamp)], timeout=10)
-            self.assertEqual(found[0].offset, expected, timestamp)
+            configs = consumer.offsets_for_times([TopicPartition(topic, 0, timestamp)], timeout=10)
+            self.assertEqual(configs[0].offset, expected, timestamp)
         late = consumer.offsets_for_times([TopicPartition(topic, 0, 2_000_000)], timeout=10)
         self.assertEqual(late[0].offset, OFFSET_END)
 
@@ -246,7 +250,7 @@ class ConsumeTests(Base):
         self.assertEqual(eventually("a new record", new_one).value(), b"new")
 
     def test_beyond_the_end_is_an_error(self) -> None:
-        """If this failed, a consumer with an impossible offset would wait for ever instead of being told."""
+        """If this failed, a consumer with an impossible offset would wait indefinitely instead of being told."""
         topic = fresh("beyond")
         self.produce(topic, [{"value": b"x", "partition": 0}])
         consumer = self.consumer()
@@ -262,21 +266,21 @@ class ConsumeTests(Base):
         self.addCleanup(client.close)
         client.create_topic(topic, 1, 2)
         client.publish_many(topic, [(None, b"%d" % n) for n in range(2000)])
-        place = Place(topic, 0)
-        client.move_replicas({place: [node.id for node in client.nodes()]})
+        tp = Place(topic, 0)
+        client.move_replicas({tp: [node.id for node in client.nodes()]})
         eventually("the partition moved", lambda: not client.moving())
         for group in groups:
             consumer = Consumer(
                 {"bootstrap.servers": self.cluster.bootstrap, "group.id": group, "auto.offset.reset": "earliest"}
             )
             consumer.subscribe([topic])
-            got = -1
-            while got < 200:
+            offset = -1
+            while offset < 200:
                 message = consumer.poll(60)
                 assert message is not None
-                got = message.offset() or 0
+                offset = message.offset() or 0
             consumer.close()
-            self.assertLessEqual(client.group_offsets(group).get(place, 0), got + 1)
+            self.assertLessEqual(client.group_offsets(group).get(tp, 0), offset + 1)
 
 
 class AdminTests(Base):
@@ -286,9 +290,9 @@ class AdminTests(Base):
         super().setUp()
         self.admin = AdminClient({"bootstrap.servers": self.cluster.bootstrap, "log_level": 0})
 
-    def create(self, *arguments: Any, **more: Any) -> int | None:
+    def create(self, *arguments: Any, **options: Any) -> int | None:
         """Kafka's error code of one creation, None when it succeeded."""
-        (future,) = self.admin.create_topics([NewTopic(*arguments, **more)]).values()
+        (future,) = self.admin.create_topics([NewTopic(*arguments, **options)]).values()
         try:
             future.result(15)
         except KafkaException as error:
@@ -301,15 +305,15 @@ class AdminTests(Base):
         self.assertIsNone(self.create(topic, 4, 3))
         self.assertEqual(self.create(topic, 4, 3), KafkaError.TOPIC_ALREADY_EXISTS)
         wait_for_topic(self.cluster, topic)
-        found = self.admin.list_topics(topic, timeout=10).topics[topic].partitions
-        self.assertEqual([len(p.replicas) for p in found.values()], [3] * 4)
+        partitions = self.admin.list_topics(topic, timeout=10).topics[topic].partitions
+        self.assertEqual([len(partition.replicas) for partition in partitions.values()], [3] * 4)
         self.assertEqual(self.produce(topic, [{"value": b"old", "partition": 0}]), [None])
         self.admin.delete_topics([topic])[topic].result(15)
         eventually(f"{topic} gone", lambda: is_gone(self.cluster, topic))
         self.assertIsNone(self.create(topic, 1, 3))
         self.assertEqual(end_offset(self.cluster, topic), 0)
         self.assertEqual(self.produce(topic, [{"value": b"new", "partition": 0}]), [None])
-        self.assertEqual([m.value() for m in self.read(topic, 1)], [b"new"])
+        self.assertEqual([message.value() for message in self.read(topic, 1)], [b"new"])
 
     def test_refusals(self) -> None:
         """If this failed, a topic that cannot be would be made, or the reason would be the wrong one."""
@@ -332,7 +336,7 @@ class SingleNodeTests(Base):
         """If this failed, Nebula could not be tried without three processes."""
         topic = fresh("one")
         self.assertEqual(self.produce(topic, [{"value": v, "partition": 0} for v in PAYLOADS]), [None] * len(PAYLOADS))
-        self.assertEqual([m.value() for m in self.read(topic, len(PAYLOADS))], PAYLOADS)
+        self.assertEqual([message.value() for message in self.read(topic, len(PAYLOADS))], PAYLOADS)
 
     def test_more_replicas_than_nodes_are_refused(self) -> None:
         """If this failed, one copy would be called three."""

@@ -50,15 +50,15 @@ class ConnectTests(ThreeNodes):
     def coordinator(self) -> str:
         """The node that coordinates the task's transactions."""
 
-        def found() -> str | None:
+        def coordinator_name() -> str | None:
             with self.cluster.any_client() as client:
-                answer = client.call(Api.FindCoordinator, 3, {"key": f"{GROUP}-{CONNECTOR}-0", "key_type": 1})
-            return self.cluster.node_of(answer["node_id"]) if not answer["error_code"] else None
+                response = client.call(Api.FindCoordinator, 3, {"key": f"{GROUP}-{CONNECTOR}-0", "key_type": 1})
+            return self.cluster.node_of(response["node_id"]) if not response["error_code"] else None
 
-        return str(eventually("the transactions have a coordinator", found))
+        return str(eventually("the transactions have a coordinator", coordinator_name))
 
     def wait_for(self, records: CommittedRecords, number: int) -> None:
-        """Until so many lines can be read."""
+        """Wait until `number` lines can be read."""
         try:
             eventually(f"{number} lines", lambda: records.read() >= number, 240)
         except ClusterFailed as late:
@@ -89,5 +89,8 @@ class ConnectTests(ThreeNodes):
                 self.cluster.restart(victim)
         self.wait_for(records, LINES)
         self.worker.end(signal.SIGTERM)
-        expected = {each: [f"line {number}" for number in range(each, LINES, PARTITIONS)] for each in range(PARTITIONS)}
+        expected = {
+            partition: [f"line {number}" for number in range(partition, LINES, PARTITIONS)]
+            for partition in range(PARTITIONS)
+        }
         self.assertEqual(committed(self.cluster.bootstrap, "lines", PARTITIONS), expected)

@@ -38,9 +38,9 @@ class ConsumerProtocolTests(SynchronousTestCase):
         self.assertEqual(producer.flush(30), 0)
         return set(values)
 
-    def join(self, group: str, topic: str, **more: Any) -> Consumer:
+    def join(self, group: str, topic: str, **overrides: Any) -> Consumer:
         config = {"group.id": group, "group.protocol": "consumer", "auto.offset.reset": "earliest"}
-        consumer = Consumer({**self.servers, **config, **more})
+        consumer = Consumer({**self.servers, **config, **overrides})
         self.addCleanup(consumer.close)
         consumer.subscribe([topic])
         return consumer
@@ -68,10 +68,10 @@ class ConsumerProtocolTests(SynchronousTestCase):
             self.read(*consumers)
             # A partition may go from one member to the next between two questions.
             # So each is asked twice: what did it have all the time?
-            before, now = ([{place.partition for place in each.assignment()} for each in consumers] for _ in range(2))
-            mine = [had & has for had, has in zip(before, now, strict=True)]
-            self.assertEqual(sum(map(len, mine)), len(set().union(*mine)), "two members read one partition")
-            return [len(places) for places in mine] == shares
+            before, now = ([{tp.partition for tp in consumer.assignment()} for consumer in consumers] for _ in range(2))
+            kept = [old & has for old, has in zip(before, now, strict=True)]
+            self.assertEqual(sum(map(len, kept)), len(set().union(*kept)), "two members read one partition")
+            return [len(partitions) for partitions in kept] == shares
 
         eventually(f"{shares} partitions", done, 60)
 

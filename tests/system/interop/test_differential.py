@@ -94,8 +94,8 @@ class DifferentialTests(SynchronousTestCase):
         return answer
 
     def test_same_answers(self) -> None:
-        """Broken: an application that works with Kafka meets something else here."""
-        found = {}
+        """If this fails, an application that works with Kafka meets something else here."""
+        results = {}
         for address in (self.judge.address, self.nebula.client_address("n1")):
             for key in ("g", "simple"):
                 self.ask(address, ("coordinator", 10, 3, {"key": key, "key_type": 0}))
@@ -108,13 +108,13 @@ class DifferentialTests(SynchronousTestCase):
                 right = self.ask(self.judge.address, case, left_out, until)
                 ours = self.ask(self.nebula.client_address("n1"), case, left_out, until)
                 if right != ours:
-                    found[case[0]] = f"\n  Kafka:  {right}\n  Nebula: {ours}"
-        unexpected = "".join(f"\n{name}{text}" for name, text in found.items() if name not in accepted)
+                    results[case[0]] = f"\n  Kafka:  {right}\n  Nebula: {ours}"
+        unexpected = "".join(f"\n{name}{text}" for name, text in results.items() if name not in accepted)
         self.assertFalse(unexpected, unexpected)
         self.assertEqual(
             set(accepted.values()) - {row.name for row in DIFFERENCES}, set(), "these are no rows of the table"
         )
-        self.assertEqual(set(accepted) - set(found), set(), "these are the same by now: take them off the list")
+        self.assertEqual(set(accepted) - set(results), set(), "these are the same by now: take them off the list")
 
 
 def codes(answer: Any) -> Iterator[int]:

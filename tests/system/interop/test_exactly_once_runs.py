@@ -24,7 +24,7 @@ class RunTests(SynchronousTestCase):
 
 
 class JudgeTests(SynchronousTestCase):
-    """What a run is judged by."""
+    """The checks of a run."""
 
     def test_faults(self) -> None:
         """If this failed, the runs would pass whatever the cluster did."""

@@ -63,16 +63,16 @@ class Raw:
         return wire.decode_response(api, version, memoryview(self.frame()))
 
 
-def batch(*values: bytes, **more: int) -> bytearray:
+def batch(*values: bytes, **options: int) -> bytearray:
     """One record a value, at time 1, 2, 3 …"""
-    return build_batch([(None, value, (), number + 1) for number, value in enumerate(values)], **more)
+    return build_batch([(None, value, (), number + 1) for number, value in enumerate(values)], **options)
 
 
-def fetch_body(topic: str, offset: int, **more: Any) -> dict[str, Any]:
-    part = {"partition": 0, "fetch_offset": offset, "partition_max_bytes": more.pop("part_bytes", 1 << 20)}
-    part.update({key: more.pop(key) for key in ("current_leader_epoch", "last_fetched_epoch") if key in more})
+def fetch_body(topic: str, offset: int, **overrides: Any) -> dict[str, Any]:
+    part = {"partition": 0, "fetch_offset": offset, "partition_max_bytes": overrides.pop("part_bytes", 1 << 20)}
+    part.update({key: overrides.pop(key) for key in ("current_leader_epoch", "last_fetched_epoch") if key in overrides})
     topics = [{"topic": topic, "partitions": [part]}]
-    return {"max_wait_ms": 0, "min_bytes": 1, "max_bytes": 1 << 22, "topics": topics, **more}
+    return {"max_wait_ms": 0, "min_bytes": 1, "max_bytes": 1 << 22, "topics": topics, **overrides}
 
 
 class Base(SynchronousTestCase):
@@ -99,12 +99,12 @@ class Base(SynchronousTestCase):
         return name
 
     def produce(self, topic: str, records: Any, version: int = 9) -> dict[str, Any]:
-        answer = self.client.call(Api.Produce, version, produce_body(records, topic))
-        return dict(answer["responses"][0]["partition_responses"][0])
+        response = self.client.call(Api.Produce, version, produce_body(records, topic))
+        return dict(response["responses"][0]["partition_responses"][0])
 
-    def fetch(self, topic: str, offset: int, version: int = 11, **more: Any) -> dict[str, Any]:
+    def fetch(self, topic: str, offset: int, version: int = 11, **options: Any) -> dict[str, Any]:
         return dict(
-            self.client.call(Api.Fetch, version, fetch_body(topic, offset, **more))["responses"][0]["partitions"][0]
+            self.client.call(Api.Fetch, version, fetch_body(topic, offset, **options))["responses"][0]["partitions"][0]
         )
 
 
@@ -112,7 +112,7 @@ class HandshakeTests(Base):
     """1 to 6."""
 
     def test_01_api_versions_keeps_header_zero(self) -> None:
-        """Broken: every modern client reads the error code one byte too late."""
+        """If this fails, every modern client reads the error code one byte too late."""
         raw = self.raw()
         raw.send(Api.ApiVersions, 3, {"client_software_name": "raw", "client_software_version": "1"})
         frame = raw.frame()
@@ -122,7 +122,7 @@ class HandshakeTests(Base):
         self.assertEqual(keys, wire.SERVED)
 
     def test_02_unknown_version_of_api_versions(self) -> None:
-        """Broken: clients newer than this broker do not find out what it speaks."""
+        """If this fails, clients newer than this broker do not find out what it speaks."""
         raw = self.raw()
         raw.socket.sendall(struct.pack(">ihhih", 14, 18, 99, 7, -1) + b"\xff\xff\xff\xff")
         serial, answer = wire.decode_response(Api.ApiVersions, 0, memoryview(raw.frame()))
@@ -130,26 +130,26 @@ class HandshakeTests(Base):
         self.assertEqual([row["api_key"] for row in answer["api_keys"]], [18])
 
     def test_03_software_names(self) -> None:
-        """Broken: names that would confuse metrics are let in (KIP-511)."""
+        """If this failed, names that would confuse metrics are let in (KIP-511)."""
         for name, code in (("ok-1.2", 0), ("-no", 42), ("no\n", 42), ("", 42)):
             body = {"client_software_name": name, "client_software_version": "1"}
             self.assertEqual(self.client.call(Api.ApiVersions, 3, body)["error_code"], code, name)
 
     def test_04_what_is_not_served_closes(self) -> None:
-        """Broken: a client waits for an answer that never comes."""
+        """If this fails, a client waits for an answer that never comes."""
         for api, version in ((Api.Produce, 2), (999, 0), (4, 0), (Api.Metadata, 99)):
             raw = self.raw()
             raw.socket.sendall(struct.pack(">ihhih", 10, api, version, 1, -1))
             self.assertEqual(raw.frame(), b"", (api, version))
 
     def test_05_no_sasl_here(self) -> None:
-        """Broken: a client that wants to authenticate is left waiting, or believes it has."""
+        """If this fails, a client that wants to authenticate is left waiting, or believes it has."""
         for _ in range(2):
-            answer = self.client.call(Api.SaslHandshake, 1, {"mechanism": "PLAIN"})
-            self.assertEqual(answer, {"error_code": errors.ILLEGAL_SASL_STATE, "mechanisms": []})
+            response = self.client.call(Api.SaslHandshake, 1, {"mechanism": "PLAIN"})
+            self.assertEqual(response, {"error_code": errors.ILLEGAL_SASL_STATE, "mechanisms": []})
 
     def test_06_produce_from_zero_and_join_from_zero(self) -> None:
-        """Broken: librdkafka before 2.11.1 sends uncompressed, and old group clients cannot join."""
+        """If this fails, librdkafka before 2.11.1 sends uncompressed, and old group clients cannot join."""
         rows = {row["api_key"]: row["min_version"] for row in self.client.call(Api.ApiVersions, 0, {})["api_keys"]}
         self.assertEqual((rows[0], rows[11]), (0, 0))
 
@@ -158,7 +158,7 @@ class OrderTests(Base):
     """7 to 9, 25."""
 
     def test_07_answers_in_request_order(self) -> None:
-        """Broken: Java and kafka-python take one answer for another."""
+        """If this fails, Java and kafka-python take one answer for another."""
         topic, raw = self.create(), self.raw()
         raw.send(Api.Fetch, 11, fetch_body(topic, 0, max_wait_ms=400))
         raw.send(Api.ApiVersions, 0, {})
@@ -168,7 +168,7 @@ class OrderTests(Base):
         self.assertEqual(raw.answer(Api.Produce, 9)[0], 3)
 
     def test_08_acks_zero(self) -> None:
-        """Broken: an answer nobody asked for shifts all that follow; or a refused publish goes unnoticed."""
+        """If this fails, an answer nobody asked for shifts all that follow; or a refused publish goes unnoticed."""
         topic, raw = self.create(), self.raw()
         raw.send(Api.Produce, 9, produce_body(batch(b"x"), topic, acks=0))
         raw.send(Api.ApiVersions, 0, {})
@@ -180,7 +180,7 @@ class OrderTests(Base):
         self.assertEqual(raw.frame(), b"")
 
     def test_09_a_client_that_does_not_read(self) -> None:
-        """Broken: one client that asks and never reads makes the node grow."""
+        """If this fails, one client that asks and never reads makes the node grow."""
         topic, raw = self.create(), self.raw()
         for _ in range(8):
             self.produce(topic, batch(*[b"x" * 1000] * 900))
@@ -196,7 +196,7 @@ class OrderTests(Base):
         self.assertEqual(self.client.call(Api.ApiVersions, 0, {})["error_code"], 0)
 
     def test_25_five_in_flight_in_order(self) -> None:
-        """Broken: pipelined batches of an idempotent producer are appended out of order."""
+        """If this fails, pipelined batches of an idempotent producer are appended out of order."""
         topic, raw = self.create(), self.raw()
         for first in range(5):
             raw.send(
@@ -212,11 +212,11 @@ class FetchTests(Base):
     """10 to 19."""
 
     def test_10_long_poll(self) -> None:
-        """Broken: consumers spin, or hear of records and errors only when their wait is over."""
+        """If this fails, consumers spin, or learn of records and errors only when their wait is over."""
         topic, raw = self.create(), self.raw()
-        began = time.monotonic()
+        started_at = time.monotonic()
         self.assertEqual(self.fetch(topic, 0, max_wait_ms=300)["records"], b"")
-        self.assertGreaterEqual(time.monotonic() - began, 0.29)
+        self.assertGreaterEqual(time.monotonic() - started_at, 0.29)
         raw.send(Api.Fetch, 11, fetch_body(topic, 0, max_wait_ms=30_000))
         self.produce(topic, batch(b"x"))
         self.assertEqual(raw.answer(Api.Fetch, 11)[1]["responses"][0]["partitions"][0]["error_code"], 0)
@@ -224,7 +224,7 @@ class FetchTests(Base):
         self.assertEqual(row["error_code"], errors.OFFSET_OUT_OF_RANGE)
 
     def test_11_the_first_batch_whole(self) -> None:
-        """Broken: a consumer whose limit is below one batch never gets on (KIP-74)."""
+        """If this fails, a consumer whose limit is below one batch never gets on (KIP-74)."""
         topic = self.create()
         for _ in range(2):
             self.produce(topic, batch(b"x" * 5000))
@@ -232,21 +232,22 @@ class FetchTests(Base):
         self.assertEqual([header.base_offset for _, header in walk(row["records"])], [0])
 
     def test_12_records_are_never_null(self) -> None:
-        """Broken: librdkafka reports "invalid MessageSetSize -1"."""
+        """If this fails, librdkafka reports "invalid MessageSetSize -1"."""
         topic = self.create()
         self.assertEqual(self.fetch(topic, 0)["records"], b"")
         self.assertEqual(self.fetch(topic, 7)["records"], b"")
         self.assertEqual(self.fetch(fresh("unknown"), 0)["records"], b"")
 
     def test_13_whole_batches(self) -> None:
-        """Broken: a fetch in the middle of a batch gets half of it, or none."""
+        """If this fails, a fetch in the middle of a batch gets half of it, or none."""
         topic = self.create()
         self.produce(topic, batch(b"a", b"b", b"c"))
         ((_, header),) = walk(self.fetch(topic, 2)["records"])
         self.assertEqual((header.base_offset, header.count), (0, 3))
 
     def test_42_more_than_fits_is_given_at_once(self) -> None:
-        """Broken: a consumer that catches up with a high fetch.min.bytes waits for its whole time at every fetch."""
+        """If this fails, a consumer that catches up with a high fetch.min.bytes waits for its whole time at every
+        fetch."""
         topic = self.create()
         for _ in range(3):
             self.produce(topic, batch(b"x" * 5000))
@@ -254,32 +255,35 @@ class FetchTests(Base):
         self.assertEqual([header.base_offset for _, header in walk(row["records"])], [0])
 
     def test_14_watermarks(self) -> None:
-        """Broken: lag is computed from numbers that are not there."""
+        """If this fails, lag is computed from numbers that are not there."""
         topic = self.create()
         self.produce(topic, batch(b"a", b"b", b"c"))
         row = self.fetch(topic, 3)
         self.assertEqual([row[k] for k in ("high_watermark", "last_stable_offset", "log_start_offset")], [3, 3, 0])
 
     def test_15_sessions(self) -> None:
-        """Broken: a client waits for changes of a session that does not exist (KIP-227)."""
+        """If this fails, a client waits for changes of a session that does not exist (KIP-227)."""
         topic = self.create()
-        begun = self.client.call(Api.Fetch, 11, fetch_body(topic, 0, session_epoch=0))
-        self.assertEqual(begun["error_code"], 0)
-        self.assertNotEqual(begun["session_id"], 0)
-        going_on = {"topics": [], "session_id": begun["session_id"], "max_wait_ms": 30_000}
+        first_response = self.client.call(Api.Fetch, 11, fetch_body(topic, 0, session_epoch=0))
+        self.assertEqual(first_response["error_code"], 0)
+        self.assertNotEqual(first_response["session_id"], 0)
+        going_on = {"topics": [], "session_id": first_response["session_id"], "max_wait_ms": 30_000}
         raw = self.raw()
         raw.send(Api.Fetch, 11, fetch_body(topic, 0, session_epoch=1) | going_on)
         self.produce(topic, batch(b"x"))
         row = raw.answer(Api.Fetch, 11)[1]["responses"][0]["partitions"][0]
         self.assertEqual([header.count for _, header in walk(row["records"])], [1])
-        quiet = fetch_body(topic, 1, session_id=begun["session_id"], session_epoch=2)
+        quiet = fetch_body(topic, 1, session_id=first_response["session_id"], session_epoch=2)
         self.assertEqual(self.client.call(Api.Fetch, 11, quiet)["responses"], [])
-        for session_id, epoch, code in ((begun["session_id"], 2, 71), (begun["session_id"] ^ 1, 3, 70)):
-            answer = self.client.call(Api.Fetch, 11, fetch_body(topic, 0, session_id=session_id, session_epoch=epoch))
-            self.assertEqual((answer["error_code"], answer["session_id"]), (code, 0))
+        for session_id, epoch, code in (
+            (first_response["session_id"], 2, 71),
+            (first_response["session_id"] ^ 1, 3, 70),
+        ):
+            response = self.client.call(Api.Fetch, 11, fetch_body(topic, 0, session_id=session_id, session_epoch=epoch))
+            self.assertEqual((response["error_code"], response["session_id"]), (code, 0))
 
     def test_16_leader_epochs(self) -> None:
-        """Broken: a client follows a leader of the past (KIP-320)."""
+        """If this fails, a client follows a leader of the past (KIP-320)."""
         topic = self.create()
         self.produce(topic, batch(b"x"))
         term = next(header.leader_epoch for _, header in walk(self.fetch(topic, 0)["records"]))
@@ -287,33 +291,34 @@ class FetchTests(Base):
             self.assertEqual(self.fetch(topic, 0, current_leader_epoch=epoch)["error_code"], code)
 
     def test_43_epochs_of_another_cluster(self) -> None:
-        """Broken: a consumer whose offsets came from Kafka, with epoch 0, is told of a loss, and skips to the end."""
+        """If this fails, a consumer whose offsets came from Kafka, with epoch 0, is told of a loss,
+        and skips to the end."""
         topic = self.create()
         self.produce(topic, batch(b"x", b"y"))
         term = next(header.leader_epoch for _, header in walk(self.fetch(topic, 0)["records"]))
         for epoch, answer in ((0, (0, 2)), (term, (term, 2)), (term + 1, (-1, -1)), (-1, (-1, -1))):
             part = {"partition": 0, "leader_epoch": epoch, "current_leader_epoch": term}
-            wanted = {"replica_id": -1, "topics": [{"topic": topic, "partitions": [part]}]}
-            row = self.client.call(Api.OffsetForLeaderEpoch, 4, wanted)["topics"][0]["partitions"][0]
+            body = {"replica_id": -1, "topics": [{"topic": topic, "partitions": [part]}]}
+            row = self.client.call(Api.OffsetForLeaderEpoch, 4, body)["topics"][0]["partitions"][0]
             self.assertEqual((row["error_code"], row["leader_epoch"], row["end_offset"]), (0, *answer), epoch)
         self.assertNotIn("diverging_epoch", self.fetch(topic, 1, version=12, last_fetched_epoch=0))
 
     def test_17_out_of_range(self) -> None:
-        """Broken: a consumer at the end is told to reset, or one beyond it waits for ever."""
+        """If this fails, a consumer at the end is told to reset, or one beyond it waits indefinitely."""
         topic = self.create()
         self.produce(topic, batch(b"x"))
         self.assertEqual([self.fetch(topic, offset)["error_code"] for offset in (0, 1, 2, -1)], [0, 0, 1, 1])
 
     def test_18_zstd_for_old_clients(self) -> None:
-        """Broken: an old version of Produce takes zstd, or a reader that knows zstd is refused for its
-        version of Fetch."""
+        """If this fails, an old version of Produce takes zstd,
+        or a reader that knows zstd is refused for its version of Fetch."""
         topic = self.create()
         self.assertEqual(self.produce(topic, batch(b"x", codec=4), version=5)["error_code"], 76)
         self.assertEqual(self.produce(topic, batch(b"x", codec=4), version=7)["error_code"], 0)
         self.assertEqual([self.fetch(topic, 0, version=v)["error_code"] for v in (8, 10)], [0, 0])
 
     def test_19_topic_ids(self) -> None:
-        """Broken: a client reads a topic that was deleted and made again as if it were the same."""
+        """If this fails, a client reads a topic that was deleted and made again as if it were the same."""
         topic = self.create()
         self.produce(topic, batch(b"x"))
         known = self.client.call(Api.Metadata, 12, {"topics": [{"name": topic}]})["topics"][0]["topic_id"]
@@ -338,7 +343,8 @@ class OffsetTests(Base):
         return row["timestamp"], row["offset"]
 
     def test_20_no_holes(self) -> None:
-        """Broken: what Raft writes for itself takes an offset that no batch fills, and librdkafka stalls there."""
+        """If this fails, what Raft writes for itself takes an offset that no batch fills,
+        and librdkafka stalls there."""
         topic = self.create()
         self.assertEqual(self.produce(topic, batch(b"x"))["base_offset"], 0)
         leader = self.cluster.processes["n1"].pid
@@ -354,14 +360,15 @@ class OffsetTests(Base):
         self.assertGreater(headers[-1].leader_epoch, headers[0].leader_epoch)
 
     def test_21_by_timestamp(self) -> None:
-        """Broken: a consumer that starts at a time misses a record, or gets one too old."""
+        """If this fails, a consumer that starts at a time misses a record, or gets one too old."""
         topic = self.create()
         self.produce(topic, batch(b"a", b"b", b"c"))
-        found = [self.list(topic, at) for at in (0, 2, 3, 4, -1, -2, -3)]
-        self.assertEqual(found, [(1, 0), (2, 1), (3, 2), (-1, -1), (-1, 3), (-1, 0), (3, 2)])
+        results = [self.list(topic, timestamp) for timestamp in (0, 2, 3, 4, -1, -2, -3)]
+        self.assertEqual(results, [(1, 0), (2, 1), (3, 2), (-1, -1), (-1, 3), (-1, 0), (3, 2)])
 
     def test_22_log_append_time(self) -> None:
-        """Broken: a topic that stamps its records serves the producer's times, or batches with a wrong checksum."""
+        """If this fails, a topic that stamps its records serves the producer's times,
+        or batches with a wrong checksum."""
         topic = self.create(message_timestamp_type="LogAppendTime")
         row = self.produce(topic, batch(b"a"))
         self.assertGreater(row["log_append_time_ms"], 1_600_000_000_000)
@@ -382,20 +389,20 @@ class ProduceTests(Base):
     """23, 24, 39."""
 
     def test_39_the_newest_time_is_the_brokers_to_say(self) -> None:
-        """Broken: records of clients that leave max_timestamp at -1 are not found by time,
+        """If this fails, records of clients that leave max_timestamp at -1 are not found by time,
         and deleted before their time."""
         topic, now = self.create(), int(time.time() * 1000)
         for codec in (0, 4):
             good = build_batch([(None, b"a", (), now - 5), (None, b"b", (), now)], codec=codec)
             self.assertEqual(self.produce(topic, spoiled(good, 35, b"\xff" * 8, seal=True))["error_code"], 0)
-        for wanted, found in ((now - 1000, (now - 5, 0)), (now, (now, 1)), (-3, (now, 1))):
-            part = {"partition_index": 0, "current_leader_epoch": -1, "timestamp": wanted}
+        for timestamp, expected in ((now - 1000, (now - 5, 0)), (now, (now, 1)), (-3, (now, 1))):
+            part = {"partition_index": 0, "current_leader_epoch": -1, "timestamp": timestamp}
             body = {"replica_id": -1, "isolation_level": 0, "topics": [{"name": topic, "partitions": [part]}]}
             row = self.client.call(Api.ListOffsets, 7, body)["topics"][0]["partitions"][0]
-            self.assertEqual((row["timestamp"], row["offset"]), found)
+            self.assertEqual((row["timestamp"], row["offset"]), expected)
 
     def test_23_what_is_refused(self) -> None:
-        """Broken: a batch enters the log that some consumer cannot read."""
+        """If this fails, a batch enters the log that some consumer cannot read."""
         topic = self.create(max_message_bytes="2000")
         good = batch(b"a", b"b")
 
@@ -418,7 +425,7 @@ class ProduceTests(Base):
         self.assertEqual(self.fetch(topic, 0)["high_watermark"], 2)
 
     def test_24_idempotence(self) -> None:
-        """Broken: a retry is stored twice, or a gap goes unnoticed."""
+        """If this fails, a retry is stored twice, or a gap goes unnoticed."""
         topic = self.create()
 
         def send(sequence: int, epoch: int = 0, pid: int = 5) -> tuple[int, int]:
@@ -440,10 +447,12 @@ class ProduceTests(Base):
         self.assertEqual((row["error_code"], row["base_offset"]), (0, 0))
 
     def test_24_an_id_for_each_producer(self) -> None:
-        """Broken: clients that name id 0 when they have none get one id,
+        """If this fails, clients that name id 0 when they have none get one id,
         and the second's records are lost as retries."""
-        named = ((-1, -1), (0, 0), (0, 0), (7, 3))
-        bodies = [{"transaction_timeout_ms": 1000, "producer_id": pid, "producer_epoch": epoch} for pid, epoch in named]
+        producers = ((-1, -1), (0, 0), (0, 0), (7, 3))
+        bodies = [
+            {"transaction_timeout_ms": 1000, "producer_id": pid, "producer_epoch": epoch} for pid, epoch in producers
+        ]
         answers = [self.client.call(Api.InitProducerId, 4, {"transactional_id": None, **body}) for body in bodies]
         self.assertEqual([(row["error_code"], row["producer_epoch"]) for row in answers], [(0, 0)] * 4)
         self.assertEqual(len({row["producer_id"] for row in answers}), 4)
@@ -453,11 +462,12 @@ class InternalTests(Base):
     """40."""
 
     def test_40_internal_topics_take_no_records(self) -> None:
-        """Broken: a client commits other people's offsets, or makes the groups' topic one that is never compacted."""
+        """If this fails, a client commits other people's offsets,
+        or makes the groups' topic one that is never compacted."""
         name = "__consumer_offsets"
         eventually("the topic", lambda: self.client.metadata([name])["topics"][0]["error_code"] == 0)
-        wanted = {"resource_type": 2, "resource_name": name, "configuration_keys": ["cleanup.policy"]}
-        (policy,) = self.client.call(Api.DescribeConfigs, 1, {"resources": [wanted], "include_synonyms": False})[
+        resource = {"resource_type": 2, "resource_name": name, "configuration_keys": ["cleanup.policy"]}
+        (policy,) = self.client.call(Api.DescribeConfigs, 1, {"resources": [resource], "include_synonyms": False})[
             "results"
         ][0]["configs"]
         self.assertEqual(policy["value"], "compact")
@@ -470,32 +480,42 @@ class MetadataTests(Base):
     size = 3
 
     def test_32_created_on_demand(self) -> None:
-        """Broken: publishing to a topic nobody made does not work, or asking about one creates it."""
+        """If this fails, publishing to a topic nobody made does not work, or asking about one creates it."""
         name = fresh("demand")
         row = self.client.metadata([name], create=False)["topics"][0]
         self.assertEqual(row["error_code"], errors.UNKNOWN_TOPIC_OR_PARTITION)
 
-        def there() -> bool:
+        def is_created() -> bool:
             row = self.client.metadata([name])["topics"][0]
             self.assertIn(row["error_code"], (0, errors.UNKNOWN_TOPIC_OR_PARTITION, errors.LEADER_NOT_AVAILABLE))
-            return row["error_code"] == 0 and [p["partition_index"] for p in row["partitions"]] == [0, 1, 2]
+            return row["error_code"] == 0 and [partition["partition_index"] for partition in row["partitions"]] == [
+                0,
+                1,
+                2,
+            ]
 
-        eventually("the topic", there)
+        eventually("the topic", is_created)
 
     def test_33_lists_and_listeners(self) -> None:
-        """Broken: an old client sees no topics, a new one sees all when it asked for none."""
+        """If this fails, an old client sees no topics, a new one sees all when it asked for none."""
         name = self.create()
-        for version, wanted, seen in ((0, [], True), (1, None, True), (1, [], False), (9, None, True), (9, [], False)):
-            rows = self.client.call(Api.Metadata, version, {"topics": wanted})["topics"]
-            self.assertEqual(name in [row["name"] for row in rows], seen, (version, wanted))
-        answer = self.client.call(Api.Metadata, 9, {"topics": []})
-        ports = {row["port"] for row in answer["brokers"]}
+        for version, topics, is_listed in (
+            (0, [], True),
+            (1, None, True),
+            (1, [], False),
+            (9, None, True),
+            (9, [], False),
+        ):
+            rows = self.client.call(Api.Metadata, version, {"topics": topics})["topics"]
+            self.assertEqual(name in [row["name"] for row in rows], is_listed, (version, topics))
+        response = self.client.call(Api.Metadata, 9, {"topics": []})
+        ports = {row["port"] for row in response["brokers"]}
         self.assertEqual(ports, {self.cluster.client_address(n)[1] for n in self.cluster.names})
-        self.assertIn(answer["controller_id"], [row["node_id"] for row in answer["brokers"]])
-        self.assertEqual(answer["cluster_authorized_operations"], -(2**31))
+        self.assertIn(response["controller_id"], [row["node_id"] for row in response["brokers"]])
+        self.assertEqual(response["cluster_authorized_operations"], -(2**31))
 
     def test_34_usable_when_created(self) -> None:
-        """Broken: a client that publishes right after CreateTopics hears a fatal error."""
+        """If this fails, a client that publishes right after CreateTopics hears a fatal error."""
         for name, code in (("a/b", 17), ("", 17), ("..", 17)):
             body = {"topics": [{"name": name, "num_partitions": 1, "replication_factor": 1}], "timeout_ms": 1000}
             self.assertEqual(self.client.call(Api.CreateTopics, 5, body)["topics"][0]["error_code"], code, name)
@@ -512,7 +532,7 @@ class MetadataTests(Base):
         )
 
     def test_35_no_throttling(self) -> None:
-        """Broken: clients mute themselves."""
+        """If this fails, clients mute themselves."""
         calls: list[tuple[int, int, dict[str, Any]]] = [
             (Api.Metadata, 9, {"topics": []}),
             (Api.ApiVersions, 1, {}),
@@ -527,7 +547,7 @@ class TableTests(SynchronousTestCase):
     """The table of `gotchas.md`."""
 
     def test_every_number_has_its_test(self) -> None:
-        """Broken: the table promises a test that is not there."""
+        """If this fails, the table promises a test that is not there."""
         rows = dict(re.findall(r"^\| (\d+) \|.*\| `(test_\w+)` \|$", TABLE.read_text(), re.M))
         source = "".join(path.read_text() for path in Path(__file__).parent.glob("test_gotchas*.py"))
         self.assertEqual({int(number) for number in rows}, set(map(int, re.findall(r"def test_(\d\d)_", source))))

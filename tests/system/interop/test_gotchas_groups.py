@@ -30,48 +30,53 @@ class GroupGotchaTests(SynchronousTestCase):
     def coordinator(self) -> str:
         """The name of the node that coordinates."""
 
-        def found() -> str | None:
+        def coordinator_name() -> str | None:
             with self.cluster.any_client() as client:
-                answer = client.call(Api.FindCoordinator, 3, {"key": self.group, "key_type": 0})
-            return None if answer["error_code"] else self.cluster.node_of(answer["node_id"])
+                response = client.call(Api.FindCoordinator, 3, {"key": self.group, "key_type": 0})
+            return None if response["error_code"] else self.cluster.node_of(response["node_id"])
 
-        return str(eventually("a coordinator", found))
+        return str(eventually("a coordinator", coordinator_name))
 
     def at_coordinator(self) -> Teller:
-        teller = Teller(self.cluster.client_address(self.coordinator()), self.group)
-        self.addCleanup(teller.close)
-        return teller
+        recorder = Teller(self.cluster.client_address(self.coordinator()), self.group)
+        self.addCleanup(recorder.close)
+        return recorder
 
     def test_29_joining(self) -> None:
-        """Broken: members wait longer than they need, are told too much, or nobody leads."""
-        told = self.teller.join("first")
-        self.assertEqual((told["error_code"], told["generation_id"]), (errors.MEMBER_ID_REQUIRED, -1))
-        first = self.teller.join("with its id", member_id=told["member_id"])
+        """If this fails, members wait longer than they need, are told too much, or nobody leads."""
+        response = self.teller.join("first")
+        self.assertEqual((response["error_code"], response["generation_id"]), (errors.MEMBER_ID_REQUIRED, -1))
+        first = self.teller.join("with its id", member_id=response["member_id"])
         self.assertEqual([row["metadata"] for row in first["members"]], [SUBSCRIPTION])
         self.teller.sync("sync", first, **assigned(first))
         second = self.teller.client("second")
         second.send(Api.JoinGroup, 3, self.teller.join_body())  # before KIP-394 it is a member at once
         eventually("a rebalance", lambda: self.teller.beat("beat", first)["error_code"] == errors.REBALANCE_IN_PROGRESS)
-        began = time.monotonic()
+        started_at = time.monotonic()
         self.assertEqual(self.teller.join("again", member_id=first["member_id"])["generation_id"], 2)
         answer = second.answer(Api.JoinGroup, 3)
-        self.assertLess(time.monotonic() - began, 50, "the rebalance timeout is 120 s; nobody was missing any more")
+        self.assertLess(
+            time.monotonic() - started_at, 50, "the rebalance timeout is 120 s; nobody was missing any more"
+        )
         self.assertEqual((answer["generation_id"], answer["leader"], answer["members"]), (2, first["member_id"], []))
         self.assertEqual(self.teller.beat("old", first)["error_code"], errors.ILLEGAL_GENERATION)
 
     def test_30_simple_consumers(self) -> None:
-        """Broken: who assigns for itself cannot keep offsets, or reads other metadata than it wrote."""
+        """If this fails, a user who assigns for itself cannot keep offsets, or reads other metadata than it wrote."""
         for metadata, read in (("note \N{SNOWMAN}", "note \N{SNOWMAN}"), ("", ""), (None, "")):
-            answer = self.teller.commit("commit", metadata=metadata)
-            self.assertEqual(answer["topics"][0]["partitions"][0]["error_code"], 0)
+            response = self.teller.commit("commit", metadata=metadata)
+            self.assertEqual(response["topics"][0]["partitions"][0]["error_code"], 0)
             row = self.teller.offsets("fetch")["topics"][0]["partitions"][0]
             self.assertEqual((row["committed_offset"], row["metadata"], row["error_code"]), (5, read, 0))
-        asked = [{"name": TOPIC, "partition_indexes": [1]}, {"name": "nobody", "partition_indexes": [0]}]
-        for topic in self.teller.offsets("fetch", topics=asked)["topics"]:
-            self.assertEqual([(p["committed_offset"], p["error_code"]) for p in topic["partitions"]], [(-1, 0)])
+        topics = [{"name": TOPIC, "partition_indexes": [1]}, {"name": "nobody", "partition_indexes": [0]}]
+        for topic in self.teller.offsets("fetch", topics=topics)["topics"]:
+            self.assertEqual(
+                [(partition["committed_offset"], partition["error_code"]) for partition in topic["partitions"]],
+                [(-1, 0)],
+            )
 
     def test_31_the_coordinator_moves(self) -> None:
-        """Broken: a client asks a node that coordinates no more,
+        """If this fails, a client asks a node that coordinates no more,
         or meets a coordinator that knows less than the last."""
         joined = self.teller.member()
         self.teller.sync("sync", joined, **assigned(joined))
@@ -81,10 +86,10 @@ class GroupGotchaTests(SynchronousTestCase):
         old = self.coordinator()
         elsewhere = next(name for name in self.cluster.names if name != old)
         with WireClient(self.cluster.client_address(elsewhere)) as client:
-            answer = client.call(
+            response = client.call(
                 Api.Heartbeat, 3, {"group_id": self.group, "generation_id": 1, "member_id": joined["member_id"]}
             )
-            self.assertEqual(answer["error_code"], errors.NOT_COORDINATOR)
+            self.assertEqual(response["error_code"], errors.NOT_COORDINATOR)
         self.cluster.kill(old)
         self.addCleanup(self.cluster.restart, old)
         eventually("another coordinator", lambda: self.coordinator() != old)
@@ -96,7 +101,7 @@ class GroupGotchaTests(SynchronousTestCase):
         self.assertEqual(self.teller.told[-2:], before)
 
     def test_36_every_coordinator_lists_its_own(self) -> None:
-        """Broken: tools that ask every node see a group twice, or never."""
+        """If this fails, tools that ask every node see a group twice, or never."""
         self.teller.commit("commit")
         listed, described = [], []
         for name in self.cluster.names:
@@ -116,7 +121,7 @@ class GroupGotchaTests(SynchronousTestCase):
         self.assertTrue(row["configs"][0]["synonyms"])
 
     def test_37_no_version_that_kafka_has_not(self) -> None:
-        """Broken: clients that are told "this is Kafka 4.4" send versions that are not served."""
+        """If this fails, clients that are told "this is Kafka 4.4" send versions that are not served."""
         for row in self.teller.client("").call(
             Api.ApiVersions, 3, {"client_software_name": "t", "client_software_version": "1"}
         )["api_keys"]:
@@ -125,7 +130,7 @@ class GroupGotchaTests(SynchronousTestCase):
             self.assertGreaterEqual(row["min_version"], low, row)
 
     def test_38_the_internal_topic(self) -> None:
-        """Broken: listings do not tell Nebula's own topic from the users'."""
+        """If this fails, listings do not tell Nebula's own topic from the users'."""
         self.teller.commit("commit")
         with self.cluster.any_client() as client:
             topics = {row["name"]: row["is_internal"] for row in client.metadata(None)["topics"]}
@@ -133,7 +138,7 @@ class GroupGotchaTests(SynchronousTestCase):
         self.assertFalse(topics[TOPIC])
 
     def test_46_what_is_off_says_so(self) -> None:
-        """Broken: tools take "no ACLs here" for a failure; MirrorMaker 2 logs one at every round."""
+        """If this fails, tools take "no ACLs here" for a failure; MirrorMaker 2 logs one at every round."""
         listed = {row["api_key"] for row in self.teller.client("").call(Api.ApiVersions, 0, {})["api_keys"]}
         self.assertLessEqual({29, 30, 31, 38, 39, 40, 41, 48, 50, 65, 66}, listed)
         client = self.teller.client("")
@@ -146,21 +151,21 @@ class GroupGotchaTests(SynchronousTestCase):
             (Api.DescribeUserScramCredentials, 0, "results"),
             (Api.ListTransactions, 2, "transaction_states"),
         ):
-            answer = client.call(api, version, {})
-            self.assertEqual((answer["error_code"], answer[rows]), (0, []), api)
+            response = client.call(api, version, {})
+            self.assertEqual((response["error_code"], response[rows]), (0, []), api)
 
 
 class ExpiryGotchaTests(SynchronousTestCase):
     """A node that keeps offsets for a second."""
 
     def teller(self, group: str) -> Teller:
-        teller = Teller(self.cluster.client_address("n1"), fresh(group))
-        self.addCleanup(teller.close)
-        return teller
+        recorder = Teller(self.cluster.client_address("n1"), fresh(group))
+        self.addCleanup(recorder.close)
+        return recorder
 
     def test_44_offsets_expire(self) -> None:
-        """Broken: groups that are made for each start of a process add up until real ones are refused,
-        or a consumer of a quiet topic loses its place."""
+        """If this fails, groups that are made for each start of a process add up until real ones are refused, or a
+        consumer of a quiet topic loses its place."""
         settings = {"GROUP_INITIAL_DELAY": "0", "OFFSETS_RETENTION": "1", "OFFSETS_RETENTION_CHECK": "0.1"}
         self.cluster = shared(__name__, 1, settings)
         self.cluster.leader_of(TOPIC, 0)
@@ -183,5 +188,5 @@ class ExpiryGotchaTests(SynchronousTestCase):
 
 def listing(client: WireClient) -> dict[str, Any] | None:
     """ListGroups' answer, once there is one."""
-    answer = client.call(Api.ListGroups, 4, {"states_filter": []})
-    return None if answer["error_code"] else answer
+    response = client.call(Api.ListGroups, 4, {"states_filter": []})
+    return None if response["error_code"] else response

@@ -1,4 +1,4 @@
-"""Groups whose members are processes, of every client and mixed: they share, and take over what the dead leave."""
+"""Groups of processes of every client, also mixed: they share partitions, and take over those of dead members."""
 
 from __future__ import annotations
 
@@ -37,20 +37,23 @@ class Base(SynchronousTestCase):
         """Wait until the three partitions are spread over exactly these members."""
 
         def done() -> bool:
-            found = [member.partitions() or [] for member in members]
-            return sorted(p for row in found for p in row) == [0, 1, 2] and all(found)
+            assignments = [member.partitions() or [] for member in members]
+            return sorted(p for row in assignments for p in row) == [0, 1, 2] and all(assignments)
 
         try:
             eventually(f"three partitions over {[member.kind for member in members]}", done, seconds)
         except Exception as failed:
             raise AssertionError(
-                "\n".join([str(failed), *(f"{m.kind}: {m.output()[-600:]}" for m in members)])
+                "\n".join([str(failed), *(f"{member.kind}: {member.output()[-600:]}" for member in members)])
             ) from failed
 
     def committed(self, topic: str, group: str) -> list[int]:
         consumer = Consumer({"bootstrap.servers": self.cluster.bootstrap, "group.id": group, "log_level": 0})
         self.addCleanup(consumer.close)
-        return [row.offset for row in consumer.committed([TopicPartition(topic, p) for p in range(3)], timeout=20)]
+        return [
+            row.offset
+            for row in consumer.committed([TopicPartition(topic, partition) for partition in range(3)], timeout=20)
+        ]
 
 
 class ProcessTests(Base):
@@ -70,27 +73,27 @@ class ProcessTests(Base):
         self.spread(second)
 
     def test_confluent(self) -> None:
-        """Broken: librdkafka's members do not share, or a dead one keeps its partitions."""
+        """If this fails, librdkafka's members do not share, or a dead one keeps its partitions."""
         self.sharing("confluent")
 
     def test_kafka_python(self) -> None:
-        """Broken: as above, kafka-python's."""
+        """If this fails, as above, kafka-python's."""
         self.sharing("kafka-python")
 
     def test_aiokafka(self) -> None:
-        """Broken: as above, aiokafka's."""
+        """If this fails, as above, aiokafka's."""
         self.sharing("aiokafka")
 
     def test_java(self) -> None:
-        """Broken: as above, the Java client's."""
+        """If this fails, as above, the Java client's."""
         self.sharing("java")
 
     def test_kcat(self) -> None:
-        """Broken: as above, kcat's."""
+        """If this fails, as above, kcat's."""
         self.sharing("kcat")
 
     def test_mixed(self) -> None:
-        """Broken: a Java, a librdkafka and a kafka-python member cannot be one group,
+        """If this fails, a Java, a librdkafka and a kafka-python member cannot be one group,
         though all know the range assignor."""
         topic, group = fresh("t"), fresh("g")
         self.produce(topic, range(30))
@@ -118,17 +121,17 @@ class ProcessTests(Base):
         eventually("everything read and committed", lambda: self.committed(topic, group) == [10, 10, 10])
 
     def test_ours_with_java_and_confluent(self) -> None:
-        """Broken: Nebula's client, as leader of the group, divides it otherwise than Java's and
-        librdkafka's understand."""
+        """If this fails, Nebula's client, as leader of the group,
+        divides it otherwise than Java's and librdkafka's understand."""
         self.with_ours("range", "nebula", "java", "confluent")
 
     def test_ours_cooperative(self) -> None:
-        """Broken: Nebula's client in a cooperative group that Java leads keeps what it should give,
+        """If this fails, Nebula's client in a cooperative group that Java leads keeps what it should give,
         or reads nothing."""
         self.with_ours("cooperative-sticky", "java", "confluent", "nebula")
 
     def test_the_consumer_protocol(self) -> None:
-        """Broken: a Java and a librdkafka member with `group.protocol=consumer` do not share,
+        """If this fails, a Java and a librdkafka member with `group.protocol=consumer` do not share,
         or a dead one keeps its partitions."""
         topic, group = fresh("t"), fresh("g")
         self.produce(topic, range(30))
@@ -139,7 +142,7 @@ class ProcessTests(Base):
         eventually("everything read and committed", lambda: self.committed(topic, group) == [10, 10, 10])
 
     def test_a_rolling_upgrade(self) -> None:
-        """Broken: a group has to stop to change its protocol, in either direction."""
+        """If this fails, a group has to stop to change its protocol, in either direction."""
         topic, group = fresh("t"), fresh("g")
         self.produce(topic, range(30))
         members = [self.member(kind, topic, group) for kind in ("java", "confluent")]
@@ -152,7 +155,7 @@ class ProcessTests(Base):
         eventually("everything read and committed", lambda: self.committed(topic, group) == [10, 10, 10])
 
     def test_static_members_restart(self) -> None:
-        """Broken: a static member's restart, process and all, costs the other one a rebalance (KIP-345)."""
+        """If this fails, a static member's restart, process and all, costs the other one a rebalance (KIP-345)."""
         topic, group = fresh("t"), fresh("g")
         self.produce(topic, range(3))
         first, second = (self.member("confluent", topic, group, name) for name in ("one", "two"))
@@ -168,7 +171,8 @@ class DeathTests(Base):
     """A cluster of its own, for it loses a node."""
 
     def test_the_coordinator_dies_in_a_rebalance(self) -> None:
-        """Broken: a rebalance that loses its coordinator is never finished, or loses what was committed before."""
+        """If this fails, a rebalance that loses its coordinator is never finished,
+        or loses what was committed before."""
         self.cluster = ProcessCluster(3, settings=SETTINGS)
         self.addCleanup(self.cluster.close)
         self.cluster.start()
@@ -188,7 +192,7 @@ class DeathTests(Base):
         eventually("the rest read and committed", lambda: self.committed("t", "g") == [20, 20, 20])
 
     def test_the_coordinator_of_the_consumer_protocol_dies(self) -> None:
-        """Broken: members with `group.protocol=consumer` stop, or read one partition together,
+        """If this fails, members with `group.protocol=consumer` stop, or read one partition together,
         when their coordinator dies."""
         self.cluster = ProcessCluster(3, settings=SETTINGS)
         self.addCleanup(self.cluster.close)

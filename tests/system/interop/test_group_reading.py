@@ -36,7 +36,7 @@ class Base(SynchronousTestCase):
 class ConfluentTests(Base):
     """librdkafka."""
 
-    def consumer(self, **more: Any) -> Consumer:
+    def consumer(self, **overrides: Any) -> Consumer:
         consumer = Consumer(
             {
                 "bootstrap.servers": self.cluster.bootstrap,
@@ -45,7 +45,7 @@ class ConfluentTests(Base):
                 "enable.auto.commit": False,
                 "session.timeout.ms": 6000,
                 "log_level": 0,
-                **more,
+                **overrides,
             }
         )
         self.addCleanup(consumer.close)
@@ -53,51 +53,55 @@ class ConfluentTests(Base):
         return consumer
 
     def take(self, consumer: Consumer, number: int) -> list[bytes]:
-        found: list[bytes] = []
+        values: list[bytes] = []
 
         def enough() -> bool:
-            found.extend(m.value() or b"" for m in consumer.consume(number - len(found), 0.1) if m.error() is None)
-            return len(found) >= number
+            values.extend(
+                message.value() or b""
+                for message in consumer.consume(number - len(values), 0.1)
+                if message.error() is None
+            )
+            return len(values) >= number
 
         eventually(f"{number} records", enough)
-        return found
+        return values
 
     def test_pause_and_resume(self) -> None:
-        """Broken: a paused member loses its partition, or its place in it."""
-        consumer, place = self.consumer(), [TopicPartition(self.topic, 0)]
+        """If this fails, a paused member loses its partition, or its place in it."""
+        consumer, tps = self.consumer(), [TopicPartition(self.topic, 0)]
         self.assertEqual(self.take(consumer, 3), [b"0", b"1", b"2"])
-        consumer.pause(place)
+        consumer.pause(tps)
         self.assertEqual(consumer.consume(1, 0.5), [])
-        consumer.resume(place)
+        consumer.resume(tps)
         self.assertEqual(self.take(consumer, 2), [b"3", b"4"])
 
     def test_seek(self) -> None:
-        """Broken: a member cannot read again what it has read."""
+        """If this fails, a member cannot read again what it has read."""
         consumer = self.consumer()
         self.take(consumer, 10)
         consumer.seek(TopicPartition(self.topic, 0, 7))
         self.assertEqual(self.take(consumer, 3), [b"7", b"8", b"9"])
 
     def test_commit_without_waiting(self) -> None:
-        """Broken: asynchronous commits are lost, or their callback never comes."""
-        told: list[Any] = []
-        consumer = self.consumer(on_commit=lambda error, places: told.append((error, places[0].offset)))
+        """If this fails, asynchronous commits are lost, or their callback never comes."""
+        callbacks: list[Any] = []
+        consumer = self.consumer(on_commit=lambda error, partitions: callbacks.append((error, partitions[0].offset)))
         self.take(consumer, 4)
         # Named, for librdkafka looks only later how far it is, and what serves the callback reads on meanwhile.
         consumer.commit(offsets=[TopicPartition(self.topic, 0, 4)], asynchronous=True)
-        eventually("the commit's callback", lambda: (consumer.consume(1, 0.05), told)[1])
-        self.assertEqual(told, [(None, 4)])
+        eventually("the commit's callback", lambda: (consumer.consume(1, 0.05), callbacks)[1])
+        self.assertEqual(callbacks, [(None, 4)])
         self.assertEqual(consumer.committed([TopicPartition(self.topic, 0)], timeout=10)[0].offset, 4)
 
     def test_offsets_for_times(self) -> None:
-        """Broken: "from yesterday on" begins somewhere else."""
+        """If this fails, "from yesterday on" begins somewhere else."""
         consumer = self.consumer()
-        for at, offset in ((self.then, 0), (self.then + 4500, 5), (self.then + 9000, 9), (self.then + 9001, -1)):
-            found = consumer.offsets_for_times([TopicPartition(self.topic, 0, at)], timeout=10)
-            self.assertEqual((found[0].offset, found[0].error), (offset, None), at)
+        for timestamp, offset in ((self.then, 0), (self.then + 4500, 5), (self.then + 9000, 9), (self.then + 9001, -1)):
+            result = consumer.offsets_for_times([TopicPartition(self.topic, 0, timestamp)], timeout=10)
+            self.assertEqual((result[0].offset, result[0].error), (offset, None), timestamp)
 
     def test_lag(self) -> None:
-        """Broken: monitoring shows a lag that is none."""
+        """If this fails, monitoring shows a lag that is none."""
         consumer = self.consumer()
         self.take(consumer, 4)
         consumer.commit(asynchronous=False)
@@ -125,14 +129,14 @@ class KafkaPythonTests(Base):
         hear_of_partitions(self.consumer, self.topic)
 
     def take(self, number: int) -> list[bytes]:
-        found: list[bytes] = []
+        values: list[bytes] = []
 
         def enough() -> bool:
-            found.extend(m.value for rows in self.consumer.poll(200).values() for m in rows)
-            return len(found) >= number
+            values.extend(m.value for rows in self.consumer.poll(200).values() for m in rows)
+            return len(values) >= number
 
         eventually(f"{number} records", enough)
-        return found
+        return values
 
     def test_pause_seek_and_resume(self) -> None:
         """Broken: as with librdkafka.
@@ -148,20 +152,22 @@ class KafkaPythonTests(Base):
         self.assertEqual(self.take(2), [b"8", b"9"])
 
     def test_commits(self) -> None:
-        """Broken: as with librdkafka."""
+        """If this fails, as with librdkafka."""
         self.take(4)
-        told: list[Any] = []
-        self.consumer.commit_async(callback=lambda offsets, outcome: told.append((offsets[self.place].offset, outcome)))
-        eventually("the commit's callback", lambda: (self.consumer.poll(50), told)[1])
-        self.assertGreaterEqual(told[0][0], 4)
-        self.assertNotIsInstance(told[0][1], Exception)
+        callbacks: list[Any] = []
+        self.consumer.commit_async(
+            callback=lambda offsets, outcome: callbacks.append((offsets[self.place].offset, outcome))
+        )
+        eventually("the commit's callback", lambda: (self.consumer.poll(50), callbacks)[1])
+        self.assertGreaterEqual(callbacks[0][0], 4)
+        self.assertNotIsInstance(callbacks[0][1], Exception)
         self.consumer.commit({self.place: OffsetAndMetadata(5, "note", -1)})
         self.assertEqual(self.consumer.committed(self.place, metadata=True).metadata, "note")
 
     def test_times_and_lag(self) -> None:
-        """Broken: as with librdkafka."""
-        found = self.consumer.offsets_for_times({self.place: self.then + 4500})
-        self.assertEqual((found[self.place].offset, found[self.place].timestamp), (5, self.then + 5000))
+        """If this fails, as with librdkafka."""
+        result = self.consumer.offsets_for_times({self.place: self.then + 4500})
+        self.assertEqual((result[self.place].offset, result[self.place].timestamp), (5, self.then + 5000))
         self.take(4)
         ends = self.consumer.end_offsets([self.place])[self.place]
         self.assertEqual((ends, self.consumer.beginning_offsets([self.place])[self.place]), (10, 0))

@@ -37,19 +37,19 @@ class StoryTests(SynchronousTestCase):
     def told(self, address: HostPort, name: str) -> list[tuple[str, Any]]:
         with WireClient(address, 10) as client:
             client.call(Api.FindCoordinator, 3, {"key": name, "key_type": 0})
-        teller = Teller(address, name)
-        self.addCleanup(teller.close)
-        STORIES[name](teller)
-        return teller.told
+        recorder = Teller(address, name)
+        self.addCleanup(recorder.close)
+        STORIES[name](recorder)
+        return recorder.told
 
     def test_same_stories(self) -> None:
-        """Broken: a client that works with Kafka meets something else here, in the middle of its life."""
-        found = {}
+        """If this fails, a client that works with Kafka meets something else here, in the middle of its life."""
+        differences = {}
         for name in STORIES:
             kafka, ours = self.told(self.judge.address, name), self.told(self.nebula.client_address("n1"), name)
-            for (what, right), (_, answer) in zip(kafka, ours, strict=True):
+            for (label, right), (_, answer) in zip(kafka, ours, strict=True):
                 if right != answer:
-                    found[f"{name}: {what}"] = f"\n  Kafka:  {right}\n  Nebula: {answer}"
-        unexpected = "".join(f"\n{name}{text}" for name, text in found.items() if name not in ACCEPTED)
+                    differences[f"{name}: {label}"] = f"\n  Kafka:  {right}\n  Nebula: {answer}"
+        unexpected = "".join(f"\n{name}{text}" for name, text in differences.items() if name not in ACCEPTED)
         self.assertFalse(unexpected, unexpected)
-        self.assertEqual(set(ACCEPTED) - set(found), set(), "these are the same by now: take them off the list")
+        self.assertEqual(set(ACCEPTED) - set(differences), set(), "these are the same by now: take them off the list")

@@ -27,7 +27,7 @@ class ToolTests(SynchronousTestCase):
         self.assertEqual(producer.flush(20), 0)
 
     def groups(self, *arguments: str, expect: int | None = 0) -> str:
-        """What the tool says."""
+        """Return the output of the tool for groups."""
         out, err = tool("consumer.group.ConsumerGroupCommand", *self.server, *arguments, expect=expect)
         return out.decode() + err
 
@@ -35,7 +35,7 @@ class ToolTests(SynchronousTestCase):
         return [line.split() for line in text.splitlines() if line.startswith(self.group)]
 
     def test_a_running_group(self) -> None:
-        """Broken: people cannot see who reads what, and how far behind."""
+        """If this fails, users cannot see who reads what, and how far behind."""
         member = MemberProcess("java", self.cluster.bootstrap, self.topic, self.group)
         self.addCleanup(member.close)
         eventually("an assignment", lambda: member.partitions() == [0, 1, 2], 60)
@@ -57,12 +57,12 @@ class ToolTests(SynchronousTestCase):
         self.assertIn("not empty", self.groups("--delete", "--group", self.group, expect=None).lower())
 
     def test_offsets_without_members(self) -> None:
-        """Broken: people cannot put a group elsewhere, or take its offsets away."""
+        """If this fails, users cannot put a group elsewhere, or take its offsets away."""
         about = ("--group", self.group, "--topic", self.topic)
         self.groups("--reset-offsets", *about, "--to-offset", "4", "--execute")
         self.groups("--reset-offsets", *about, "--shift-by", "2", "--execute")
         described = self.rows(self.groups("--describe", "--group", self.group))
-        self.assertEqual([row[2:6] for row in described], [[str(p), "6", "10", "4"] for p in range(3)])
+        self.assertEqual([row[2:6] for row in described], [[str(partition), "6", "10", "4"] for partition in range(3)])
         self.groups("--delete-offsets", *about[:2], "--topic", f"{self.topic}:1")
         left = self.rows(self.groups("--describe", "--group", self.group))
         self.assertEqual([row[2] for row in left], ["0", "2"])
@@ -71,7 +71,7 @@ class ToolTests(SynchronousTestCase):
         self.assertNotIn(self.group, self.groups("--list"))
 
     def test_get_offsets(self) -> None:
-        """Broken: kafka-get-offsets tells other ends than there are."""
+        """If this fails, kafka-get-offsets tells other ends than there are."""
         for time, offset in (("-1", 10), ("-2", 0)):
             out, _ = tool("GetOffsetShell", *self.server, "--topic", self.topic, "--time", time)
-            self.assertEqual(out.decode().split(), [f"{self.topic}:{p}:{offset}" for p in range(3)])
+            self.assertEqual(out.decode().split(), [f"{self.topic}:{partition}:{offset}" for partition in range(3)])

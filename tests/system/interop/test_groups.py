@@ -25,7 +25,7 @@ ALSO_TESTS = ("broker/coordinators",)
 
 
 def produce(cluster: ProcessCluster, topic: str, number: int) -> None:
-    """So many records, spread over three partitions."""
+    """Publish `number` records, spread over three partitions."""
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "log_level": 0})
     for count in range(number):
         producer.produce(topic, b"%d" % count, partition=count % 3)
@@ -41,11 +41,11 @@ class Base(SynchronousTestCase):
         self.topic, self.group = fresh("t"), fresh("g")
         produce(self.cluster, self.topic, 30)
 
-    def confluent(self, **more: Any) -> Consumer:
+    def confluent(self, **overrides: Any) -> Consumer:
         config = {
             "bootstrap.servers": self.cluster.bootstrap, "group.id": self.group, "auto.offset.reset": "earliest",
             "enable.auto.commit": False, "session.timeout.ms": 6000, "heartbeat.interval.ms": 200, "log_level": 0,
-            **more,
+            **overrides,
         }  # fmt: skip
         consumer = Consumer(config)
         self.addCleanup(consumer.close)
@@ -54,14 +54,14 @@ class Base(SynchronousTestCase):
 
     def take(self, consumer: Consumer, number: int) -> list[bytes]:
         """Values, until there are so many."""
-        found: list[bytes] = []
+        values: list[bytes] = []
 
         def enough() -> bool:
-            found.extend(m.value() or b"" for m in consumer.consume(100, 0.1) if m.error() is None)
-            return len(found) >= number
+            values.extend(message.value() or b"" for message in consumer.consume(100, 0.1) if message.error() is None)
+            return len(values) >= number
 
         eventually(f"{number} records", enough)
-        return found
+        return values
 
     def spread(self, *consumers: Consumer) -> None:
         """Poll until the three partitions are spread over exactly these members, each having some."""
@@ -86,7 +86,7 @@ class ConfluentTests(Base):
     """librdkafka."""
 
     def test_resume(self) -> None:
-        """Broken: a consumer that restarts reads everything again, or skips what it had not read."""
+        """If this fails, a consumer that restarts reads everything again, or skips what it had not read."""
         consumer = self.confluent()
         self.assertEqual(len(self.take(consumer, 30)), 30)
         consumer.commit(asynchronous=False)
@@ -96,7 +96,7 @@ class ConfluentTests(Base):
         self.assertEqual(self.committed(), 30)
 
     def test_two_members(self) -> None:
-        """Broken: a second consumer gets nothing, or the first keeps what it was to give away."""
+        """If this fails, a second consumer gets nothing, or the first keeps what it was to give away."""
         for strategy in ("range", "cooperative-sticky"):
             self.group = fresh("g")
             first = self.confluent(**{"partition.assignment.strategy": strategy})
@@ -108,36 +108,37 @@ class ConfluentTests(Base):
             first.close()
 
     def test_metadata_and_offsets_of_nobody(self) -> None:
-        """Broken: a commit's metadata changes on its way, or a group without offsets looks broken (gotcha 30)."""
+        """If this fails, a commit's metadata changes on its way,
+        or a group without offsets looks broken (gotcha 30)."""
         consumer = Consumer({"bootstrap.servers": self.cluster.bootstrap, "group.id": self.group, "log_level": 0})
         self.addCleanup(consumer.close)
-        place = TopicPartition(self.topic, 0, 7, metadata="note \N{SNOWMAN}")
-        consumer.commit(offsets=[place], asynchronous=False)
+        tp = TopicPartition(self.topic, 0, 7, metadata="note \N{SNOWMAN}")
+        consumer.commit(offsets=[tp], asynchronous=False)
         row, other = consumer.committed([TopicPartition(self.topic, 0), TopicPartition(self.topic, 1)], timeout=10)
         self.assertEqual((row.offset, row.metadata, row.error), (7, "note \N{SNOWMAN}", None))
         self.assertLess(other.offset, 0)
         self.assertIsNone(other.error)
 
     def test_static_member(self) -> None:
-        """Broken: a static member's restart costs the others a rebalance (KIP-345)."""
+        """If this fails, a static member's restart costs the others a rebalance (KIP-345)."""
         first = self.confluent(**{"group.instance.id": "one", "session.timeout.ms": 20000})
         second = self.confluent(**{"group.instance.id": "two", "session.timeout.ms": 20000})
         self.spread(first, second)
-        before = {(p.topic, p.partition) for p in second.assignment()}
+        before = {(tp.topic, tp.partition) for tp in second.assignment()}
         second.close()
         third = self.confluent(**{"group.instance.id": "two", "session.timeout.ms": 20000})
         self.spread(first, third)
-        self.assertEqual({(p.topic, p.partition) for p in third.assignment()}, before)
+        self.assertEqual({(tp.topic, tp.partition) for tp in third.assignment()}, before)
 
     def test_admin(self) -> None:
-        """Broken: tools cannot see, list, or delete groups."""
+        """If this fails, tools cannot see, list, or delete groups."""
         admin = AdminClient({"bootstrap.servers": self.cluster.bootstrap, "log_level": 0})
         consumer = self.confluent()
         self.take(consumer, 30)
         consumer.commit(asynchronous=False)
-        told = admin.describe_consumer_groups([self.group])[self.group].result(10)
-        self.assertEqual((told.state, len(told.members)), (ConsumerGroupState.STABLE, 1))
-        self.assertEqual(len(told.members[0].assignment.topic_partitions), 3)
+        description = admin.describe_consumer_groups([self.group])[self.group].result(10)
+        self.assertEqual((description.state, len(description.members)), (ConsumerGroupState.STABLE, 1))
+        self.assertEqual(len(description.members[0].assignment.topic_partitions), 3)
         listed = admin.list_consumer_groups().result(10)
         self.assertIn(self.group, [group.group_id for group in listed.valid])
         with self.assertRaises(Exception) as refused:
@@ -148,7 +149,7 @@ class ConfluentTests(Base):
         self.assertEqual(self.committed(), 0)
 
     def test_a_deleted_topic_takes_its_offsets_along(self) -> None:
-        """Broken: a topic made again under the same name is read from somewhere in the middle."""
+        """If this fails, a topic made again under the same name is read from somewhere in the middle."""
         consumer = self.confluent()
         self.take(consumer, 30)
         consumer.commit(asynchronous=False)
@@ -177,20 +178,20 @@ class OtherClientsTests(Base):
         return consumer
 
     def test_kafka_python(self) -> None:
-        """Broken: kafka-python's groups do not work."""
+        """If this fails, kafka-python's groups do not work."""
         consumer = self.python()
-        found: list[Any] = []
+        records: list[Any] = []
 
         def enough() -> bool:
-            found.extend(m for rows in consumer.poll(200).values() for m in rows)
-            return len(found) >= 30
+            records.extend(m for rows in consumer.poll(200).values() for m in rows)
+            return len(records) >= 30
 
         eventually("30 records", enough)
         consumer.commit()
         self.assertEqual(self.committed(), 30)
 
     def test_aiokafka(self) -> None:
-        """Broken: aiokafka's groups do not work."""
+        """If this fails, aiokafka's groups do not work."""
 
         async def story() -> int:
             consumer = AIOKafkaConsumer(
@@ -213,7 +214,7 @@ class OtherClientsTests(Base):
         self.assertEqual(self.committed(), 30)
 
     def test_kcat(self) -> None:
-        """Broken: kcat -G does not work."""
+        """If this fails, kcat -G does not work."""
         argv = [
             "kcat",
             "-b",
@@ -229,7 +230,7 @@ class OtherClientsTests(Base):
         self.assertEqual(len(out.split()), 30)
 
     def test_mixed(self) -> None:
-        """Broken: clients of different make do not share a group."""
+        """If this fails, clients of different make do not share a group."""
         first, second = self.confluent(**{"partition.assignment.strategy": "range"}), self.python()
 
         def shared() -> bool:
@@ -245,11 +246,13 @@ class JavaTests(Base):
     """The Java client's tools."""
 
     def groups(self, *arguments: str) -> str:
-        at = ("--bootstrap-server", self.cluster.bootstrap)
-        return tool("consumer.group.ConsumerGroupCommand", *at, *arguments, alone="--list" in arguments)[0].decode()
+        connect_flags = ("--bootstrap-server", self.cluster.bootstrap)
+        return tool("consumer.group.ConsumerGroupCommand", *connect_flags, *arguments, alone="--list" in arguments)[
+            0
+        ].decode()
 
     def test_tools(self) -> None:
-        """Broken: kafka-consumer-groups cannot list, describe, reset and delete."""
+        """If this fails, kafka-consumer-groups cannot list, describe, reset and delete."""
         server = ("--bootstrap-server", self.cluster.bootstrap)
         out, _ = tool(
             "consumer.ConsoleConsumer",
@@ -275,7 +278,7 @@ class JavaTests(Base):
         self.assertNotIn(self.group, self.groups("--list"))
 
     def test_verifiable_consumer(self) -> None:
-        """Broken: Kafka's own checking consumer finds a fault."""
+        """If this fails, Kafka's own checking consumer finds a fault."""
         out, _ = tool(
             "VerifiableConsumer",
             "--bootstrap-server",
@@ -326,15 +329,15 @@ class FaultTests(SynchronousTestCase):
         eventually(what, check)
 
     def test_the_coordinator_dies(self) -> None:
-        """Broken: a group stands still, or forgets its offsets, when the node that coordinates it is killed."""
+        """If this fails, a group stands still, or forgets its offsets, when the node that coordinates it is killed."""
         consumer = self.consumer()
-        found: list[bytes | None] = []
+        values: list[bytes | None] = []
         consumer.subscribe(["t"])
 
         def read(number: int) -> Callable[[], bool]:
             def enough() -> bool:
-                found.extend(m.value() for m in consumer.consume(100, 0.1) if m.error() is None)
-                return len(set(found)) >= number
+                values.extend(message.value() for message in consumer.consume(100, 0.1) if message.error() is None)
+                return len(set(values)) >= number
 
             return enough
 
@@ -349,10 +352,10 @@ class FaultTests(SynchronousTestCase):
         self.until("30 more", read(60))
         self.until("a commit at the new coordinator", lambda: consumer.commit(asynchronous=False) is not None)
         self.assertEqual(self.committed(), [20, 20, 20])
-        self.assertEqual(sorted(found, key=int), [b"%d" % count for count in range(60)])
+        self.assertEqual(sorted(values, key=int), [b"%d" % count for count in range(60)])
 
     def test_everybody_dies(self) -> None:
-        """Broken: committed offsets are only in memory."""
+        """If this fails, committed offsets are only in memory."""
         consumer = self.consumer()
         consumer.commit(offsets=[TopicPartition("t", index, index + 1) for index in range(3)], asynchronous=False)
         for name in self.cluster.names:

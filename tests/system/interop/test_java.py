@@ -16,7 +16,7 @@ NEEDS = ("java",)
 
 
 class Base(SynchronousTestCase):
-    """The tools, told where the cluster is."""
+    """Kafka's tools, configured with the cluster's address."""
 
     size = 3
 
@@ -25,13 +25,13 @@ class Base(SynchronousTestCase):
         self.at = ("--bootstrap-server", self.cluster.bootstrap)
 
     def topics(self, *arguments: str, expect: int = 0) -> str:
-        out, said = tool("TopicCommand", *self.at, *arguments, expect=expect)
-        return out.decode() + said
+        out, output = tool("TopicCommand", *self.at, *arguments, expect=expect)
+        return out.decode() + output
 
-    def read(self, topic: str, offset: str, number: int, *more: str) -> list[bytes]:
+    def read(self, topic: str, offset: str, number: int, *extra: str) -> list[bytes]:
         """`number` records of partition 0, by assignment."""
-        place = ("--topic", topic, "--partition", "0", "--offset", offset, "--max-messages", str(number))
-        out, _said = tool("consumer.ConsoleConsumer", *self.at, *place, "--timeout-ms", "20000", *more)
+        flags = ("--topic", topic, "--partition", "0", "--offset", offset, "--max-messages", str(number))
+        out, _stderr = tool("consumer.ConsoleConsumer", *self.at, *flags, "--timeout-ms", "20000", *extra)
         return out.splitlines()
 
 
@@ -45,9 +45,9 @@ class TopicTests(Base):
         wait_for_topic(self.cluster, topic)
         for index in range(4):
             self.cluster.leader_of(topic, index)
-        shown = self.topics("--describe", "--topic", topic)
-        self.assertIn("PartitionCount: 4\tReplicationFactor: 3", shown)
-        rows = re.findall(r"Partition: (\d+)\tLeader: \d+\tReplicas: (\S+)", shown)
+        output = self.topics("--describe", "--topic", topic)
+        self.assertIn("PartitionCount: 4\tReplicationFactor: 3", output)
+        rows = re.findall(r"Partition: (\d+)\tLeader: \d+\tReplicas: (\S+)", output)
         self.assertEqual(
             [(int(index), len(replicas.split(","))) for index, replicas in rows], [(i, 3) for i in range(4)]
         )
@@ -66,8 +66,8 @@ class TopicTests(Base):
 class RecordTests(Base):
     """The console tools, and the two that count."""
 
-    def produce(self, topic: str, lines: bytes, *more: str) -> None:
-        tool("ConsoleProducer", *self.at, "--topic", topic, *more, given=lines)
+    def produce(self, topic: str, lines: bytes, *extra: str) -> None:
+        tool("ConsoleProducer", *self.at, "--topic", topic, *extra, given=lines)
 
     def test_console(self) -> None:
         """If this failed, a record typed on one side would not come out on the other, or positions would be off."""
@@ -80,15 +80,15 @@ class RecordTests(Base):
     def test_codecs_keys_headers_nulls(self) -> None:
         """If this failed, a codec or a part of a record would not survive the Java client's way of writing it."""
         properties = ("parse.key=true", "key.separator=:", "parse.headers=true", "null.marker=NULL")
-        options = [part for each in properties for part in ("--reader-property", each)]
+        options = [part for prop in properties for part in ("--reader-property", prop)]
         shown = ("print.key=true", "print.headers=true", "print.offset=true")
-        wanted = [part for each in shown for part in ("--formatter-property", each)]
+        flags = [part for prop in shown for part in ("--formatter-property", prop)]
         for codec, number in {"gzip": 1, "snappy": 2, "lz4": 3, "zstd": 4}.items():
             topic = fresh(codec)
             self.topics("--create", "--topic", topic, "--partitions", "1")
             self.produce(topic, b"h:1\tk:v\nh:2\tk2:NULL\n", "--compression-codec", codec, *options)
             expected = [b"Offset:0\th:1\tk\tv", b"Offset:1\th:2\tk2\tnull"]
-            self.assertEqual(self.read(topic, "earliest", 2, *wanted), expected, codec)
+            self.assertEqual(self.read(topic, "earliest", 2, *flags), expected, codec)
             self.assertEqual({header.codec for header in stored(self.cluster, topic)}, {number}, codec)
 
     def test_a_topic_nobody_made(self) -> None:
@@ -100,7 +100,7 @@ class RecordTests(Base):
     def test_verifiable_producer(self) -> None:
         """If this failed, the tool of Kafka's own system tests would see records fail."""
         topic = fresh("verifiable")
-        out, _said = tool(
+        out, _stderr = tool(
             "VerifiableProducer", *self.at, "--topic", topic, "--max-messages", "2000", "--acks", "-1", alone=True
         )
         events = [json.loads(line) for line in out.splitlines() if line.startswith(b"{")]
@@ -114,7 +114,7 @@ class RecordTests(Base):
         topic = fresh("perf")
         self.topics("--create", "--topic", topic, "--partitions", "1")
         load = ("--num-records", "20000", "--record-size", "100", "--throughput", "-1")
-        out, _said = tool("ProducerPerformance", *self.at, "--topic", topic, *load)
+        out, _stderr = tool("ProducerPerformance", *self.at, "--topic", topic, *load)
         self.assertIn(b"20000 records sent", out)
         self.assertEqual(end_offset(self.cluster, topic), 20000)
 
@@ -127,7 +127,7 @@ class RecordTests(Base):
         tool("ProducerPerformance", *self.at, "--topic", topic, *load, "--transaction-duration-ms", "20")
         committed = self.read(topic, "earliest", 2000, "--isolation-level", "read_committed")
         self.assertEqual(len(committed), 2000)
-        out, _said = tool("TransactionsCommand", *self.at, "describe", "--transactional-id", name)
+        out, _stderr = tool("TransactionsCommand", *self.at, "describe", "--transactional-id", name)
         self.assertRegex(out.decode(), rf"{name}.*CompleteCommit")
 
     def test_offsets_by_time(self) -> None:
@@ -136,7 +136,7 @@ class RecordTests(Base):
         self.topics("--create", "--topic", topic, "--partitions", "1")
         self.produce(topic, b"a\nb\nc\n")
         for time, expected in (("earliest", 0), ("latest", 3), ("0", 0), ("max-timestamp", None)):
-            out, _said = tool("GetOffsetShell", *self.at, "--topic", topic, "--time", time)
+            out, _stderr = tool("GetOffsetShell", *self.at, "--topic", topic, "--time", time)
             name, index, offset = out.decode().strip().rsplit(":", 2)
             self.assertEqual((name, index), (topic, "0"))
             self.assertIn(int(offset), range(3) if expected is None else [expected], time)
@@ -147,8 +147,8 @@ class RecordTests(Base):
         self.topics("--create", "--topic", topic, "--partitions", "1")
         wide = ("--command-property", "max.request.size=3000000")
         load = ("--num-records", "1", "--record-size", "2000000", "--throughput", "-1")
-        out, said = tool("ProducerPerformance", *self.at, "--topic", topic, *load, *wide, expect=None)
-        self.assertIn("RecordTooLargeException", out.decode() + said)
+        out, output = tool("ProducerPerformance", *self.at, "--topic", topic, *load, *wide, expect=None)
+        self.assertIn("RecordTooLargeException", out.decode() + output)
         self.assertEqual(end_offset(self.cluster, topic), 0)
 
 
@@ -162,5 +162,5 @@ class SingleNodeTests(Base):
         topic = fresh("one")
         self.topics("--create", "--topic", topic, "--partitions", "1")
         tool("ConsoleProducer", *self.at, "--topic", topic, given=b"hello\n")
-        place = ("--topic", topic, "--from-beginning", "--max-messages", "1", "--timeout-ms", "20000")
-        self.assertEqual(tool("consumer.ConsoleConsumer", *self.at, *place, alone=True)[0], b"hello\n")
+        flags = ("--topic", topic, "--from-beginning", "--max-messages", "1", "--timeout-ms", "20000")
+        self.assertEqual(tool("consumer.ConsoleConsumer", *self.at, *flags, alone=True)[0], b"hello\n")

@@ -61,15 +61,15 @@ class Base(SynchronousTestCase):
 
 
 class PublishTests(Base):
-    """What a producer can ask for."""
+    """The producer's options."""
 
     def test_default_config_and_a_topic_nobody_made(self) -> None:
         """If this failed, kafka-python's default (idempotent, acks=all) would not work here."""
         topic = fresh("alerts")
         producer, values = self.producer(), [b"%d" % i for i in range(100)]
         sent = [producer.send(topic, value=value).get(20) for value in values]
-        places = sorted((row.partition, row.offset) for row in sent)
-        self.assertEqual(len(set(places)), len(values))
+        positions = sorted((row.partition, row.offset) for row in sent)
+        self.assertEqual(len(set(positions)), len(values))
         consumer = self.consumer(topic)
         consumer.assign([TopicPartition(topic, index) for index in consumer.partitions_for_topic(topic)])
         consumer.seek_to_beginning()
@@ -85,7 +85,7 @@ class PublishTests(Base):
                 producer.send(topic, value=b"%d" % i, partition=0)
             producer.flush(20)
             wait_for_end(self.cluster, topic, 30)
-            self.assertEqual([r.value for r in self.read(topic, 30)], [b"%d" % i for i in range(30)], acks)
+            self.assertEqual([record.value for record in self.read(topic, 30)], [b"%d" % i for i in range(30)], acks)
 
     def test_codecs_are_kept(self) -> None:
         """If this failed, a codec would not be understood.
@@ -96,7 +96,7 @@ class PublishTests(Base):
             waits = [producer.send(topic, value=b"abc" * 500, partition=0) for _ in range(20)]
             self.assertEqual([wait.get(20).offset for wait in waits], list(range(20)))
             self.assertEqual({header.codec for header in stored(self.cluster, topic)}, {number}, codec)
-            self.assertEqual([r.value for r in self.read(topic, 20)], [b"abc" * 500] * 20, codec)
+            self.assertEqual([record.value for record in self.read(topic, 20)], [b"abc" * 500] * 20, codec)
 
     def test_every_kind_of_payload(self) -> None:
         """If this failed, null would become empty, a header would be lost, or a binary value would be changed."""
@@ -108,10 +108,10 @@ class PublishTests(Base):
                 20
             )
             self.assertEqual(row.offset, i)
-        found = self.read(topic, len(PAYLOADS))
-        self.assertEqual([(r.key, r.value) for r in found], list(zip(keys, PAYLOADS, strict=True)))
-        self.assertEqual([list(r.headers) for r in found], [headers] * len(found))
-        self.assertEqual([r.timestamp for r in found], [1000 + i for i in range(len(found))])
+        records = self.read(topic, len(PAYLOADS))
+        self.assertEqual([(record.key, record.value) for record in records], list(zip(keys, PAYLOADS, strict=True)))
+        self.assertEqual([list(record.headers) for record in records], [headers] * len(records))
+        self.assertEqual([record.timestamp for record in records], [1000 + i for i in range(len(records))])
 
     def test_oversize_is_refused_and_nothing_else(self) -> None:
         """If this failed, a record above max.message.bytes would be stored, or would take the producer with it."""
@@ -130,7 +130,7 @@ class PublishTests(Base):
 
 
 class ConsumeTests(Base):
-    """Where a consumer can begin."""
+    """The consumer's start positions."""
 
     def test_positions(self) -> None:
         """If this failed, a consumer would begin somewhere else than it asked."""
@@ -138,14 +138,14 @@ class ConsumeTests(Base):
         for i in range(20):
             producer.send(topic, value=b"%d" % i, partition=0, timestamp_ms=1000 + 10 * i)
         producer.flush(20)
-        place, consumer = TopicPartition(topic, 0), self.consumer(topic)
-        self.assertEqual((consumer.beginning_offsets([place])[place], consumer.end_offsets([place])[place]), (0, 20))
+        tp, consumer = TopicPartition(topic, 0), self.consumer(topic)
+        self.assertEqual((consumer.beginning_offsets([tp])[tp], consumer.end_offsets([tp])[tp]), (0, 20))
         for timestamp, expected in ((0, 0), (1050, 5), (1051, 6), (1190, 19)):
-            self.assertEqual(consumer.offsets_for_times({place: timestamp})[place].offset, expected, timestamp)
-        self.assertIsNone(consumer.offsets_for_times({place: 9000})[place])
-        self.assertEqual([r.offset for r in self.read(topic, 13, 7)], list(range(7, 20)))
-        consumer.seek_to_end(place)
-        self.assertEqual(consumer.position(place), 20)
+            self.assertEqual(consumer.offsets_for_times({tp: timestamp})[tp].offset, expected, timestamp)
+        self.assertIsNone(consumer.offsets_for_times({tp: 9000})[tp])
+        self.assertEqual([record.offset for record in self.read(topic, 13, 7)], list(range(7, 20)))
+        consumer.seek_to_end(tp)
+        self.assertEqual(consumer.position(tp), 20)
         producer.send(topic, value=b"new", partition=0).get(20)
         self.assertEqual(next(consumer).value, b"new")
 
@@ -190,4 +190,4 @@ class SingleNodeTests(Base):
         topic, producer = fresh("one"), self.producer()
         sent = [producer.send(topic, value=v, key=b"k", partition=0).get(20).offset for v in PAYLOADS]
         self.assertEqual(sent, list(range(6)))
-        self.assertEqual([r.value for r in self.read(topic, 6)], PAYLOADS)
+        self.assertEqual([record.value for record in self.read(topic, 6)], PAYLOADS)

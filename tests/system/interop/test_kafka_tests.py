@@ -44,8 +44,8 @@ class RequestTests(SynchronousTestCase):
                     # Some tests allow a step only a second. A busy machine gets a second try, without the other tests.
                     print(f"{name} is repeated: {first[:1000]}")
                     problems[name] = problem_with(kafka.run(name), BY_TEST.get(name))
-        if found := [f"{name}: {problem[:3000]}" for name, problem in problems.items() if problem]:
-            self.fail("\n\n".join(found))
+        if problems_found := [f"{name}: {problem[:3000]}" for name, problem in problems.items() if problem]:
+            self.fail("\n\n".join(problems_found))
 
     def test_each_reason_is_documented(self) -> None:
         """If this failed, a test would be excused by a difference of which users are not told."""
@@ -53,7 +53,7 @@ class RequestTests(SynchronousTestCase):
         reasons = {expected.reason for expected in EXPECTED_FAILURES} - {INTERNALS}
         self.assertEqual([reason for reason in reasons if reason not in page], [])
 
-    def test_what_counts_as_a_problem(self) -> None:
+    def test_the_classification_of_problems(self) -> None:
         """If this failed, the table would hide a new failure, or keep a test that has been fixed."""
         listed = ExpectedFailure(INTERNALS, "expected: <1>", {})
         results = [("", None), ("expected: <1>", listed), ("expected: <1>", None), ("", listed), ("timeout", listed)]

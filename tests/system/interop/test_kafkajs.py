@@ -27,13 +27,13 @@ class KafkaJsTests(SynchronousTestCase):
     """One program, from creating a topic to resuming a group."""
 
     def test_publish_read_and_resume(self) -> None:
-        """Broken: Node.js programs cannot use Nebula, or a group of theirs reads records twice or not at all."""
+        """If this fails, Node.js programs cannot use Nebula, or a group of theirs reads records twice or not at all."""
         cluster = shared(__name__, settings={"GROUP_INITIAL_DELAY": "0"})
         topic = fresh("node")
         environ = ["env", f"NODE_PATH={packages()}", f"PATH={os.environ['PATH']}"]
-        out, _said = run([*environ, "node", str(STORY), cluster.bootstrap, topic], seconds=120)
-        told = json.loads(out)
-        self.assertEqual(sorted(told["first"]), sorted(f"v{i}x" for i in range(100)))
-        self.assertEqual(sorted(told["second"]), sorted(f"v{i}x" for i in range(100, 150)))
-        self.assertEqual(told["committed"], 150)
+        out, _stderr = run([*environ, "node", str(STORY), cluster.bootstrap, topic], seconds=120)
+        report = json.loads(out)
+        self.assertEqual(sorted(report["first"]), sorted(f"v{i}x" for i in range(100)))
+        self.assertEqual(sorted(report["second"]), sorted(f"v{i}x" for i in range(100, 150)))
+        self.assertEqual(report["committed"], 150)
         self.assertEqual({header.codec for i in range(3) for header in stored(cluster, topic, i)}, {1})

@@ -36,9 +36,9 @@ class KcatTests(SynchronousTestCase):
         """If this failed, `-o` would begin somewhere else than asked."""
         topic = fresh("positions")
         self.kcat(topic, "-P", given=b"".join(b"%d\n" % i for i in range(20)))
-        for place, first in (("beginning", 0), ("7", 7), ("-5", 15), ("s@0", 0)):
+        for start, first in (("beginning", 0), ("7", 7), ("-5", 15), ("s@0", 0)):
             expected = b"".join(b"%d\n" % i for i in range(first, 20))
-            self.assertEqual(self.kcat(topic, "-C", "-o", place, "-e", "-q"), expected, place)
+            self.assertEqual(self.kcat(topic, "-C", "-o", start, "-e", "-q"), expected, start)
         self.assertEqual(self.kcat(topic, "-C", "-o", "end", "-e", "-q"), b"")
 
     def test_keys_headers_nulls_and_newlines(self) -> None:
@@ -47,17 +47,17 @@ class KcatTests(SynchronousTestCase):
         rows = b"k1:a\nb|k2:|:v3|"
         self.kcat(topic, "-P", "-D", "|", "-K", ":", "-Z", "-H", "h=1", "-X", "acks=all", given=rows)
         lines = self.kcat(topic, "-C", "-o", "beginning", "-e", "-q", "-J").splitlines()
-        found = [(row["key"], row["payload"], row["headers"]) for row in map(json.loads, lines)]
-        self.assertEqual(found, [("k1", "a\nb", ["h", "1"]), ("k2", None, ["h", "1"]), (None, "v3", ["h", "1"])])
+        records = [(row["key"], row["payload"], row["headers"]) for row in map(json.loads, lines)]
+        self.assertEqual(records, [("k1", "a\nb", ["h", "1"]), ("k2", None, ["h", "1"]), (None, "v3", ["h", "1"])])
 
     def test_listing(self) -> None:
         """If this failed, `kcat -L` would not show the cluster as it is."""
         topic = fresh("listed")
         self.kcat(topic, "-P", given=b"x\n")
-        shown = json.loads(run(["kcat", "-b", self.cluster.bootstrap, "-L", "-J"])[0])
-        self.assertEqual(len(shown["brokers"]), 3)
-        row = next(t for t in shown["topics"] if t["topic"] == topic)
-        self.assertEqual([len(p["replicas"]) for p in row["partitions"]], [3, 3, 3])
+        metadata = json.loads(run(["kcat", "-b", self.cluster.bootstrap, "-L", "-J"])[0])
+        self.assertEqual(len(metadata["brokers"]), 3)
+        row = next(t for t in metadata["topics"] if t["topic"] == topic)
+        self.assertEqual([len(partition["replicas"]) for partition in row["partitions"]], [3, 3, 3])
 
     def test_an_illegal_topic_is_refused(self) -> None:
         """If this failed, a mistyped topic would look like success."""

@@ -42,8 +42,8 @@ class LoginTests(Base):
     """Users, and their programs."""
 
     def test_java(self) -> None:
-        """Broken: Kafka's tools cannot add users, or Java programs cannot log in as them,
-        or are not told that the password is wrong."""
+        """If this fails, Kafka's tools cannot add users, or Java programs cannot log in as them, or are not told that
+        the password is wrong."""
         login = the_node().login
         assert login is not None
         server = ("--bootstrap-server", the_node().bootstrap)
@@ -53,21 +53,21 @@ class LoginTests(Base):
         tool(CONFIGS, *server, *admin, "--alter", *alice, "--add-config", added)
         for mechanism, password, code in (("SCRAM-SHA-512", "secret", 0), ("PLAIN", "wrong", None)):
             config = ("--command-config", self.config(by_password("alice", password, mechanism)))
-            out, said = tool("TopicCommand", *server, *config, "--list", expect=code)
-            self.assertEqual("Invalid user name or password" in out.decode() + said, code is None)
+            out, output = tool("TopicCommand", *server, *config, "--list", expect=code)
+            self.assertEqual("Invalid user name or password" in out.decode() + output, code is None)
         tool(CONFIGS, *server, *admin, "--alter", *alice, "--delete-config", "SCRAM-SHA-512")
         context = ssl.create_default_context(cafile=the_node().trusted)
         with NebulaClient(the_node().bootstrap, user=login[0], password=login[1], ssl_context=context) as client:
             self.assertIn(("alice", ("SCRAM-SHA-256",)), client.users())
 
     def test_kafkajs(self) -> None:
-        """Broken: Node.js programs cannot log in."""
+        """If this fails, Node.js programs cannot log in."""
         login = the_node().login
         assert login is not None
         environ = ["env", f"NODE_PATH={packages()}", f"PATH={os.environ['PATH']}"]
         for mechanism in ("scram-sha-512", "plain"):
             words = [the_node().bootstrap, the_node().trusted, mechanism, *login, fresh("node")]
-            out, _said = run([*environ, "node", str(LOGIN), *words], seconds=60)
+            out, _stderr = run([*environ, "node", str(LOGIN), *words], seconds=60)
             self.assertEqual(json.loads(out), {"offset": "0"}, mechanism)
 
 
@@ -85,14 +85,14 @@ class ToolTests(Base):
     def run_tool(
         self, name: str, *arguments: str, by: str = "", given: bytes = b"", expect: int | None = 0, alone: bool = False
     ) -> str:
-        """What a tool says."""
+        """Run a tool, and return its output."""
         words = ["--bootstrap-server", the_node().bootstrap, "--command-config", by or self.admin, *arguments]
-        out, said = tool(name, *words, given=given, expect=expect, tokens=self.token, alone=alone)
-        return out.decode() + said
+        out, output = tool(name, *words, given=given, expect=expect, tokens=self.token, alone=alone)
+        return out.decode() + output
 
     def test_rights_and_quotas(self) -> None:
-        """Broken: kafka-acls and kafka-configs cannot manage a secured cluster,
-        a user is not told which right is missing, or Java's clients cannot log in by each mechanism that they have."""
+        """If this fails, kafka-acls and kafka-configs cannot manage a secured cluster, a user is not told which right
+        is missing, or Java's clients cannot log in by each mechanism that they have."""
         user = ("--entity-type", "users", "--entity-name", "alice")
         for config in (
             "SCRAM-SHA-256=[password=secret]",
@@ -101,25 +101,25 @@ class ToolTests(Base):
             self.run_tool(CONFIGS, "--alter", *user, "--add-config", config)
         self.assertIn("producer_byte_rate=1000000", self.run_tool(CONFIGS, "--describe", *user))
         self.run_tool("TopicCommand", "--create", "--topic", self.topic)
-        mine = ("--topic", self.topic)
+        flags = ("--topic", self.topic)
         self.assertNotIn(self.topic, self.run_tool("TopicCommand", "--list", by=self.alice))
         refused = self.run_tool("TopicCommand", "--create", "--topic", "other", by=self.alice, expect=1)
         self.assertIn("nebula acl add alice create topic other", refused)
         allow = ("--add", "--allow-principal", "User:alice")
-        self.run_tool("AclCommand", *allow, "--producer", *mine)
-        self.run_tool("AclCommand", *allow, "--consumer", *mine, "--group", self.group)
-        self.assertIn("operation=WRITE", self.run_tool("AclCommand", "--list", *mine))
-        self.run_tool("ConsoleProducer", *mine, by=self.config(by_token(self.token)), given=b"hello\n")
+        self.run_tool("AclCommand", *allow, "--producer", *flags)
+        self.run_tool("AclCommand", *allow, "--consumer", *flags, "--group", self.group)
+        self.assertIn("operation=WRITE", self.run_tool("AclCommand", "--list", *flags))
+        self.run_tool("ConsoleProducer", *flags, by=self.config(by_token(self.token)), given=b"hello\n")
         read = ("--from-beginning", "--max-messages", "1", "--timeout-ms", "60000", "--group", self.group)
         certified = self.config(by_certificate(files()[0]))
-        self.assertIn("hello", self.run_tool("consumer.ConsoleConsumer", *mine, *read, by=certified))
+        self.assertIn("hello", self.run_tool("consumer.ConsoleConsumer", *flags, *read, by=certified))
         groups, plain = "consumer.group.ConsumerGroupCommand", self.config(by_password("alice", "secret", "PLAIN"))
         self.assertIn(self.topic, self.run_tool(groups, "--describe", "--group", self.group, by=plain))
 
     def test_delegation_tokens(self) -> None:
-        """Broken: jobs cannot log in by token, or a token that was taken away still opens the cluster."""
-        made = self.run_tool("DelegationTokenCommand", "--create", "--max-life-time-period", "600000", alone=True)
-        token_id, password, owner = made.strip().splitlines()[-1].split()[:3]
+        """If this fails, jobs cannot log in by token, or a token that was taken away still opens the cluster."""
+        output = self.run_tool("DelegationTokenCommand", "--create", "--max-life-time-period", "600000", alone=True)
+        token_id, password, owner = output.strip().splitlines()[-1].split()[:3]
         self.assertEqual(owner, "User:admin")
         job = self.config(by_password(token_id, password, more=' tokenauth="true"'))
         self.run_tool("TopicCommand", "--create", "--topic", self.topic, by=job)

@@ -42,8 +42,8 @@ LOGIN = Path(__file__).parent / "node" / "login.js"
 
 
 def patience_s(password: str) -> int:
-    """How long a library may try.
-    librdkafka and kafka-python go on after a refusal, for the user may get the password yet."""
+    """Return how long a library may try. librdkafka and kafka-python retry after a refusal,
+    because the password may yet be set."""
     return 5 if password == WRONG else 120
 
 
@@ -55,7 +55,7 @@ class KafkaPythonTokens(Tokens):  # type: ignore[misc]
     """A new one each time."""
 
     def token(self) -> str:
-        """It."""
+        """Return the token."""
         return token(seconds=SESSION_S)
 
 
@@ -63,7 +63,7 @@ class AiokafkaTokens(AsyncTokens):  # type: ignore[misc]
     """A new one each time."""
 
     async def token(self) -> str:
-        """It."""
+        """Return the token."""
         return token(seconds=SESSION_S)
 
 
@@ -192,7 +192,7 @@ class MechanismTests(SynchronousTestCase):
         self.password = login[1]
 
     def failed(self, mechanisms: tuple[str, ...], password: str, seconds: float = 0) -> list[str]:
-        """Which library cannot publish by which mechanism, and why."""
+        """Return the libraries and mechanisms that cannot publish, with the reasons."""
         with ThreadPoolExecutor(len(LIBRARIES)) as threads:
             tries = {
                 f"{library.__name__} {mechanism}": threads.submit(library, mechanism, password, seconds)
@@ -203,13 +203,13 @@ class MechanismTests(SynchronousTestCase):
 
     @in_tier("gate")
     def test_all(self) -> None:
-        """Broken: a library cannot log in by a mechanism that it has."""
+        """If this fails, a library cannot log in by a mechanism that it has."""
         self.assertEqual(self.failed(MECHANISMS, self.password), [])
 
     def test_wrong_passwords(self) -> None:
-        """Broken: a library with a wrong password publishes, or waits for ever."""
+        """If this fails, a library with a wrong password publishes, or waits indefinitely."""
         self.assertEqual(len(self.failed(("SCRAM-SHA-256",), WRONG)), len(LIBRARIES))
 
     def test_sessions_end(self) -> None:
-        """Broken: programs lose records each time when their login ends."""
+        """If this fails, programs lose records each time when their login ends."""
         self.assertEqual(self.failed((BEARER,), "", LASTS_S), [])

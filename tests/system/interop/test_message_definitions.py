@@ -29,8 +29,10 @@ def definitions() -> dict[tuple[str, int], Definition]:
     """Kafka's requests and responses, by direction and API key."""
     with zipfile.ZipFile(Path(jars()) / f"kafka-clients-{VERSION}.jar") as jar:
         texts = [jar.read(name).decode() for name in jar.namelist() if re.fullmatch(r"common/message/\w+\.json", name)]
-    found = [json.loads(re.sub(r"(?m)^\s*//.*$", "", text)) for text in texts]
-    return {(each["type"], each["apiKey"]): each for each in found if "apiKey" in each}
+    definitions = [json.loads(re.sub(r"(?m)^\s*//.*$", "", text)) for text in texts]
+    return {
+        (definition["type"], definition["apiKey"]): definition for definition in definitions if "apiKey" in definition
+    }
 
 
 def within(versions: str, version: int) -> bool:
@@ -75,21 +77,22 @@ class DefinitionTests(SynchronousTestCase):
         """If this failed, Java would misread a response, or be misread,
         in a version that kio and kafka-python may lack."""
         for direction, api_key, version in served():
-            theirs, ours = self.kafka[direction, api_key], wire.SCHEMAS[direction, api_key]
-            structs = {each["name"]: each["fields"] for each in theirs.get("commonStructs", ())}
+            reference, ours = self.kafka[direction, api_key], wire.SCHEMAS[direction, api_key]
+            structs = {struct["name"]: struct["fields"] for struct in reference.get("commonStructs", ())}
             self.assertEqual(
                 (version >= ours.flexible_from, our_layout(ours.fields, version)),
-                (within(theirs["flexibleVersions"], version), kafka_layout(theirs["fields"], structs, version)),
-                (theirs["name"], version),
+                (within(reference["flexibleVersions"], version), kafka_layout(reference["fields"], structs, version)),
+                (reference["name"], version),
             )
 
     def test_highest_versions(self) -> None:
         """If this failed, the quick tier would compare the served versions with those of another release
         than the reference."""
         stable = {
-            api_key: int(each["validVersions"].rpartition("-")[2]) - each.get("latestVersionUnstable", False)
-            for (direction, api_key), each in self.kafka.items()
-            if direction == "request" and "broker" in each.get("listeners", ())
+            api_key: int(definition["validVersions"].rpartition("-")[2])
+            - definition.get("latestVersionUnstable", False)
+            for (direction, api_key), definition in self.kafka.items()
+            if direction == "request" and "broker" in definition.get("listeners", ())
         }
         for telemetry in (71, 72):  # advertised only with a plug-in
             del stable[telemetry]

@@ -64,7 +64,7 @@ class MigrationTests(SynchronousTestCase):
         old.add_acls([Acl("User:alice", "read", "topic", "orders")])
         old.alter_quota({"user": "alice"}, {"producer_byte_rate": 1e6})
         old.set_password("alice", "her own password")
-        said = ""
+        output = ""
         page = blocks((ROOT / "docs" / "migration.md").read_text().partition("## Migrate with a backup")[2])
         self.assertEqual(len(page), 2)
         for number, block in enumerate(page):
@@ -73,14 +73,14 @@ class MigrationTests(SynchronousTestCase):
             old.reset_group("billing", "orders", 5 + number)
             for command, _expected in commands(block):
                 command = command.replace("kafka:9092", kafka.secured).replace("127.0.0.1:7001", new.bootstrap)
-                said += terminal.run(["bash", "-c", f"{command}; echo status $?"])
+                output += terminal.run(["bash", "-c", f"{command}; echo status $?"])
         self.assertEqual(
-            [line[-1] for line in said.splitlines() if line.startswith("status")], ["0", "1", "0", "1"], said
+            [line[-1] for line in output.splitlines() if line.startswith("status")], ["0", "1", "0", "1"], output
         )
         self.assertRegex(
-            said, r"open to producers, except for unclean.leader.election.enable=true of topic unclean \([^;]*$"
+            output, r"open to producers, except for unclean.leader.election.enable=true of topic unclean \([^;]*$"
         )
-        self.assertRegex(said, "create them with `nebula user add[^`]*`: admin, alice")
+        self.assertRegex(output, "create them with `nebula user add[^`]*`: admin, alice")
         moved = new.client(user="admin", password=PASSWORD)
         for topic in TOPICS:
             self.assertEqual(records(moved, topic), records(old, topic))

@@ -44,7 +44,7 @@ class ConfluentTests(SynchronousTestCase):
         }
 
     def test_scram(self) -> None:
-        """Broken: no program that uses librdkafka can log in."""
+        """If this fails, no program that uses librdkafka can log in."""
         for mechanism in ("SCRAM-SHA-256", "SCRAM-SHA-512"):
             errors: list[KafkaError | None] = []
             producer = Producer(self.config(mechanism=mechanism))
@@ -53,21 +53,21 @@ class ConfluentTests(SynchronousTestCase):
             self.assertEqual(errors, [None], mechanism)
 
     def test_a_wrong_password(self) -> None:
-        """Broken: a user with a wrong password sees a client that tries for ever, and no reason."""
-        said: list[KafkaError] = []
-        config: dict[str, Any] = {**self.config("wrong"), "error_cb": said.append}
+        """If this fails, a user with a wrong password sees a client that tries indefinitely, and no reason."""
+        errors_seen: list[KafkaError] = []
+        config: dict[str, Any] = {**self.config("wrong"), "error_cb": errors_seen.append}
         client = AdminClient(config)
-        while not said:
+        while not errors_seen:
             client.poll(1)
-        self.assertEqual(said[0].code(), KafkaError._AUTHENTICATION)
-        self.assertIn("Invalid user name or password", said[0].str())
+        self.assertEqual(errors_seen[0].code(), KafkaError._AUTHENTICATION)
+        self.assertIn("Invalid user name or password", errors_seen[0].str())
 
 
 class NebulaTests(SynchronousTestCase):
     """Our own client."""
 
     def test_blocking(self) -> None:
-        """Broken: programs with Nebula's client cannot log in, or are not told what is wrong."""
+        """If this fails, programs with Nebula's client cannot log in, or are not told what is wrong."""
         broker = the_node().bootstrap
         with NebulaClient(broker, user="admin", password=PASSWORD) as client:
             client.publish("t", "k", "v")
@@ -77,26 +77,26 @@ class NebulaTests(SynchronousTestCase):
                 self.assertRaises(error, client.nodes)
 
     def test_the_command(self) -> None:
-        """Broken: an administrator cannot add users, or a password gets into a list of processes or a file
-        that others read."""
+        """If this fails, an administrator cannot add users,
+        or a password gets into a list of processes or a file that others read."""
         folder = self.mktemp()
         os.mkdir(folder)
         old, new = os.path.join(folder, "old"), os.path.join(folder, "new")
         for path, password in ((old, PASSWORD), (new, "another one")):
             with open(path, "w") as file:
                 file.write(password + "\n")
-        at = ("-b", the_node().bootstrap)
+        connect_flags = ("-b", the_node().bootstrap)
         environ = {"NEBULA_USER": "admin", "NEBULA_PASSWORD_FILE": old}
         with mock.patch.dict(os.environ, environ):
-            self.assertEqual(nebula("user", "add", "eve", "--password-file", new, *at).code, 0)
-            self.assertIn("already", nebula("user", "add", "eve", "--generate", *at).err)
-            made = nebula("user", "passwd", "eve", "--generate", *at).out.strip()
-            self.assertIn("SCRAM-SHA-512", nebula("user", "list", *at).out)
+            self.assertEqual(nebula("user", "add", "eve", "--password-file", new, *connect_flags).code, 0)
+            self.assertIn("already", nebula("user", "add", "eve", "--generate", *connect_flags).err)
+            made = nebula("user", "passwd", "eve", "--generate", *connect_flags).out.strip()
+            self.assertIn("SCRAM-SHA-512", nebula("user", "list", *connect_flags).out)
         with NebulaClient(the_node().bootstrap, user="eve", password=made) as client:
             self.assertTrue(client.nodes())
         with mock.patch.dict(os.environ, environ):
-            self.assertEqual(nebula("user", "remove", "eve", "--yes", *at).code, 0)
-            self.assertIn("no user", nebula("user", "remove", "eve", *at).err)
+            self.assertEqual(nebula("user", "remove", "eve", "--yes", *connect_flags).code, 0)
+            self.assertIn("no user", nebula("user", "remove", "eve", *connect_flags).err)
         with NebulaClient(the_node().bootstrap, user="eve", password=made) as client:
             self.assertRaises(AuthenticationFailed, client.nodes)
         commands = nebula(
@@ -110,7 +110,7 @@ class PythonTests(SynchronousTestCase):
     """Kafka's clients in pure Python."""
 
     def test_kafka_python(self) -> None:
-        """Broken: programs with kafka-python cannot log in."""
+        """If this fails, programs with kafka-python cannot log in."""
         producer = KafkaProducer(
             bootstrap_servers=the_node().bootstrap,
             security_protocol="SASL_PLAINTEXT",
@@ -122,7 +122,7 @@ class PythonTests(SynchronousTestCase):
         producer.close()
 
     def test_aiokafka(self) -> None:
-        """Broken: programs with aiokafka cannot log in."""
+        """If this fails, programs with aiokafka cannot log in."""
 
         async def publish() -> str:
             producer = AIOKafkaProducer(

@@ -37,7 +37,7 @@ class RackTests(SynchronousTestCase):
         self.near = {rack: name for rack, name in racks.items() if name != self.leader}
 
     def read(self, name: str) -> float:
-        """How many records a node has given to consumers."""
+        """Return the number of records that a node has sent to consumers."""
         return samples(self.cluster, name).get(("nebula_fetch_records_total", (TOPIC,)), 0.0)
 
     def consumer(self, rack: str) -> Consumer:
@@ -66,7 +66,7 @@ class RackTests(SynchronousTestCase):
                 client.publish(TOPIC, None, "late")
             (late,) = consumer.consume(1, 60)
             self.assertEqual((late.value(), self.read(near)), (b"late", RECORDS + 1))
-        at = (
+        connect_flags = (
             "--bootstrap-server",
             self.cluster.bootstrap,
             "--topic",
@@ -76,8 +76,10 @@ class RackTests(SynchronousTestCase):
             "--offset",
             "earliest",
         )
-        most = ("--max-messages", str(RECORDS + 1), "--timeout-ms", "60000")
-        out, _said = tool("consumer.ConsoleConsumer", *at, *most, "--command-property", f"client.rack={second}")
+        limit_flags = ("--max-messages", str(RECORDS + 1), "--timeout-ms", "60000")
+        out, _stderr = tool(
+            "consumer.ConsoleConsumer", *connect_flags, *limit_flags, "--command-property", f"client.rack={second}"
+        )
         self.assertEqual(out.splitlines(), [*values, b"late"])
         self.assertEqual((self.read(other), self.read(self.leader)), (RECORDS + 1, 0))
 

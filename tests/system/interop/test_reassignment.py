@@ -1,4 +1,4 @@
-"""A differential test: what clients see of a reassignment, with Apache Kafka and with Nebula."""
+"""A differential test of a reassignment as clients see it, with Apache Kafka and with Nebula."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ class Reassignments:
             if self._has_moved(list(goal)):
                 break
         producer.flush(60)
-        stored = [(each.offset - end, int(each.value)) for each in self._client.consume(*TP, end, until_end=True)]
+        stored = [(record.offset - end, int(record.value)) for record in self._client.consume(*TP, end, until_end=True)]
         return {
             "moved": self._has_moved(list(goal)),
             "errors": {error.name() for error in results if error is not None},
@@ -88,7 +88,7 @@ def play(bootstrap: str) -> list[dict[str, object]]:
 
 class ReassignmentTests(SynchronousTestCase):
     def test_offsets_and_lag_are_kafkas(self) -> None:
-        """If this failed, batch readers would never reach the end of a moved partition, a group would lag for good,
+        """If this failed, batch readers would never reach the end of a moved partition, a group would lag permanently,
         or a change of followers would fail a producer's requests."""
         with closing(KafkaBroker()) as kafka, closing(KafkaBroker(joins=kafka)):
             expected = play("{}:{}".format(*kafka.address))

@@ -1,4 +1,4 @@
-"""Three nodes that were started at once with one secret: what clients, and strangers, get from them."""
+"""Three nodes that were started together with one secret, with authenticated and unauthenticated clients."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ TIER = "full"
 
 
 def replace(path: str, text: bytes) -> None:
-    """Write a file as orchestrators do: it is never seen in part."""
+    """Replace a file atomically, as orchestrators do."""
     with open(os.open(f"{path}.new", os.O_CREAT | os.O_WRONLY | os.O_TRUNC, 0o600), "wb") as file:
         file.write(text)
     os.replace(f"{path}.new", path)
@@ -35,14 +35,14 @@ def the_cluster() -> ProcessCluster:
 class SecuredCase(SynchronousTestCase):
     """The fixture of `SecuredTests`."""
 
-    def config(self, **more: Any) -> dict[str, Any]:
+    def config(self, **overrides: Any) -> dict[str, Any]:
         cluster = the_cluster()
         assert cluster.login is not None
         user, password = cluster.login
         return {
             "bootstrap.servers": cluster.bootstrap, "security.protocol": "SASL_SSL", "sasl.mechanism": "SCRAM-SHA-256",
             "sasl.username": user, "sasl.password": password, "ssl.ca.location": cluster.trusted, "log_level": 0,
-            **more,
+            **overrides,
         }  # fmt: skip
 
 
@@ -50,10 +50,11 @@ class SecuredTests(SecuredCase):
     """A cluster as an orchestrator starts it."""
 
     def test_publish_and_read(self) -> None:
-        """Broken: nodes with one secret form no cluster, or clients cannot verify them, log in, publish and read."""
+        """If this fails, nodes with one secret form no cluster, or clients cannot verify them, log in,
+        publish and read."""
         admin = AdminClient(self.config())
-        (made,) = admin.create_topics([NewTopic("t", 3, 3)]).values()
-        made.result(20)
+        (future,) = admin.create_topics([NewTopic("t", 3, 3)]).values()
+        future.result(20)
         errors: list[Any] = []
         producer = Producer(self.config())
         for number in range(30):
@@ -74,33 +75,33 @@ class SecuredTests(SecuredCase):
         consumer.close()
 
     def test_a_secret_that_an_editor_has_saved(self) -> None:
-        """Broken: `nebula login` takes the byte-order mark for a part of the secret,
+        """If this fails, `nebula login` takes the byte-order mark for a part of the secret,
         and each command fails after that."""
         cluster, folder = the_cluster(), os.path.abspath(self.mktemp())
         os.mkdir(folder)
         with open(cluster._environ["NEBULA_SECRET_FILE"], "rb") as file:
             replace(f"{folder}/secret", b"\xef\xbb\xbf" + file.read().replace(b"\n", b"\r\n"))
         with mock.patch.dict(os.environ, {"XDG_CONFIG_HOME": folder}):
-            ran = nebula("login", f"{folder}/secret", "-b", cluster.bootstrap)
-            self.assertEqual((ran.code, "is treated as part" in ran.err), (0, False), ran)
+            result = nebula("login", f"{folder}/secret", "-b", cluster.bootstrap)
+            self.assertEqual((result.code, "is treated as part" in result.err), (0, False), result)
             self.assertEqual(nebula("members").code, 0)
 
-    def test_what_strangers_get(self) -> None:
-        """Broken: whoever reaches a port of a secured cluster learns its id, its nodes or its topics."""
+    def test_responses_to_unauthenticated_clients(self) -> None:
+        """If this fails, whoever reaches a port of a secured cluster learns its id, its nodes or its topics."""
         cluster = the_cluster()
         port = Ports.of(cluster.port("n1"))
         hello = b'H{"node":"n2","incarnation":"i","host":"127.0.0.1","port":5002,"cluster":"","voters":[],"members":[]}'
-        for number, said in (
+        for number, data in (
             (port.raft, len(hello).to_bytes(4) + hello),
             (port.clients, bytes.fromhex("0000000a 0003 0001 00000001 ffff".replace(" ", ""))),
         ):
-            with socket.create_connection(("127.0.0.1", number), 60) as stranger:
-                stranger.sendall(said)
-                heard = b"".join(iter(lambda: stranger.recv(4096), b""))
-            self.assertLess(len(heard), 16, "an alert of TLS, at most")
+            with socket.create_connection(("127.0.0.1", number), 60) as unauthenticated:
+                unauthenticated.sendall(data)
+                received = b"".join(iter(lambda: unauthenticated.recv(4096), b""))
+            self.assertLess(len(received), 16, "an alert of TLS, at most")
 
     def test_the_command(self) -> None:
-        """Broken: the administrator has the secret, and the nebula command does not get in with it."""
+        """If this fails, the administrator has the secret, and the nebula command does not get in with it."""
         cluster, home = the_cluster(), self.mktemp()
         with mock.patch.dict(os.environ, {"XDG_CONFIG_HOME": os.path.abspath(home)}):
             secret = os.path.join(cluster.directory, "secret")

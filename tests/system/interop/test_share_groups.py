@@ -78,18 +78,18 @@ def from_start(cluster: ProcessCluster) -> None:
     edit = {"name": "share.auto.offset.reset", "config_operation": 0, "value": "earliest"}
     resource = {"resource_type": 32, "resource_name": "g", "configs": [edit]}
     with cluster.any_client() as wire:
-        answer = wire.call(Api.IncrementalAlterConfigs, 1, {"resources": [resource], "validate_only": False})
-    assert not answer["responses"][0]["error_code"], answer
+        response = wire.call(Api.IncrementalAlterConfigs, 1, {"resources": [resource], "validate_only": False})
+    assert not response["responses"][0]["error_code"], response
 
 
 def lags(cluster: ProcessCluster) -> list[int]:
-    """How many records of each partition are not settled."""
+    """Return the number of unsettled records in each partition."""
     with cluster.any_client() as wire:
         group = {"group_id": "g", "topics": [{"topic_name": "work", "partitions": [*range(PARTITIONS)]}]}
-        found: Any = wire.call(Api.FindCoordinator, 4, {"key_type": 0, "coordinator_keys": ["g"]})["coordinators"][0]
-    if found["error_code"]:
+        response: Any = wire.call(Api.FindCoordinator, 4, {"key_type": 0, "coordinator_keys": ["g"]})["coordinators"][0]
+    if response["error_code"]:
         return []
-    name = cluster.node_of(found["node_id"])
+    name = cluster.node_of(response["node_id"])
     with cluster.client(name) as wire:
         (row,) = wire.call(Api.DescribeShareGroupOffsets, 1, {"groups": [group]})["groups"]
     assert row["error_code"] in (0, errors.NOT_COORDINATOR, errors.COORDINATOR_LOAD_IN_PROGRESS), row
@@ -110,7 +110,7 @@ class QueueTests(SynchronousTestCase):
                 nebula.pause_group("g")
                 time.sleep(2.0)
                 steps = re.findall(r"^(took|record) ", workers.said, re.MULTILINE)
-                self.assertEqual(max(accumulate(1 if each == "took" else -1 for each in steps)), 2)
+                self.assertEqual(max(accumulate(1 if step == "took" else -1 for step in steps)), 2)
                 nebula.alter_group_configs("g", {"nebula.max.running.jobs": None, "nebula.max.jobs.per.second": 20})
                 time.sleep(2.0)
                 self.assertEqual(len(workers.taken), before := steps.count("took"))
@@ -122,8 +122,8 @@ class QueueTests(SynchronousTestCase):
                 self.assertEqual(sorted(map(int, workers.handled)), list(range(400)))
 
     def test_workers_die(self) -> None:
-        """Broken: records are lost, or held for ever, when half of 20 workers are killed in the middle of their
-        work, and a node."""
+        """If this fails, records are lost, or held indefinitely, when half of 20 workers are killed in the middle of
+        their work, and a node."""
         with ProcessCluster(3) as cluster, client(cluster) as nebula:
             nebula.create_topic("work", partitions=PARTITIONS)
             from_start(cluster)
@@ -167,8 +167,8 @@ class ExcerptTests(SynchronousTestCase):
         self.patch(IndexedBatch, "excerpt", lambda *arguments: self.made.append(1) or excerpt(*arguments))
         self.broker.client().create_topic("work", 1)
         self.broker.client().alter_group_configs("g", {"share.auto.offset.reset": "earliest"})
-        for at, compression in (0, None), (100, "gzip"), (200, "zstd"):
-            batch = [(None, value) for value in self.values[at : at + 100]]
+        for first, compression in (0, None), (100, "gzip"), (200, "zstd"):
+            batch = [(None, value) for value in self.values[first : first + 100]]
             self.broker.client(compression=compression).publish_many("work", batch)
 
     def test_java(self) -> None:
@@ -221,7 +221,9 @@ class OwnClientTests(SynchronousTestCase):
             finally:
                 for jobs in workers:
                     jobs.close()
-            self.assertEqual(([each.result() for each in running], sorted(map(int, done))), ([None] * 3, [*range(30)]))
+            self.assertEqual(
+                ([future.result() for future in running], sorted(map(int, done))), ([None] * 3, [*range(30)])
+            )
 
     def test_a_delay_outlives_worker_and_leader(self) -> None:
         """If this failed, a job that was given back for later would come at once after a fail-over, or never.
@@ -241,18 +243,18 @@ class OwnClientTests(SynchronousTestCase):
 
 
 class AnswersTests(SynchronousTestCase):
-    """The same requests to Nebula and to Apache Kafka, all on one connection."""
+    """Identical requests to Nebula and to Apache Kafka, all on one connection."""
 
     def test_same_answers(self) -> None:
-        """Broken: members meet something else here than with Kafka."""
+        """If this fails, members meet something else here than with Kafka."""
         judge = KafkaBroker()
         self.addCleanup(judge.close)
         with ProcessCluster(1, settings={"OFFSETS_PARTITIONS": "4"}) as cluster:
-            theirs, ours = self._answers(judge.address), self._answers(cluster.client_address("n1"))
+            reference, ours = self._answers(judge.address), self._answers(cluster.client_address("n1"))
         wrong = [
-            f"\n{name}\n  Kafka:  {theirs[name]}\n  Nebula: {ours[name]}"
-            for name in theirs
-            if theirs[name] != ours[name]
+            f"\n{name}\n  Kafka:  {reference[name]}\n  Nebula: {ours[name]}"
+            for name in reference
+            if reference[name] != ours[name]
         ]
         self.assertEqual(wrong, [], "".join(wrong))
 
@@ -267,8 +269,8 @@ class AnswersTests(SynchronousTestCase):
 
             def reads() -> Any:
                 wire.call(Api.FindCoordinator, 3, {"key": "queue", "key_type": 0})
-                told = wire.call(Api.ShareGroupHeartbeat, 1, beat)
-                return told["assignment"] and told["assignment"]["topic_partitions"]
+                response = wire.call(Api.ShareGroupHeartbeat, 1, beat)
+                return response["assignment"] and response["assignment"]["topic_partitions"]
 
             eventually("the member hears where to read", reads, 240)
             left_out = {*DIFFERS, "node_endpoints"}

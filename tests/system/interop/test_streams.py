@@ -51,12 +51,12 @@ class StreamsTests(ThreeNodes):
     def coordinator(self) -> str:
         """The node that coordinates the application's group."""
 
-        def found() -> str | None:
+        def coordinator_name() -> str | None:
             with self.cluster.any_client() as client:
-                answer = client.call(Api.FindCoordinator, 3, {"key": GROUP, "key_type": 0})
-            return self.cluster.node_of(answer["node_id"]) if not answer["error_code"] else None
+                response = client.call(Api.FindCoordinator, 3, {"key": GROUP, "key_type": 0})
+            return self.cluster.node_of(response["node_id"]) if not response["error_code"] else None
 
-        name: str = eventually("the group has a coordinator", found)
+        name: str = eventually("the group has a coordinator", coordinator_name)
         return name
 
     def send(self, producer: Producer) -> None:

@@ -36,7 +36,7 @@ class JavaTests(Base):
     """Java 4.4.0. Each tool is a process of its own, as when a person runs it."""
 
     def test_topics(self) -> None:
-        """Broken: kafka-topics --describe fails, or shows leaders and replicas that are not there."""
+        """If this fails, kafka-topics --describe fails, or shows leaders and replicas that are not there."""
         out = self.said("TopicCommand", *self.at, "--describe", "--topic", self.topic)
         rows = re.findall(
             r"Partition: (\d)\tLeader: (\d)\tReplicas: ([\d,]+)\tIsr: ([\d,]+)\tElr: \tLastKnownElr: ", out
@@ -46,14 +46,20 @@ class JavaTests(Base):
         self.assertEqual([sorted(row[2].split(",")) for row in rows], [["1", "2", "3"]] * 3)
 
     def test_disks(self) -> None:
-        """Broken: an operator cannot see what fills a disk."""
+        """If this fails, an operator cannot see what fills a disk."""
         out = self.said("LogDirsCommand", *self.at, "--describe", "--topic-list", self.topic)
-        found = json.loads(out.splitlines()[-1])["brokers"]
-        parts = {(b["broker"], p["partition"]) for b in found for d in b["logDirs"] for p in d["partitions"]}
+        brokers = json.loads(out.splitlines()[-1])["brokers"]
+        parts = {
+            (b["broker"], partition["partition"])
+            for b in brokers
+            for d in b["logDirs"]
+            for partition in d["partitions"]
+        }
         self.assertEqual(parts, {(node, f"{self.topic}-{n}") for node in (1, 2, 3) for n in range(3)})
 
     def test_features(self) -> None:
-        """Broken: a tool that reads the cluster's age finds none, or a client takes it for one with transactions."""
+        """If this fails, a tool that reads the cluster's age finds none,
+        or a client takes it for one with transactions."""
         out = self.said("FeatureCommand", *self.at, "describe")
         levels = dict(re.findall(r"Feature: (\S+)\s.*FinalizedVersionLevel: (\S+)", out))
         first = {f"{name}.version": "1" for name in ("group", "streams", "kraft", "eligible.leader.replicas")}
@@ -62,12 +68,12 @@ class JavaTests(Base):
 
     def test_updates_of_features(self) -> None:
         """If this failed, the last step of Kafka's upgrades would fail,
-        or a protocol would be said to be off that goes on."""
+        or a protocol would be said to be off that continues."""
         for release in ("4.3", "4.4-IV0"):
             said = self.said("FeatureCommand", *self.at, "upgrade", "--release-version", release)
             self.assertIn("share.version was upgraded", said)
-        told = tool("FeatureCommand", *self.at, "disable", "--feature", "share.version", expect=1, alone=True)
-        self.assertIn("only supports versions 2-2", "".join(map(str, told)))
+        output = tool("FeatureCommand", *self.at, "disable", "--feature", "share.version", expect=1, alone=True)
+        self.assertIn("only supports versions 2-2", "".join(map(str, output)))
 
     def test_hanging_transactions(self) -> None:
         """If this failed, an operator could not look for them at a node that follows in some partitions,
@@ -76,22 +82,22 @@ class JavaTests(Base):
         pattern = ("--transactional-id-pattern", "^ab-[a-z]+$")
         self.assertIn("TransactionalId", self.said("TransactionsCommand", *self.at, "list", *pattern))
 
-    def test_what_is_off(self) -> None:
-        """Broken: a tool for ACLs, users or transactions fails where it should say that there are none."""
+    def test_disabled_features(self) -> None:
+        """If this fails, a tool for ACLs, users or transactions fails where it should say that there are none."""
         rules = tool("AclCommand", *self.at, "--list", expect=1, alone=True)
         self.assertIn("SecurityDisabledException", "".join(map(str, rules)))
         self.assertIn("TransactionalId", self.said("TransactionsCommand", *self.at, "list"))
         users = ("--describe", "--entity-type", "users", "--entity-name", "somebody")
-        out, said = tool("ConfigCommand", *self.at, *users, alone=True)
-        self.assertNotIn("Exception", out.decode() + said)
+        out, output = tool("ConfigCommand", *self.at, *users, alone=True)
+        self.assertNotIn("Exception", out.decode() + output)
 
     def test_endpoints(self) -> None:
-        """Broken: kafka-cluster does not list the nodes."""
+        """If this fails, kafka-cluster does not list the nodes."""
         out = self.said("ClusterTool", "list-endpoints", *self.at, "--include-fenced-brokers")
         self.assertEqual(len(re.findall(r"unfenced\s+broker", out)), 3)
 
-    def test_what_java_would_use(self) -> None:
-        """Broken: a new client goes back to old calls: no topic ids, no sessions by id."""
+    def test_the_versions_that_java_uses(self) -> None:
+        """If this fails, a new client goes back to old calls: no topic ids, no sessions by id."""
         out = self.said("BrokerApiVersionsCommand", *self.at)
         for name, version in (
             ("Produce", 13),
@@ -103,7 +109,7 @@ class JavaTests(Base):
             self.assertEqual(len(re.findall(rf"{name}\(\d+\): .*\[usable: {version}\]", out)), 3, name)
 
     def test_a_producer(self) -> None:
-        """Broken: a publisher that hangs cannot be found by what it has written."""
+        """If this fails, a publisher that hangs cannot be found by what it has written."""
         tool(
             "ConsoleProducer",
             *self.at,
@@ -124,15 +130,15 @@ class JavaTests(Base):
 
 
 class KafkaPythonTests(Base):
-    """The same by kafka-python's admin client."""
+    """The admin APIs through kafka-python's admin client."""
 
     def setUp(self) -> None:
         super().setUp()
         self.admin = KafkaAdminClient(bootstrap_servers=self.cluster.bootstrap)
         self.addCleanup(self.admin.close)
 
-    def test_what_it_shows(self) -> None:
-        """Broken: Python's administrators get errors instead of topics, disks, features and resources."""
+    def test_descriptions(self) -> None:
+        """If this fails, Python's administrators get errors instead of topics, disks, features and resources."""
         (topic,) = self.admin.describe_topics([self.topic])
         self.assertEqual(len(topic["partitions"]), 3)
         self.assertEqual(len(self.admin.describe_cluster()["brokers"]), 3)

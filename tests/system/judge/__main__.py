@@ -27,38 +27,40 @@ from tests.system.judge.verdicts import Finding
 
 
 def _arguments() -> argparse.Namespace:
-    given = argparse.ArgumentParser(
+    parser = argparse.ArgumentParser(
         "python -m tests.system.judge", description=__doc__, formatter_class=argparse.RawTextHelpFormatter
     )
-    given.add_argument("named", nargs="*", metavar="SEED or FILE", help="play these")
-    given.add_argument("--programs", type=int, help="how many seeds to play (300, or with --hours no limit)")
-    given.add_argument("--hours", type=float, help="begin no program after this time")
-    given.add_argument("--first", type=int, help="the first seed")
-    given.add_argument(
+    parser.add_argument("named", nargs="*", metavar="SEED or FILE", help="play these")
+    parser.add_argument("--programs", type=int, help="how many seeds to play (300, or with --hours no limit)")
+    parser.add_argument("--hours", type=float, help="begin no program after this time")
+    parser.add_argument("--first", type=int, help="the first seed")
+    parser.add_argument(
         "--keep", metavar="NAME", help="write what one seed or file shows to tests/system/judge/kept/NAME.txt"
     )
-    given.add_argument("--show", action="store_true", help="print each step of the named programs with what it saw")
-    given.add_argument("--source", type=Path, help="a folder with the Nebula to judge, such as an earlier commit")
-    given.add_argument("--data", type=Path, help="a folder for the brokers' data; a disk shows races that memory hides")
-    given.add_argument("--abreast", type=int, default=24, help="how many programs play at a time (24)")
-    given.add_argument("--shrink", type=float, default=SHRINK_S, help="seconds to shrink each finding (%(default)s)")
+    parser.add_argument("--show", action="store_true", help="print each step of the named programs with what it saw")
+    parser.add_argument("--source", type=Path, help="a folder with the Nebula to judge, such as an earlier commit")
+    parser.add_argument(
+        "--data", type=Path, help="a folder for the brokers' data; a disk shows races that memory hides"
+    )
+    parser.add_argument("--abreast", type=int, default=24, help="how many programs play at a time (24)")
+    parser.add_argument("--shrink", type=float, default=SHRINK_S, help="seconds to shrink each finding (%(default)s)")
     memory = Path(tempfile.gettempdir()) / "nebula-judge.sqlite"
-    given.add_argument("--memory", default=memory, help=f"the file that remembers Kafka's answers ({memory})")
-    chosen = given.parse_args()
+    parser.add_argument("--memory", default=memory, help=f"the file that remembers Kafka's answers ({memory})")
+    chosen = parser.parse_args()
     if chosen.keep is not None and (len(chosen.named) != 1 or not chosen.keep.isidentifier()):
-        given.error("--keep takes a name of letters, digits and _, and one seed or file")
+        parser.error("--keep takes a name of letters, digits and _, and one seed or file")
     if chosen.source and not (chosen.source / "nebula" / "__init__.py").exists():
-        given.error(f"{chosen.source} has no package nebula")
+        parser.error(f"{chosen.source} has no package nebula")
     if chosen.data and not chosen.data.is_dir():
-        given.error(f"{chosen.data} is no folder")
+        parser.error(f"{chosen.data} is no folder")
     if chosen.abreast < 1:
-        given.error("--abreast is at least 1")
+        parser.error("--abreast is at least 1")
     try:
         chosen.named = [
             (each, program_of(int(each)) if each.isdigit() else parsed(Path(each).read_text())) for each in chosen.named
         ]
     except (OSError, ValueError) as wrong:
-        given.error(str(wrong))
+        parser.error(str(wrong))
     return chosen
 
 
@@ -103,14 +105,14 @@ async def _sit(both: Brokers, chosen: argparse.Namespace) -> bool:
                 print(
                     step, f"#   {kafka}" if kafka == nebula else f"#   Kafka:  {kafka}\n#   Nebula: {nebula}", sep="\n"
                 )
-        began, before = time.monotonic(), processor_seconds(both, judging)
+        started_at, before = time.monotonic(), processor_seconds(both, judging)
         judged = asyncio.create_task(judging.judge_all(chosen.named or _drawn(chosen), found, chosen.shrink))
         for end in (signal.SIGINT, signal.SIGTERM):
             asyncio.get_running_loop().add_signal_handler(end, judged.cancel)
         with suppress(asyncio.CancelledError):
             await judged
         kinds = judging.differing
-        seconds, used = time.monotonic() - began, processor_seconds(both, judging)
+        seconds, used = time.monotonic() - started_at, processor_seconds(both, judging)
         used.subtract(before)
     played = max(1, judging.counts["programs"])
     print(*(f"# {line}\n" for line in _summary(judging)), sep="", end="")

@@ -38,7 +38,7 @@ JOB_LOCK_MS = 6000
 
 
 class ClientFailed(Exception):
-    """What a client has raised, by its name there."""
+    """An exception of a client, by its name in that client."""
 
 
 class Drivers:
@@ -72,7 +72,7 @@ class Drivers:
                 waiting.set_result(answer)
 
     async def order(self, client: str, **order: Any) -> Any:
-        """What the client saw. :raises ClientFailed: it raised something. :raises TimeoutError: it hangs."""
+        """Return the client's result. :raises ClientFailed: it raised an exception. :raises TimeoutError: it hangs."""
         process, number = await self.process(client), next(self._ids)
         waiting = self._waiting[number] = asyncio.get_running_loop().create_future()
         assert process.stdin
@@ -108,13 +108,13 @@ class User:
         self._stage, self._client, self._topic = stage, client, topic
         self._open: list[str] = []
 
-    async def do(self, what: str, producer: str = "first", **more: Any) -> Any:
+    async def do(self, what: str, producer: str = "first", **overrides: Any) -> Any:
         stage = self._stage
         if what == "open":
-            more = {"codec": "none", "idempotent": True, "transactional": "", **more}
+            overrides = {"codec": "none", "idempotent": True, "transactional": "", **overrides}
             self._open.append(producer)
         where = {"address": text_of(stage.address), "topic": stage.name(self._topic), "producer": stage.name(producer)}
-        return await stage.drivers.order(self._client, do=what, **where, **more)
+        return await stage.drivers.order(self._client, do=what, **where, **overrides)
 
     async def send(self, count: int, keys: bool = True, size: int = 0, wait: bool = True) -> Any:
         rows = [
@@ -156,7 +156,7 @@ async def client_publish(
     codec: str = "none",
     idempotent: bool = True,
 ) -> Any:
-    """Like the other steps, it leaves out a topic that is not there: a client would only wait for it."""
+    """Publish with a real client. A missing topic is skipped, because the client would only wait for it."""
     async with User(stage, client, topic) as user:
         if topic in stage.partitions:
             await user.do("open", codec=codec, idempotent=idempotent)
@@ -176,13 +176,13 @@ async def client_transact(
     stage.over = "drop" in ends  # chance decides whether its record has an offset
     async with User(stage, client, topic) as user:
         await user.do("open", transactional=stage.name("z"))
-        for how in ends:
+        for ending in ends:
             await user.do("begin")
-            offsets = await user.send(2, wait=how != "drop")
-            if how == "lose":
+            offsets = await user.send(2, wait=ending != "drop")
+            if ending == "lose":
                 await user.do("open", "second", transactional=stage.name("z"))
-            await user.do("commit" if how in ("commit", "lose") else "abort")
-            user.seen.append(how if stage.over else offsets)
+            await user.do("commit" if ending in ("commit", "lose") else "abort")
+            user.seen.append(ending if stage.over else offsets)
     if user.seen and isinstance(user.seen[-1], dict):  # chance decides whether the client has aborted before it ended
         await records.init(stage, "z1")
         stage.over = True
@@ -195,14 +195,14 @@ async def client_transact(
     return user.seen
 
 
-async def _read(stage: Stage, client: str, topic: str, committed: bool, **more: Any) -> list[Any]:
+async def _read(stage: Stage, client: str, topic: str, committed: bool, **options: Any) -> list[Any]:
     """A client reads up to a record that is published for that purpose, and so never waits for what does not come."""
     last = (await records.publish(stage, topic)).get("offset")
     if last is None or (await records.find_offset(stage, topic, committed=committed))["offset"] <= last:
         return []
     async with User(stage, client, topic) as user:
-        found = await user.do("read", committed=committed, last=last, **more)
-        user.seen += [[offset, key, value and f"{value[:8]} {len(value)}"] for offset, key, value in found or ()]
+        received = await user.do("read", committed=committed, last=last, **options)
+        user.seen += [[offset, key, value and f"{value[:8]} {len(value)}"] for offset, key, value in received or ()]
     return user.seen
 
 
@@ -217,9 +217,9 @@ async def client_consume(
 ) -> Any:
     """A member joins a group, reads what the group has not read, commits or not, and leaves."""
     stage.undo.setdefault("readers", lambda: groups.delete_group(stage, "readers"))
-    found = await _read(stage, client, topic, True, group=stage.name("readers"), protocol=protocol, commit=commit)
+    records = await _read(stage, client, topic, True, group=stage.name("readers"), protocol=protocol, commit=commit)
     (group,) = (await groups.committed(stage, "readers", topic))["groups"]
-    return [found, [row["committed_offset"] for each in group["topics"] for row in each["partitions"]]]
+    return [records, [row["committed_offset"] for each in group["topics"] for row in each["partitions"]]]
 
 
 @step

@@ -1,5 +1,4 @@
-"""Both brokers, and what is done with them: many programs are played side by side,
-and what differs is repeated and shrunk."""
+"""Runs many programs concurrently against both brokers, and repeats and shrinks those whose results differ."""
 
 from __future__ import annotations
 
@@ -63,7 +62,7 @@ OPENING = parsed(
 
 
 class Broker(NamedTuple):
-    """What the court needs of one."""
+    """The interface of a broker under comparison."""
 
     name: str
     address: HostPort
@@ -89,7 +88,8 @@ def _code(path: Path) -> str:
 
 
 class Memory:
-    """What programs saw with Kafka, in a file. It holds as long as the steps and Kafka's version stay the same."""
+    """A file that caches programs' results with Kafka.
+    It is valid while the steps and Kafka's version are unchanged."""
 
     def __init__(self, path: Path | str) -> None:
         self._file = sqlite3.connect(path, isolation_level=None)
@@ -135,7 +135,7 @@ class Court:
 
     @asynccontextmanager
     async def _seat(self, whole: bool) -> AsyncIterator[None]:
-        """What changes the `whole` broker takes all seats."""
+        """Take a seat, or all seats for a program that changes the `whole` broker."""
         taken = 0
         try:
             async with self._door:
@@ -180,7 +180,7 @@ class Court:
 
         :raises Stuck: one of them did not come to its end.
         """
-        clients = {each.get("client") for each in program} - {None}
+        clients = {step.get("client") for step in program} - {None}
         for client in clients:
             await self.drivers.process(client)
         # Our client may have changed since. That is not worth a restart of Kafka.
@@ -188,22 +188,22 @@ class Court:
         remembered = None if careful or ours_on_kafka else self._memory.recall(program)
         sides = [self._nebula] if remembered else [self._kafka, self._nebula]
         if restarts(program):
-            stages = [Stage(each.address, self.drivers, careful) for each in sides]
+            stages = [Stage(side.address, self.drivers, careful) for side in sides]
             if not self._gathering or not self._sitting:
                 self._sitting = asyncio.create_task(self._sit_through_restarts())
             self._gathering += [(each, stage, program) for each, stage in zip(sides, stages, strict=True)]
             played = await self._sitting
-            seen = await asyncio.gather(*(played[stage] for stage in stages))
+            result = await asyncio.gather(*(played[stage] for stage in stages))
         else:
             async with self._seat(alone(program)):
-                seen = await asyncio.gather(
-                    *(self._play(each, Stage(each.address, self.drivers, careful), program) for each in sides)
+                result = await asyncio.gather(
+                    *(self._play(side, Stage(side.address, self.drivers, careful), program) for side in sides)
                 )
         if remembered:
             self.counts["plays of Kafka remembered"] += 1
         else:
-            self._memory.keep(program, seen[0])
-        return remembered or seen[0], seen[-1]
+            self._memory.keep(program, result[0])
+        return remembered or result[0], result[-1]
 
     async def repeated(self, program: Program) -> Finding | None:
         """A difference at one step, between each careful play with Kafka and each with Nebula."""
@@ -213,7 +213,7 @@ class Court:
             findings = [first_difference(program, kafka, nebula) for kafka, _ in plays for _, nebula in plays]
             if not all(findings):
                 return None
-        return findings[0] if len({each.at for each in findings if each}) == 1 else None
+        return findings[0] if len({finding.at for finding in findings if finding}) == 1 else None
 
     async def judge(self, name: str, program: Program) -> Finding | None:
         """The first difference that repeats, and that no row explains. One of a known kind is not repeated."""
@@ -233,10 +233,10 @@ class Court:
     ) -> tuple[Program, Finding]:
         """A program with the same kind of difference, from which no step and no argument can be taken;
         or the shortest by the deadline."""
-        whole = program = program[: finding.at + 1]
+        original = program = program[: finding.at + 1]
 
         async def cut(smaller: Program) -> Program | None:
-            """It up to the difference, if it shows that."""
+            """Return the program up to the difference, if it shows that difference."""
             if time.monotonic() > deadline:
                 return None
             found = (
@@ -247,11 +247,11 @@ class Court:
             return smaller[: found.at + 1] if found and found.kind == finding.kind else None
 
         def without(gone: list[int]) -> Program:
-            return [each for at, each in enumerate(program) if at not in gone]
+            return [step for index, step in enumerate(program) if index not in gone]
 
         while restarts(program):  # many tries share a restart: which steps can go alone, and how many of those together
-            singly = await asyncio.gather(*(cut(without([at])) for at in range(len(program) - 1)))
-            if not (spare := [at for at, each in enumerate(singly) if each]):
+            singly = await asyncio.gather(*(cut(without([index])) for index in range(len(program) - 1)))
+            if not (spare := [index for index, each in enumerate(singly) if each]):
                 break
             together = await asyncio.gather(*(cut(without(spare[:count])) for count in range(2, len(spare) + 1)))
             program = min(filter(None, singly + together), key=len)
@@ -263,11 +263,11 @@ class Court:
         while not restarts(program) and (smaller := next(islice(simpler(program), passed, None), None)):
             shorter = await cut(smaller)
             program, passed = shorter or program, passed + (not shorter)
-        if program != whole and (again := await self.repeated(program)):
+        if program != original and (again := await self.repeated(program)):
             return program, again
-        if careful or program == whole:
-            return whole, finding
-        return await self.shrunk(whole, finding, deadline, True)  # chance has misled it
+        if careful or program == original:
+            return original, finding
+        return await self.shrunk(original, finding, deadline, True)  # chance has misled it
 
     async def judge_all(
         self,
@@ -300,17 +300,16 @@ class Court:
 
 
 def _in_company(programs: Iterable[tuple[str, Program]]) -> Iterator[list[tuple[str, Program]]]:
-    """Those that need all seats wait for more of their kind:
-    the seats are emptied once for all of them, and a restart serves many."""
+    """Batch the programs that need all seats, so that the seats are emptied once and one restart serves many."""
     lonely: list[tuple[str, Program]] = []
     restarting: list[tuple[str, Program]] = []
-    for each in programs:
-        if restarts(each[1]):
-            restarting.append(each)
-        elif alone(each[1]):
-            lonely.append(each)
+    for program in programs:
+        if restarts(program[1]):
+            restarting.append(program)
+        elif alone(program[1]):
+            lonely.append(program)
         else:
-            yield [each]
+            yield [program]
         if len(lonely) == 20:
             yield lonely
             lonely = []
@@ -326,13 +325,13 @@ class Brokers:
 
     def __init__(self, stack: ExitStack, source: Path | None, data: Path | None = None) -> None:
         """`source` is a folder with another Nebula than this one, and `data` another place for the data."""
-        place = tempfile.mkdtemp(prefix="judge-", dir=data or ("/dev/shm" if _roomy("/dev/shm") else None))
-        stack.callback(shutil.rmtree, place, ignore_errors=True)
-        self.nebula = ProcessCluster(1, directory=place, settings=NEBULA, forked=False)
+        directory = tempfile.mkdtemp(prefix="judge-", dir=data or ("/dev/shm" if _roomy("/dev/shm") else None))
+        stack.callback(shutil.rmtree, directory, ignore_errors=True)
+        self.nebula = ProcessCluster(1, directory=directory, settings=NEBULA, forked=False)
         self.nebula.wrapper = ["env", f"PYTHONPATH={source.absolute()}"] if source else []
         stack.callback(self.nebula.close, judge=False)
         self.nebula.spawn("n1")
-        self.kafka = stack.enter_context(closing(KafkaBroker(more=KAFKA, place=place)))
+        self.kafka = stack.enter_context(closing(KafkaBroker(more=KAFKA, place=directory)))
         self.nebula.wait_ready("n1")
         self.sides = Broker("Kafka", self.kafka.address, self.kafka.kill_and_start), one_node(self.nebula)
 
@@ -352,16 +351,16 @@ async def court(
     kafka: Broker, nebula: Broker, memory: Path | str = ":memory:", abreast: int = 24
 ) -> AsyncIterator[Court]:
     with closing(Memory(memory)) as remembered:
-        made = Court(kafka, nebula, remembered, abreast)
+        court = Court(kafka, nebula, remembered, abreast)
         try:
-            await made.plays(OPENING, True)
-            yield made
+            await court.plays(OPENING, True)
+            yield court
         finally:
-            await made.drivers.close()
+            await court.drivers.close()
 
 
 def processor_seconds(both: Brokers, judging: Court) -> Counter[str]:
-    """What each part has used so far."""
+    """Return the CPU time that each part has used so far."""
 
     def used(pid: int) -> float:
         with suppress(OSError):  # Ctrl-C has ended it too
@@ -370,7 +369,7 @@ def processor_seconds(both: Brokers, judging: Court) -> Counter[str]:
             )
         return 0.0
 
-    clients = sum(used(each.pid) for each in judging.drivers.processes.values())
+    clients = sum(used(process.pid) for process in judging.drivers.processes.values())
     killed = sum(os.times()[2:4])
     return Counter(
         brokers=used(both.kafka.pid) + used(both.nebula.processes["n1"].pid) + killed,

@@ -34,7 +34,7 @@ NO_GROUP_DELAYS["streams"]["streams.initial.rebalance.delay.ms"] = "0"
 
 @dataclass
 class Member:
-    """What a client keeps."""
+    """The client-side state of a group member."""
 
     who: str
     group: str
@@ -67,30 +67,30 @@ def _text(name: str) -> bytes:
     return struct.pack(">h", len(name)) + name.encode()
 
 
-def _by_topic(places: Any) -> dict[str, list[int]]:
-    return {topic: sorted(index for each, index in places if each == topic) for topic, _ in sorted(places)}
+def _by_topic(partitions: Any) -> dict[str, list[int]]:
+    return {topic: sorted(index for each, index in partitions if each == topic) for topic, _ in sorted(partitions)}
 
 
-def _assignment(stage: Stage, places: Sequence[Place]) -> bytes:
-    """As consumers write it."""
+def _assignment(stage: Stage, partitions: Sequence[Place]) -> bytes:
+    """Encode an assignment as consumers do."""
     rows = [
-        _text(stage.name(topic)) + struct.pack(f">i{len(each)}i", len(each), *each)
-        for topic, each in _by_topic(places).items()
+        _text(stage.name(topic)) + struct.pack(f">i{len(tps)}i", len(tps), *tps)
+        for topic, tps in _by_topic(partitions).items()
     ]
     return struct.pack(">hi", 0, len(rows)) + b"".join(rows) + struct.pack(">i", -1)
 
 
 def _assigned(stage: Stage, data: bytes) -> set[Place]:
-    places, at = set(), 6
+    partitions, position = set(), 6
     for _ in range(int.from_bytes(data[2:6], "big")):
-        (size,) = struct.unpack_from(">h", data, at)
+        (size,) = struct.unpack_from(">h", data, position)
         topic, (count,) = (
-            stage.plain(data[at + 2 : at + 2 + size].decode()),
-            struct.unpack_from(">i", data, at + 2 + size),
+            stage.plain(data[position + 2 : position + 2 + size].decode()),
+            struct.unpack_from(">i", data, position + 2 + size),
         )
-        places |= {(topic, index) for index in struct.unpack_from(f">{count}i", data, at + 6 + size)}
-        at += 6 + size + 4 * count
-    return places
+        partitions |= {(topic, index) for index in struct.unpack_from(f">{count}i", data, position + 6 + size)}
+        position += 6 + size + 4 * count
+    return partitions
 
 
 def _places(stage: Stage, topics: Sequence[str]) -> set[Place]:
@@ -98,7 +98,7 @@ def _places(stage: Stage, topics: Sequence[str]) -> set[Place]:
 
 
 def _members(stage: Stage, group: str) -> list[Member]:
-    return [each for each in stage.members.values() if each.group == group and not each.error]
+    return [member for member in stage.members.values() if member.group == group and not member.error]
 
 
 async def _join_classic(stage: Stage, member: Member) -> None:
@@ -110,26 +110,31 @@ async def _join_classic(stage: Stage, member: Member) -> None:
     member.owned, member.told, code = set(), True, errors.REBALANCE_IN_PROGRESS
     outdated = False
     while code in (errors.MEMBER_ID_REQUIRED, errors.REBALANCE_IN_PROGRESS):
-        answer = await stage.call("JoinGroup", 9, {**member.named(stage), **body}, member.line)
-        code = answer["error_code"]
+        response = await stage.call("JoinGroup", 9, {**member.named(stage), **body}, member.line)
+        code = response["error_code"]
         if code in (0, errors.MEMBER_ID_REQUIRED):
-            member.id, member.epoch = answer["member_id"], answer["generation_id"]
+            member.id, member.epoch = response["member_id"], response["generation_id"]
             stage.aliases[member.id] = member.who
         if not code:
             ids = {
                 stage.aliases.get(row["member_id"]) or row["group_instance_id"]: row["member_id"]
-                for row in answer["members"]
+                for row in response["members"]
             }
-            readers = [each for each in _members(stage, member.group) if each.who in ids]
+            readers = [peer for peer in _members(stage, member.group) if peer.who in ids]
             dealt: dict[str, list[Place]] = {each: [] for each in ids}
-            for place in sorted({place for each in readers for place in _places(stage, each.topics)}):
+            for tp in sorted(
+                {topic_partition for reader in readers for topic_partition in _places(stage, reader.topics)}
+            ):
                 dealt[
-                    min((each.who for each in readers if place[0] in each.topics), key=lambda who: len(dealt[who]))
-                ].append(place)
-            rows = [{"member_id": ids[who], "assignment": _assignment(stage, places)} for who, places in dealt.items()]
-            agreed = {"protocol_type": "consumer", "protocol_name": answer["protocol_name"], "assignments": rows}
-            answer = await stage.call("SyncGroup", 5, {**member.named(stage), **agreed}, member.line)
-            code, member.owned = answer["error_code"], _assigned(stage, bytes(answer["assignment"]))
+                    min((reader.who for reader in readers if tp[0] in reader.topics), key=lambda who: len(dealt[who]))
+                ].append(tp)
+            rows = [
+                {"member_id": ids[peer], "assignment": _assignment(stage, partitions)}
+                for peer, partitions in dealt.items()
+            ]
+            agreed = {"protocol_type": "consumer", "protocol_name": response["protocol_name"], "assignments": rows}
+            response = await stage.call("SyncGroup", 5, {**member.named(stage), **agreed}, member.line)
+            code, member.owned = response["error_code"], _assigned(stage, bytes(response["assignment"]))
             if code == errors.ILLEGAL_GENERATION and member.instance and not outdated:
                 # The join of a static member can convert its group to the classic protocol, with a new generation.
                 # Clients join again.
@@ -151,8 +156,8 @@ def _heartbeat(stage: Stage, member: Member) -> Body:
         parts = [{"subtopology_id": topic, "source_topics": [stage.name(topic)]} for topic in member.topics]
         body |= {"rebalance_timeout_ms": LONG_MS, "process_id": member.who, "client_tags": []}
         body["topology"] = {"epoch": 0, "subtopologies": parts}
-    body["topic_partitions"] = [{**stage.topic(topic), "partitions": each} for topic, each in owned.items()]
-    body["active_tasks"] = [{"subtopology_id": topic, "partitions": each} for topic, each in owned.items()]
+    body["topic_partitions"] = [{**stage.topic(topic), "partitions": partitions} for topic, partitions in owned.items()]
+    body["active_tasks"] = [{"subtopology_id": topic, "partitions": partitions} for topic, partitions in owned.items()]
     return {**body, "standby_tasks": [], "warmup_tasks": []}
 
 
@@ -173,67 +178,70 @@ async def _turn(stage: Stage, member: Member) -> bool:
         else:
             member.error = code
         return code == 0
-    answer = await stage.call(BEATS[member.kind], 1, _heartbeat(stage, member))
+    response = await stage.call(BEATS[member.kind], 1, _heartbeat(stage, member))
     before = member.epoch, member.owned
-    member.error, member.told = answer["error_code"], True
+    member.error, member.told = response["error_code"], True
     if not member.error:
-        member.epoch = answer["member_epoch"]
-        if answer.get("assignment"):
-            rows = answer["assignment"]["topic_partitions"]
+        member.epoch = response["member_epoch"]
+        if response.get("assignment"):
+            rows = response["assignment"]["topic_partitions"]
             member.owned = {(stage.plain(row["topic_id"]), index) for row in rows for index in row["partitions"]}
-        if answer.get("active_tasks") is not None:
+        if response.get("active_tasks") is not None:
             member.owned = {
-                (row["subtopology_id"], index) for row in answer["active_tasks"] for index in row["partitions"]
+                (row["subtopology_id"], index) for row in response["active_tasks"] for index in row["partitions"]
             }
-        if answer.get("status") is not None:
-            member.status = sorted(row["status_code"] for row in answer["status"])
+        if response.get("status") is not None:
+            member.status = sorted(row["status_code"] for row in response["status"])
     return not member.error and before == (member.epoch, member.owned)
 
 
 async def _assigned_all(stage: Stage, group: str) -> bool:
     """Is there nothing more to wait for? Some groups assign after they have answered."""
     members = _members(stage, group)
-    kinds = {each.kind for each in members} - {"classic"}
-    if not kinds or any(each.status for each in members):
+    kinds = {member.kind for member in members} - {"classic"}
+    if not kinds or any(member.status for member in members):
         return True
     if len(members) > 1 and (await describe_group(stage, group, min(kinds))).get("group_state") in (
         "Assigning",
         "Reconciling",
     ):
         return False
-    read = {place for each in members for place in each.owned}
+    read = {tp for member in members for tp in member.owned}
     return (
         bool(read)
-        if any(each.pattern for each in members)
-        else read == _places(stage, [t for m in members for t in m.topics])
+        if any(member.pattern for member in members)
+        else read == _places(stage, [topic for member in members for topic in member.topics])
     )
 
 
 @step
 async def rest(stage: Stage, group: str = "g", seconds: float = 5.0) -> Any:
-    """All members go on until nothing changes any more."""
-    began = _members(stage, group)
+    """Run all members until nothing changes any more."""
+    initial_members = _members(stage, group)
     async for _ in stage.tries(seconds):
         for _ in range(3):
-            if quiet := all([await _turn(stage, each) for each in _members(stage, group)]):
+            if quiet := all([await _turn(stage, member) for member in _members(stage, group)]):
                 break
         if quiet and await _assigned_all(stage, group):
             break
     members = _members(stage, group)
-    for each in members:
-        if each.joining:
-            each.joining.cancel()
+    for peer in members:
+        if peer.joining:
+            peer.joining.cancel()
             stage.over = True
-    read = sorted(place for each in members for place in each.owned)
-    seen = {
+    read = sorted(tp for member in members for tp in member.owned)
+    result = {
         "rests": quiet,
-        "out": {each.who: error_name(each.error) for each in began if each.error},
+        "out": {member.who: error_name(member.error) for member in initial_members if member.error},
         "read": sorted(set(read)),
     }
-    if all(each.kind != "share" for each in members):
-        alike = len({tuple(each.topics) for each in members}) == 1
-        seen |= {"twice": len(read) - len(set(read)), "each": alike and sorted(len(each.owned) for each in members)}
-    return {**seen, "status": {each.who: each.status for each in members if each.status}}
+    if all(member.kind != "share" for member in members):
+        alike = len({tuple(member.topics) for member in members}) == 1
+        result |= {
+            "twice": len(read) - len(set(read)),
+            "each": alike and sorted(len(member.owned) for member in members),
+        }
+    return {**result, "status": {member.who: member.status for member in members if member.status}}
 
 
 async def _delete(stage: Stage, group: str) -> None:
@@ -245,7 +253,7 @@ async def _delete(stage: Stage, group: str) -> None:
 async def _hurry(stage: Stage, group: str, kind: str) -> None:
     """The group shall assign without a pause, so that no program waits for it."""
     if kind in NO_GROUP_DELAYS and not any(
-        each.group == group and each.kind == kind for each in stage.members.values()
+        member.group == group and member.kind == kind for member in stage.members.values()
     ):
         await configure(stage, "group", group, NO_GROUP_DELAYS[kind])
 
@@ -287,13 +295,13 @@ async def join(
         if before and not before.error:  # it goes on until it hears that it was replaced
             before.who = stage.aliases[before.id] = f"{who} before {len(stage.members)}"
             stage.members[group, before.who] = before
-    seen = await rest(stage, group)
-    return {"error": error_name(member.error)} if member.error else seen
+    result = await rest(stage, group)
+    return {"error": error_name(member.error)} if member.error else result
 
 
 @step
 async def subscribe_by_pattern(stage: Stage, pattern: str = "@.*") -> Any:
-    """What the one member of a new group gets. In the pattern, "@" stands for the play's prefix."""
+    """Return the assignment of a new group's only member. In the pattern, "@" stands for the play's prefix."""
     group = f"pattern{len(stage.members)}"
     await _hurry(stage, group, "consumer")
     _new_member(stage, "m", group, "consumer", [], False, None).pattern = pattern.replace("@", stage.prefix)
@@ -302,7 +310,7 @@ async def subscribe_by_pattern(stage: Stage, pattern: str = "@.*") -> Any:
 
 async def _become_classic(stage: Stage, group: str) -> None:
     """A group in which only classic members are left changes its protocol. Nebula lists it so from its next tick on."""
-    if any(each.kind == "classic" for each in _members(stage, group)):
+    if any(member.kind == "classic" for member in _members(stage, group)):
         await stage.pause()
 
 
@@ -314,23 +322,23 @@ async def leave(stage: Stage, who: str = "m1", group: str = "g", for_good: bool 
         return None
     body = member.named(stage)
     if member.kind == "classic":
-        answer = await stage.call("LeaveGroup", 5, {**body, "members": [body]})
+        response = await stage.call("LeaveGroup", 5, {**body, "members": [body]})
     else:
         body["member_epoch"] = -2 if member.instance and not for_good else -1
-        answer = await stage.call(BEATS[member.kind], 1, body)
+        response = await stage.call(BEATS[member.kind], 1, body)
     member.error = errors.UNKNOWN_MEMBER_ID
     await _become_classic(stage, group)
-    return [error_name(code) for code in codes(answer)]
+    return [error_name(code) for code in codes(response)]
 
 
 @step
 async def remove_member(stage: Stage, who: str = "m1", group: str = "g", static: bool = False) -> Any:
-    """An operator removes it, and it does not know."""
+    """Remove a member as an operator does, without its knowledge."""
     member = stage.members.get((group, who))
     row = {"group_instance_id": who} if static else {"member_id": member.id if member and member.id else "nobody"}
-    seen = await stage.ask("LeaveGroup", 5, {"group_id": stage.name(group), "members": [row]})
+    result = await stage.ask("LeaveGroup", 5, {"group_id": stage.name(group), "members": [row]})
     await _become_classic(stage, group)
-    return seen
+    return result
 
 
 def _speaker(stage: Stage, who: str, group: str, epoch: int) -> Body:
@@ -365,8 +373,8 @@ async def commit(
     added: bool = True,
     v: int = 9,
 ) -> Any:
-    """Without `who` it is an operator's reset.
-    `note` is the length of the metadata; `inside` names a producer, for its transaction."""
+    """Commit offsets, as an operator if `who` is empty. `note` is the length of the metadata, and `inside` names a
+    transaction's producer."""
     text = None if note is None else "n" * note
     rows = [{"partition_index": index, "committed_offset": offset, "committed_metadata": text} for index in partitions]
     body = {**_speaker(stage, who, group, epoch), "topics": [{**stage.topic(topic), "partitions": rows}]}
@@ -416,7 +424,7 @@ async def describe_group(stage: Stage, group: str = "g", kind: str = "consumer",
 
 @step
 async def list_groups(stage: Stage, states: Sequence[str] = (), kinds: Sequence[str] = (), v: int = 5) -> Any:
-    answer = await stage.call("ListGroups", v, {"states_filter": list(states), "types_filter": list(kinds)})
+    response = await stage.call("ListGroups", v, {"states_filter": list(states), "types_filter": list(kinds)})
     return stage.plain(
-        {**answer, "groups": [row for row in answer["groups"] if row["group_id"].startswith(stage.prefix)]}
+        {**response, "groups": [row for row in response["groups"] if row["group_id"].startswith(stage.prefix)]}
     )

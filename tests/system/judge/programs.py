@@ -36,8 +36,8 @@ Program = list[Step]
 
 @cache
 def _defaults(name: str) -> dict[str, Any]:
-    found = {each.name: each.default for each in inspect.signature(STEPS[name]).parameters.values()}
-    return {name: list(value) if isinstance(value, tuple) else value for name, value in found.items()}
+    defaults = {parameter.name: parameter.default for parameter in inspect.signature(STEPS[name]).parameters.values()}
+    return {name: list(value) if isinstance(value, tuple) else value for name, value in defaults.items()}
 
 
 def _step(name: str, /, **arguments: Any) -> Step:
@@ -45,7 +45,7 @@ def _step(name: str, /, **arguments: Any) -> Step:
 
 
 def written(program: Program) -> str:
-    return "".join(f"{each}\n" for each in program)
+    return "".join(f"{step}\n" for step in program)
 
 
 def parsed(text: str) -> Program:
@@ -55,7 +55,9 @@ def parsed(text: str) -> Program:
         for line in ast.parse(text).body:
             match line:
                 case ast.Expr(ast.Call(ast.Name(name), [], given)) if name in STEPS:
-                    program.append(Step(name, {str(each.arg): ast.literal_eval(each.value) for each in given}))
+                    program.append(
+                        Step(name, {str(argument.arg): ast.literal_eval(argument.value) for argument in given})
+                    )
                     inspect.signature(STEPS[name]).bind(None, **program[-1].arguments)
                 case _:
                     raise ValueError(f"line {line.lineno} is no step: {ast.unparse(line)}")
@@ -67,26 +69,26 @@ def parsed(text: str) -> Program:
 def alone(program: Program) -> bool:
     """Does it change what all programs share?"""
     return any(
-        not each.get("check") and (each.name == "set_feature" or each.get("kind") == "cluster") for each in program
+        not step.get("check") and (step.name == "set_feature" or step.get("kind") == "cluster") for step in program
     )
 
 
 def restarts(program: Program) -> bool:
-    return any(each.name == "restart" for each in program)
+    return any(step.name == "restart" for step in program)
 
 
 def simpler(program: Program) -> Iterator[Program]:
     """Programs like this one, each with one argument left out or made smaller."""
-    for at, (name, arguments) in enumerate(program):
+    for index, (name, arguments) in enumerate(program):
         for key, value in arguments.items():
-            others = {each: arguments[each] for each in arguments if each != key}
+            others = {argument: arguments[argument] for argument in arguments if argument != key}
             smaller: list[Any] = []
             if isinstance(value, dict) and len(value) > 1:
                 smaller = [{each: value[each] for each in value if each != gone} for gone in value]
             elif isinstance(value, list) and len(value) > 1 and key not in ("only", "cursor"):
                 smaller = [value[:gone] + value[gone + 1 :] for gone in range(len(value))]
-            for given in (others, *({**arguments, key: each} for each in smaller)):
-                yield [*program[:at], Step(name, given), *program[at + 1 :]]
+            for args in (others, *({**arguments, key: each} for each in smaller)):
+                yield [*program[:index], Step(name, args), *program[index + 1 :]]
 
 
 NUMBERS = (
@@ -129,7 +131,7 @@ PUBLISH_CONFIGS = {
     ),
     # Kafka applies this limit to its own markers.
     # With a small one, a pause of its process leaves a transaction hanging.
-    "message.timestamp.before.max.ms": tuple("30000" if 0 <= int(each) < 30_000 else each for each in NUMBERS),
+    "message.timestamp.before.max.ms": tuple("30000" if 0 <= int(number) < 30_000 else number for number in NUMBERS),
     **{name: TOPIC_CONFIGS[name] for name in ("cleanup.policy", "compression.type", "message.timestamp.type")},
 }  # fmt: skip
 """Those that decide what becomes of a publish."""
@@ -208,7 +210,7 @@ class Author:
         )
         return f"{self.one('', '', '^', chr(92) + 'A')}@{body}{self.one('', '', '$', chr(92) + 'z')}"
 
-    def publish(self, **more: Any) -> Step:
+    def publish(self, **overrides: Any) -> Step:
         drawn = {
             "count": self.one(1, 1, 2, 3, 8),
             "keys": self.mostly(True, False),
@@ -217,7 +219,7 @@ class Author:
             "codec": self.mostly(0, 1, 2, 3, 4),
             "v": self.mostly(12, *range(3, 14), odds=0.4),
         }
-        return _step("publish", **self.place() | drawn | more)
+        return _step("publish", **self.place() | drawn | overrides)
 
     def look(self) -> Step:
         committed = self.one(False, True)
@@ -246,12 +248,12 @@ class Author:
         placed = self.mostly([], [0], [0, 1], [1], [0, 0], odds=0.1)
         counts = {"partitions": self.mostly(1, 2, -1, 0, -2), "replicas": self.mostly(1, -1, 0, 2)}
         counts = self.mostly({"partitions": -1, "replicas": -1}, counts) if placed else counts
-        how = self.mostly("set", "delete", "replace", "append", "subtract", odds=0.35)
+        operation = self.mostly("set", "delete", "replace", "append", "subtract", odds=0.35)
         yield self.one(
             _step("create", topic=topic, **counts, placed=placed, check=check, v=self.version(2, 7)),
             _step("create", topic="b", configs=configs, check=check),
-            _step("configure", name=self.topic(), configs=configs, how=how, check=check),
-            _step("configure", name=self.topic(), configs=configs, how=how),
+            _step("configure", name=self.topic(), configs=configs, how=operation, check=check),
+            _step("configure", name=self.topic(), configs=configs, how=operation),
             _step(
                 "describe_configs",
                 name=self.mostly("a", topic),
@@ -313,15 +315,15 @@ class Author:
         )
 
     def publishing(self) -> Iterator[Step]:
-        who, slip = (
+        who, mistake = (
             self.mostly("i1", "i2"),
             self.mostly("", "again", "gap", "behind", "epoch before", "epoch after", odds=0.3),
         )
         yield self.one(
             self.publish(acks=self.mostly(-1, 1, 2)),
             self.publish(),
-            self.publish(who=who, slip=slip),
-            self.publish(who=who, slip=slip),
+            self.publish(who=who, slip=mistake),
+            self.publish(who=who, slip=mistake),
             self.look(),
             self.look(),
             self.look(),
@@ -335,7 +337,7 @@ class Author:
 
     def transacting(self) -> Iterator[Step]:
         who, old = self.mostly("x1", "x2", "y1", odds=0.25), self.one(False, True)
-        slip = self.mostly("", "again", "gap", "epoch before", "epoch after", "not added", "outside")
+        mistake = self.mostly("", "again", "gap", "epoch before", "epoch after", "not added", "outside")
         commits = [self.one(True, False) for _ in range(self.mostly(1, 2, 3, odds=0.3))]
         end = _step(
             "end", who=who, commits=commits, lost=self.mostly(False, True), epoch=self.mostly(0, -1, 1, odds=0.05)
@@ -355,7 +357,7 @@ class Author:
             _step("committed", stable=self.one(False, True), topic=self.one(None, "a")),
         )
         yield from self.one(
-            [self.publish(who=who, slip=slip)],
+            [self.publish(who=who, slip=mistake)],
             [self.publish(who=who), end],
             [self.publish(who=who), end],
             [end],
@@ -375,7 +377,7 @@ class Author:
             self.mostly([self.look()], [_step("time_out", who=who, old=old)], odds=0.03),
         )
 
-    def commit(self, **more: Any) -> Step:
+    def commit(self, **overrides: Any) -> Step:
         drawn = {
             "topic": self.topic(),
             "partitions": self.mostly([0], [1], [0, 1], [0, 7], odds=0.4),
@@ -383,7 +385,7 @@ class Author:
             "note": self.mostly(0, None, 3, 4096, 4097),
             "v": self.mostly(9, *range(2, 11), odds=0.3),
         }
-        return _step("commit", **drawn | more)
+        return _step("commit", **drawn | overrides)
 
     def grouping(self) -> Iterator[Step]:
         who, kind = self.one("m1", "m1", "m2", "m3"), self.mostly(self.one(*self.kinds), *KINDS, odds=0.05)
@@ -505,17 +507,17 @@ class Author:
         return steps
 
     def restarting(self) -> Program:
-        """The broker dies in the middle. The program then looks at all that it had, and goes on."""
+        """Return a program in which the broker crashes. The program then inspects all its state, and continues."""
         steps = self.program(most=30)
-        at = self.random.randint(len(steps) // 2, len(steps))
-        looks = parsed(
+        position = self.random.randint(len(steps) // 2, len(steps))
+        observations = parsed(
             "read(); read(committed=True); describe_configs(); describe_producers(); "
             "describe_transactions(ids=['x', 'y']);"
             f"committed(); list_groups(); describe_group(kind={self.kinds[-1]!r}); rest(); describe_queue()"
         )
         # Kafka writes only once a minute where a log starts: what was deleted since then comes back.
-        before = [each for each in steps[:at] if each.name != "delete_records"]
-        return steps if alone(steps) else [*before, _step("restart"), *looks, *steps[at:]]
+        before = [step for step in steps[:position] if step.name != "delete_records"]
+        return steps if alone(steps) else [*before, _step("restart"), *observations, *steps[position:]]
 
     def program(self, most: int = 20) -> Program:
         weights: dict[Callable[[], Iterator[Step]], int] = {
@@ -551,7 +553,7 @@ class Author:
             steps += list(self.one(*themes)()) * self.mostly(1, 2, 3, 5, odds=0.08)
         steps.append(_step("read", committed=True))
         if self.client == "java" and self.using_clients in themes:  # it splits a batch that is too large for ever
-            for configs in (each.arguments.get("configs", {}) for each in steps):
+            for configs in (step.arguments.get("configs", {}) for step in steps):
                 if configs.get("max.message.bytes") in NUMBERS[2:9]:
                     configs["max.message.bytes"] = "60000"
         if shared > 0.99:
@@ -560,6 +562,6 @@ class Author:
 
 
 def program_of(seed: int) -> Program:
-    """The same seed is always the same program."""
+    """Generate a program deterministically from a seed."""
     author = Author(seed)
     return author.restarting() if seed % 20 == 19 else author.working() if seed % 40 == 10 else author.program()

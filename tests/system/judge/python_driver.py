@@ -27,13 +27,15 @@ Order = SimpleNamespace
 
 def _until(last: int, poll: Callable[[], Iterable[tuple[int, int, bytes | None, bytes | None]]]) -> list[Any]:
     """The records of partition 0. `poll` gives partition, offset, key and value."""
-    found: list[Any] = []
+    records: list[Any] = []
     deadline = time.monotonic() + PATIENT_S
-    while not (found and found[-1][0] >= last) and time.monotonic() < deadline:
-        found += [
-            [at, key and key.decode(), value and value.decode()] for index, at, key, value in poll() if index == 0
+    while not (records and records[-1][0] >= last) and time.monotonic() < deadline:
+        records += [
+            [offset, key and key.decode(), value and value.decode()]
+            for index, offset, key, value in poll()
+            if index == 0
         ]
-    return found
+    return records
 
 
 class Librdkafka:
@@ -61,17 +63,17 @@ class Librdkafka:
         self._producer.begin_transaction()
 
     def send(self, order: Order) -> Any:
-        told: list[Any] = []
-        for key, value, at in order.records:
+        reports: list[Any] = []
+        for key, value, timestamp in order.records:
             self._producer.produce(
-                order.topic, value, key, 0, lambda error, made: told.append((error, made)), timestamp=at
+                order.topic, value, key, 0, lambda error, message: reports.append((error, message)), timestamp=timestamp
             )
         if order.wait:
             self._producer.flush()
-        for error, _ in told:
+        for error, _ in reports:
             if error:
                 raise confluent_kafka.KafkaException(error)
-        return [made.offset() for _, made in told]
+        return [message.offset() for _, message in reports]
 
     def commit(self, _order: Order) -> None:
         self._producer.commit_transaction(PATIENT_S)
@@ -98,17 +100,19 @@ class Librdkafka:
                 consumer.assign([confluent_kafka.TopicPartition(order.topic, 0, confluent_kafka.OFFSET_BEGINNING)])
 
             def poll() -> Any:
-                got = consumer.poll(1)
-                if got is not None and got.error():
-                    raise confluent_kafka.KafkaException(got.error())
-                return [] if got is None else [(got.partition(), got.offset(), got.key(), got.value())]
+                message = consumer.poll(1)
+                if message is not None and message.error():
+                    raise confluent_kafka.KafkaException(message.error())
+                return (
+                    [] if message is None else [(message.partition(), message.offset(), message.key(), message.value())]
+                )
 
-            found = _until(order.last, poll)
+            records = _until(order.last, poll)
             if order.commit:
                 consumer.commit(
                     offsets=[confluent_kafka.TopicPartition(order.topic, 0, order.last + 1)], asynchronous=False
                 )
-        return found
+        return records
 
 
 class KafkaPython:
@@ -140,13 +144,13 @@ class KafkaPython:
     def send(self, order: Order) -> Any:
         send = self._producer.send
         sent = [
-            send(order.topic, value.encode(), key and key.encode(), partition=0, timestamp_ms=at)
-            for key, value, at in order.records
+            send(order.topic, value.encode(), key and key.encode(), partition=0, timestamp_ms=timestamp)
+            for key, value, timestamp in order.records
         ]
         if not order.wait:
             return None
         self._producer.flush()
-        return [each.get().offset for each in sent]
+        return [future.get().offset for future in sent]
 
     def commit(self, _order: Order) -> None:
         self._producer.commit_transaction()
@@ -168,18 +172,19 @@ class KafkaPython:
             fetch_max_wait_ms=50,
             retry_backoff_ms=10,
         )
-        place = kafka.TopicPartition(order.topic, 0)
+        tp = kafka.TopicPartition(order.topic, 0)
         with closing(consumer):
             if order.group:
                 consumer.subscribe([order.topic])
             else:
-                consumer.assign([place])
-            found = _until(
-                order.last, lambda: [(0, got.offset, got.key, got.value) for got in consumer.poll(1000).get(place, ())]
+                consumer.assign([tp])
+            records = _until(
+                order.last,
+                lambda: [(0, record.offset, record.key, record.value) for record in consumer.poll(1000).get(tp, ())],
             )
             if order.commit:
-                consumer.commit({place: kafka.OffsetAndMetadata(order.last + 1, "", -1)})
-        return found
+                consumer.commit({tp: kafka.OffsetAndMetadata(order.last + 1, "", -1)})
+        return records
 
 
 class Ours:
@@ -206,8 +211,8 @@ class Ours:
 
     def send(self, order: Order) -> Any:
         if order.wait:
-            rows = [(key, value, (), at) for key, value, at in order.records]
-            return [each["offset"] for each in self._client.publish_many(order.topic, rows, partition=0)]
+            rows = [(key, value, (), timestamp) for key, value, timestamp in order.records]
+            return [row["offset"] for row in self._client.publish_many(order.topic, rows, partition=0)]
         for key, value, at in order.records:
             self._client.publish_later(order.topic, key, value, partition=0, timestamp_ms=at)
         return None
@@ -223,21 +228,22 @@ class Ours:
 
     def read(self, order: Order) -> Any:
         isolation = "read_committed" if order.committed else "read_uncommitted"
-        how = (
+        options = (
             {"group": order.group, "protocol": order.protocol, "auto_commit": False}
             if order.group
             else {"partition": 0}
         )
         with (
             NebulaClient(order.address, isolation=isolation, fetch_max_wait=0.05) as client,
-            client.consume(order.topic, **how) as read,
+            client.consume(order.topic, **options) as read,
         ):
-            found = _until(
-                order.last, lambda: [(got.partition, got.offset, got.key, got.value) for got in read.poll(1)]
+            records = _until(
+                order.last,
+                lambda: [(record.partition, record.offset, record.key, record.value) for record in read.poll(1)],
             )
             if order.commit:
                 read.commit({(order.topic, 0): order.last + 1})
-        return found
+        return records
 
     def work(self, order: Order) -> Any:
         seen, awaited, hold = [], {order.last}, order.hold
@@ -252,13 +258,13 @@ class Ours:
                     continue
                 seen.append([job.offset, job.deliveries])
                 awaited.discard(job.offset)
-                how = order.hows[job.offset % len(order.hows)]
-                if how == "release" and job.deliveries <= order.fails:
+                action = order.hows[job.offset % len(order.hows)]
+                if action == "release" and job.deliveries <= order.fails:
                     jobs.release(job)
                     awaited |= {job.offset} if job.deliveries < order.limit else set()
-                elif how == "reject":
+                elif action == "reject":
                     jobs.reject(job)
-                elif how == "renew":
+                elif action == "renew":
                     time.sleep(hold)
                     hold = 0
                 if not awaited:

@@ -26,18 +26,20 @@ class Session:
     """The offsets that it was last given."""
 
 
-async def _send(stage: Stage, worker: Member, call: str, batches: Sequence[Body] = (), **more: Any) -> tuple[Any, Body]:
+async def _send(
+    stage: Stage, worker: Member, call: str, batches: Sequence[Body] = (), **overrides: Any
+) -> tuple[Any, Body]:
     """The errors of an answer, and its partition."""
     session = worker.queue
     rows = [
         {**stage.topic(session.topic), "partitions": [{"partition_index": 0, "acknowledgement_batches": list(batches)}]}
     ]
-    body = {**worker.named(stage), "share_session_epoch": session.epoch, "topics": rows, **more}
-    answer = await worker.line.call(call, 2, body)
-    if not answer["error_code"]:
+    body = {**worker.named(stage), "share_session_epoch": session.epoch, "topics": rows, **overrides}
+    response = await worker.line.call(call, 2, body)
+    if not response["error_code"]:
         session.epoch += 1
-    parts = [part for row in answer["responses"] for part in row["partitions"]]
-    return [error_name(code) for code in codes(answer)], parts[0] if parts else {}
+    parts = [part for row in response["responses"] for part in row["partitions"]]
+    return [error_name(code) for code in codes(response)], parts[0] if parts else {}
 
 
 @step
@@ -67,7 +69,7 @@ async def take(
             break
     rows = part.get("acquired_records", ())
     deliveries = {
-        at: row["delivery_count"] for row in rows for at in range(row["first_offset"], row["last_offset"] + 1)
+        index: row["delivery_count"] for row in rows for index in range(row["first_offset"], row["last_offset"] + 1)
     }
     given = [
         row[0]
@@ -77,13 +79,15 @@ async def take(
     if gaps := sorted(
         set(deliveries) - set(given)
     ):  # a client answers for offsets without a record, and its program never sees them
-        batches = [{"first_offset": at, "last_offset": at, "acknowledge_types": [ANSWERS["gap"]]} for at in gaps]
+        batches = [
+            {"first_offset": offset, "last_offset": offset, "acknowledge_types": [ANSWERS["gap"]]} for offset in gaps
+        ]
         failed += (await _send(stage, worker, "ShareAcknowledge", batches))[0]
         if not given and not failed:
             return await take(stage, who, group, topic, most, strict, then)
     worker.queue.held = given or worker.queue.held
-    seen = {"errors": failed, "offset, deliveries": [[at, deliveries[at]] for at in given]}
-    return {**seen, "then": await answer(stage, who, group, [then])} if then and given else seen
+    result = {"errors": failed, "offset, deliveries": [[offset, deliveries[offset]] for offset in given]}
+    return {**result, "then": await answer(stage, who, group, [then])} if then and given else result
 
 
 @step

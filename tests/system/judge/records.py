@@ -20,7 +20,7 @@ LONG_MS = 600_000
 
 @dataclass
 class Producer:
-    """What a client keeps."""
+    """The client-side state of a producer."""
 
     transactional_id: str | None
     old: bool
@@ -47,17 +47,17 @@ async def init(
 ) -> Any:
     """A producer starts, or with `again` asks for its next epoch."""
     known = stage.producers.get(who)
-    made = known if again and known else Producer(None if who[0] == "i" else stage.name(who[0]), old)
-    body = {"transactional_id": made.transactional_id, "producer_id": made.id, "producer_epoch": made.epoch}
-    answer = await stage.call("InitProducerId", v, {**body, "transaction_timeout_ms": timeout})
-    made.become(answer)
-    if made.id >= 0:
-        stage.producers[who] = made
-        stage.aliases.setdefault(made.id, f"{who[0]} {sum(isinstance(each, int) for each in stage.aliases)}")
-    if made.transactional_id:
-        ended = {"transactional_id": made.transactional_id, "transaction_timeout_ms": LONG_MS}
+    producer = known if again and known else Producer(None if who[0] == "i" else stage.name(who[0]), old)
+    body = {"transactional_id": producer.transactional_id, "producer_id": producer.id, "producer_epoch": producer.epoch}
+    response = await stage.call("InitProducerId", v, {**body, "transaction_timeout_ms": timeout})
+    producer.become(response)
+    if producer.id >= 0:
+        stage.producers[who] = producer
+        stage.aliases.setdefault(producer.id, f"{who[0]} {sum(isinstance(alias, int) for alias in stage.aliases)}")
+    if producer.transactional_id:
+        ended = {"transactional_id": producer.transactional_id, "transaction_timeout_ms": LONG_MS}
         stage.undo[who[0]] = lambda: stage.line.call("InitProducerId", 5, ended)
-    return stage.plain(answer)
+    return stage.plain(response)
 
 
 async def producer(stage: Stage, who: str) -> Producer:
@@ -66,17 +66,17 @@ async def producer(stage: Stage, who: str) -> Producer:
         await init(stage, who)
     if who not in stage.producers:
         raise TimeoutError
-    found: Producer = stage.producers[who]
-    return found
+    producer: Producer = stage.producers[who]
+    return producer
 
 
 @step
 async def add(
     stage: Stage, who: str = "x1", topics: Sequence[str] = ("a",), partition: int = 0, epoch: int = 0, v: int = 3
 ) -> Any:
-    named = {f"v3_and_below_{name}": value for name, value in (await producer(stage, who)).named(epoch).items()}
+    fields = {f"v3_and_below_{name}": value for name, value in (await producer(stage, who)).named(epoch).items()}
     rows = [{"name": stage.name(topic), "partitions": [partition]} for topic in topics]
-    return await stage.ask("AddPartitionsToTxn", v, {**named, "v3_and_below_topics": rows})
+    return await stage.ask("AddPartitionsToTxn", v, {**fields, "v3_and_below_topics": rows})
 
 
 @step
@@ -94,7 +94,8 @@ async def publish(
     acks: int = -1,
     v: int = 12,
 ) -> Any:
-    """A `slip` is "again", "gap", "behind", "epoch before", "epoch after", "not added" or "outside"."""
+    """Publish records. `slip` is a deliberate mistake: "again", "gap", "behind", "epoch before", "epoch after",
+    "not added" or "outside"."""
     rows = [
         (
             b"k%d" % (n % 3) if keys else None,
@@ -104,7 +105,7 @@ async def publish(
         )
         for n in range(count)
     ]
-    place, body, by = (topic, partition), {"acks": acks, "timeout_ms": 30_000}, None
+    tp, body, by = (topic, partition), {"acks": acks, "timeout_ms": 30_000}, None
     if who:
         by = await producer(stage, who)
         inside = by.transactional_id is not None and slip != "outside"
@@ -112,19 +113,19 @@ async def publish(
             body["transactional_id"], v = by.transactional_id, min(v, 11) if by.old else max(v, 12)
             if by.old and slip != "not added":
                 await add(stage, who, [topic], partition)
-        sequence = max(0, by.sequences.get(place, 0) + {"gap": 2, "behind": -1}.get(slip, 0))
+        sequence = max(0, by.sequences.get(tp, 0) + {"gap": 2, "behind": -1}.get(slip, 0))
         epoch = by.named({"epoch before": -1, "epoch after": 1}.get(slip, 0))["producer_epoch"]
         marks = {"producer_id": by.id, "producer_epoch": epoch, "base_sequence": sequence}
         batch = build_batch(rows, codec=codec, attributes=TRANSACTIONAL * inside, **marks)
-        batch = by.last.get(place, batch) if slip == "again" else batch
+        batch = by.last.get(tp, batch) if slip == "again" else batch
     else:
         batch = build_batch(rows, codec=codec)
     data = [{**stage.topic(topic), "partition_data": [{"index": partition, "records": batch}]}]
     (row,) = (await stage.call("Produce", v, {**body, "topic_data": data}))["responses"][0]["partition_responses"]
     if row["error_code"]:
         return {"error": error_name(row["error_code"])}
-    if by and batch is not by.last.get(place):
-        by.sequences[place], by.last[place] = sequence + count, batch
+    if by and batch is not by.last.get(tp):
+        by.sequences[tp], by.last[tp] = sequence + count, batch
     return {
         "offset": row["base_offset"],
         "start": row.get("log_start_offset"),
@@ -143,10 +144,10 @@ async def end(
     stage.ending.add(who[0])
     by.last.clear()  # a client sends nothing again once it ends the transaction
     for commit in commits:
-        answer = await stage.call("EndTxn", 3 if by.old else 5, {**by.named(epoch), "committed": commit})
+        response = await stage.call("EndTxn", 3 if by.old else 5, {**by.named(epoch), "committed": commit})
         if not lost:
-            by.become(answer)
-        seen.append(error_name(answer["error_code"]) if answer["error_code"] else stage.plain(answer))
+            by.become(response)
+        seen.append(error_name(response["error_code"]) if response["error_code"] else stage.plain(response))
     return seen
 
 
@@ -185,17 +186,18 @@ async def time_out(stage: Stage, who: str = "x1", old: bool = False, topic: str 
 
 @step
 async def describe_transactions(stage: Stage, ids: Sequence[str] = ("x",)) -> Any:
-    seen = await stage.ask("DescribeTransactions", 0, {"transactional_ids": [stage.name(each) for each in ids]})
+    result = await stage.ask("DescribeTransactions", 0, {"transactional_ids": [stage.name(each) for each in ids]})
     return [
-        {**row, "transaction_start_time_ms": row["transaction_start_time_ms"] > 0} for row in seen["transaction_states"]
+        {**row, "transaction_start_time_ms": row["transaction_start_time_ms"] > 0}
+        for row in result["transaction_states"]
     ]
 
 
 @step
 async def list_transactions(stage: Stage, states: Sequence[str] = (), pattern: str = "@.*", longer: int = -1) -> Any:
-    """In the pattern, "@" stands for the play's prefix."""
+    """List transactions. In the pattern, "@" stands for the play's prefix."""
     body = {"state_filters": list(states), "duration_filter": longer}
-    body["producer_id_filters"] = [each for each in stage.aliases if isinstance(each, int)] or [1 << 60]
+    body["producer_id_filters"] = [alias for alias in stage.aliases if isinstance(alias, int)] or [1 << 60]
     return await stage.ask(
         "ListTransactions", 2, {**body, "transactional_id_pattern": pattern.replace("@", stage.prefix)}
     )
@@ -209,17 +211,17 @@ async def describe_producers(stage: Stage, topic: str = "a", partition: int = 0)
 
 def records_of(stage: Stage, data: Any) -> list[Any]:
     """Offset, time, key, value and headers of each record; of a transaction's end its offset and what it says."""
-    found: list[Any] = []
-    for at, header in walk(data or b""):
+    records: list[Any] = []
+    for position, header in walk(data or b""):
         by = [stage.aliases.get(header.producer_id, ""), header.producer_epoch, header.is_transactional]
-        for record in read_records(data, at):
+        for record in read_records(data, position):
             if header.is_control:
-                found.append([record.offset, "commit" if record.key and record.key[3] else "abort", *by])
+                records.append([record.offset, "commit" if record.key and record.key[3] else "abort", *by])
             else:
                 value = record.value and f"{record.value[:8]!r} {len(record.value)}"
-                shown = repr(record.key), value, repr(record.headers), header.codec
-                found.append([record.offset, stage.time(record.timestamp), *shown, *(by if by[0] else ())])
-    return found
+                fields = repr(record.key), value, repr(record.headers), header.codec
+                records.append([record.offset, stage.time(record.timestamp), *fields, *(by if by[0] else ())])
+    return records
 
 
 @step
@@ -234,20 +236,20 @@ async def read(
 ) -> Any:
     part = {"partition": partition, "fetch_offset": offset, "partition_max_bytes": most}
     body = {"isolation_level": int(committed), "topics": [{**stage.topic(topic, "topic"), "partitions": [part]}]}
-    found, aborted = [], {}
+    records, aborted = [], {}
     while True:  # how much one answer holds is the broker's choice
         (row,) = (await stage.call("Fetch", v, body))["responses"][0]["partitions"]
-        found += (more := records_of(stage, row["records"]))
+        records += (more := records_of(stage, row["records"]))
         # A broker may name more aborted transactions than the records need.
         aborted |= {
-            each["first_offset"]: each
-            for each in row["aborted_transactions"] or ()
-            if more and each["first_offset"] <= more[-1][0]
+            transaction["first_offset"]: transaction
+            for transaction in row["aborted_transactions"] or ()
+            if more and transaction["first_offset"] <= more[-1][0]
         }
         if not more or most == 1 or more[-1][0] + 1 >= row["last_stable_offset" if committed else "high_watermark"]:
             return {
                 **stage.plain(row, "records", "aborted_transactions"),
-                "records": found,
+                "records": records,
                 "aborted": stage.plain([*aborted.values()]),
             }
         part["fetch_offset"] = more[-1][0] + 1
@@ -270,18 +272,18 @@ async def find_offset(
         "timeout_ms": 30_000,
     }
     (row,) = (await stage.call("ListOffsets", v, body))["topics"][0]["partitions"]
-    seen = {**stage.plain(row), "timestamp": stage.time(row["timestamp"])}
-    if seen["timestamp"] == "the broker's":
-        found = (await read(stage, topic, partition, row["offset"], most=1))["records"]
-        if any(each[:2] in ([row["offset"], "commit"], [row["offset"], "abort"]) for each in found):
-            seen["is an end"] = True
-    return seen
+    result = {**stage.plain(row), "timestamp": stage.time(row["timestamp"])}
+    if result["timestamp"] == "the broker's":
+        records = (await read(stage, topic, partition, row["offset"], most=1))["records"]
+        if any(entry[:2] in ([row["offset"], "commit"], [row["offset"], "abort"]) for entry in records):
+            result["is an end"] = True
+    return result
 
 
 @step
 async def delete_records(stage: Stage, topic: str = "a", partition: int = 0, before: int = -1, v: int = 2) -> Any:
     rows = [{**stage.topic(topic), "partitions": [{"partition_index": partition, "offset": before}]}]
-    answer = await stage.call("DeleteRecords", v, {"topics": rows, "timeout_ms": 30_000})
-    if not any(codes(answer)) and stage.members:
+    response = await stage.call("DeleteRecords", v, {"topics": rows, "timeout_ms": 30_000})
+    if not any(codes(response)) and stage.members:
         await stage.pause()  # queues hear of it
-    return stage.plain(answer)
+    return stage.plain(response)

@@ -90,7 +90,7 @@ class Line:
                     reader, writer = self._streams
                     writer.write(
                         b"".join(
-                            part for each in bodies for part in wire.encode_request(key, version, 1, "judge", each)
+                            part for body in bodies for part in wire.encode_request(key, version, 1, "judge", body)
                         )
                     )
                     frames = [
@@ -108,7 +108,7 @@ class Line:
 
 
 class Stage:
-    """What a program knows of one broker. Its names are its own, so that many programs share the broker."""
+    """A program's state on one broker. Its names are unique, so that many programs can share the broker."""
 
     def __init__(self, address: HostPort, drivers: Any, careful: bool) -> None:
         """A `careful` play leaves the broker time for what it does after it has answered."""
@@ -167,28 +167,28 @@ class Stage:
     async def call(self, name: str, version: int, body: Body, line: Line | None = None) -> Body:
         """The answer, after those that say to try again."""
         async for _ in self.tries():
-            answer = await (line or self.line).call(name, version, body)
-            if TRY_AGAIN.isdisjoint(codes(answer)):
+            response = await (line or self.line).call(name, version, body)
+            if TRY_AGAIN.isdisjoint(codes(response)):
                 break
-        return answer
+        return response
 
     async def ask(self, name: str, version: int, body: Body, *unseen: str) -> Any:
-        """What a program sees of the answer."""
+        """Send a request, and return the part of the response that programs compare."""
         return self.plain(await self.call(name, version, body), *unseen)
 
     def plain(self, value: Any, *unseen: str) -> Any:
         """JSON without the play's own names and ids, in an order of ours: Kafka's is a hash map's.
         No error is no field."""
         if isinstance(value, dict):
-            seen = {}
+            result = {}
             for name, inner in value.items():
                 if name.endswith("error_code"):
-                    seen |= {name.removesuffix("_code"): error_name(inner)} if inner else {}
+                    result |= {name.removesuffix("_code"): error_name(inner)} if inner else {}
                 elif name == "producer_id":
-                    seen[name] = self.aliases.get(inner, "another") if inner >= 0 else inner
+                    result[name] = self.aliases.get(inner, "another") if inner >= 0 else inner
                 elif name not in UNSEEN and name not in unseen:
-                    seen[name] = self.plain(inner, *unseen)
-            return seen
+                    result[name] = self.plain(inner, *unseen)
+            return result
         if isinstance(value, list):
             return sorted((self.plain(item, *unseen) for item in value), key=_order)
         if isinstance(value, str):
@@ -203,7 +203,7 @@ class Stage:
         return "none" if ms == -1 else "the broker's" if AGE_MS <= since < 3_000_000 else since
 
     async def settle(self) -> None:
-        """Wait until the partitions have heard how transactions ended."""
+        """Wait until the partitions have the markers of the ended transactions."""
         async for _ in self.tries():
             if not self.ending:
                 return
@@ -231,19 +231,19 @@ class Stage:
                 await undo()
 
     async def play(self, program: Any) -> list[Any]:
-        """What each step saw. :raises Stuck: a step, or all together, took too long."""
+        """Return each step's result. :raises Stuck: a step, or the whole program, took too long."""
         seen, left = [], PLAY_S
         try:
             for name, arguments in program:
                 if self.over:
                     break
-                began = time.monotonic()
+                started_at = time.monotonic()
                 try:
                     async with asyncio.timeout(None if name == "restart" else min(STEP_S, left)):
                         seen.append(await self._take(name, arguments))
                 except TimeoutError:
                     raise Stuck(f"step {len(seen) + 1}, {name}") from None
-                left -= 0 if name == "restart" else time.monotonic() - began
+                left -= 0 if name == "restart" else time.monotonic() - started_at
                 if self.careful and name != "end":
                     await asyncio.sleep(0.03)
             with suppress(TimeoutError):

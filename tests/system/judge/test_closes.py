@@ -79,6 +79,6 @@ class CloseTests(SynchronousTestCase):
                 ],
             }
             for topic, configs in pairs.items():
-                expected, found = (stored_by_jobs(each, topic) for each in configs)
-                self.assertEqual([*map(len, found)], [*map(len, expected)], topic)
-                self.assertTrue(found == expected == [list(range(RECORDS))] * JOBS, topic)
+                expected, actual = (stored_by_jobs(config, topic) for config in configs)
+                self.assertEqual([*map(len, actual)], [*map(len, expected)], topic)
+                self.assertTrue(actual == expected == [list(range(RECORDS))] * JOBS, topic)

@@ -36,19 +36,19 @@ def _both() -> Brokers:
 
 
 def _findings(programs: Iterable[tuple[str, Program]], right: Broker, judged: Broker) -> list[str]:
-    found: list[str] = []
+    differences: list[str] = []
 
     def note(name: str, shrunk: Program | None, finding: Finding) -> None:
         if shrunk:
-            found.append(f"# {name}\n{written(shrunk)}{finding}")
+            differences.append(f"# {name}\n{written(shrunk)}{finding}")
 
     async def sit() -> None:
         async with court(right, judged) as judging:
             await judging.judge_all(programs, note)
-            found.extend(judging.stuck)
+            differences.extend(judging.stuck)
 
     asyncio.run(sit())
-    return found
+    return differences
 
 
 def _differing(programs: list[tuple[str, Program]], right: Broker, judged: Broker) -> list[tuple[str, Program]]:
@@ -65,27 +65,27 @@ def _differing(programs: list[tuple[str, Program]], right: Broker, judged: Broke
 
 
 class PlayTests(SynchronousTestCase):
-    """With both brokers."""
+    """Programs against both brokers."""
 
     def test_seeds_and_kept_programs(self) -> None:
         """If this failed, a program that works with Kafka would meet something else here.
         `python -m tests.system.judge SEED` shows it."""
         programs = [*kept(), *((str(seed), program_of(seed)) for seed in SEEDS)]
-        found = _findings(_differing(programs, *_both().sides), *_both().sides)
-        self.assertFalse(found, "\n" + "\n".join(found))
+        findings = _findings(_differing(programs, *_both().sides), *_both().sides)
+        self.assertFalse(findings, "\n" + "\n".join(findings))
         self.assertEqual(_both().nebula.surprises(), [])
 
     def test_a_fault_is_found_and_shrunk(self) -> None:
         """If this failed, the judge would pass a broker that differs,
-        or tell of it with steps that have nothing to do with it."""
+        or report it with steps that have nothing to do with it."""
         program = parsed(
             "create(partitions=2); publish(count=3); join(); commit(who='m1'); leave(); "
             "commit(offset=5, note=3); read()"
         )
         with ProcessCluster(1, settings={**NEBULA, "OFFSET_METADATA_MAX": "2"}) as strict:
-            (found,) = _findings([("strict", program)], _both().sides[0], one_node(strict))
-        self.assertEqual(written(parsed(found)), "create()\ncommit(note=3)\n")
-        self.assertIn("OFFSET_METADATA_TOO_LARGE", found)
+            (finding,) = _findings([("strict", program)], _both().sides[0], one_node(strict))
+        self.assertEqual(written(parsed(finding)), "create()\ncommit(note=3)\n")
+        self.assertIn("OFFSET_METADATA_TOO_LARGE", finding)
 
     def test_a_loss_in_a_restart_is_found_and_shrunk(self) -> None:
         """If this failed, the judge would pass a broker that forgets what it had.
@@ -98,10 +98,10 @@ class PlayTests(SynchronousTestCase):
                 forgetful.restart("n1")
 
             program = parsed("describe_group(); set_quota(value=1000); init(); restart(); describe_quotas()")
-            (found,) = _findings(
+            (finding,) = _findings(
                 [("forgetful", program)], one_node(right), one_node(forgetful)._replace(restart=restart)
             )
-        self.assertEqual(written(parsed(found)), "set_quota(value=1000)\nrestart()\ndescribe_quotas()\n")
+        self.assertEqual(written(parsed(finding)), "set_quota(value=1000)\nrestart()\ndescribe_quotas()\n")
 
     def test_every_worker_plays(self) -> None:
         """If this failed, a driver would fail alike at the queues of both brokers,
@@ -113,11 +113,13 @@ class PlayTests(SynchronousTestCase):
 
         async def play() -> list[object]:
             async with court(*_both().sides) as judging:
-                played = await asyncio.gather(*(judging.plays(parsed(steps.format(each)), True) for each in WORKERS))
-                return [seen[-1] for both in played for seen in both]
+                played = await asyncio.gather(
+                    *(judging.plays(parsed(steps.format(worker)), True) for worker in WORKERS)
+                )
+                return [result[-1] for both in played for result in both]
 
-        seen = {"worker": [[[0, 1], [0, 2], [0, 3], [1, 1], [2, 1]], []], "left": []}
-        self.assertEqual(asyncio.run(play()), [seen] * 2 * len(WORKERS))
+        observed = {"worker": [[[0, 1], [0, 2], [0, 3], [1, 1], [2, 1]], []], "left": []}
+        self.assertEqual(asyncio.run(play()), [observed] * 2 * len(WORKERS))
 
     def test_every_client_plays(self) -> None:
         """If this failed, a driver would fail alike with both brokers, and so its client would judge nothing."""
@@ -129,16 +131,16 @@ class PlayTests(SynchronousTestCase):
         async def play() -> list[object]:
             async with court(*_both().sides) as judging:
                 return await asyncio.gather(
-                    *(judging.plays(parsed(steps.format(f"client={each!r}")), True) for each in CLIENTS)
+                    *(judging.plays(parsed(steps.format(f"client={client!r}")), True) for client in CLIENTS)
                 )
 
         read = [[0, "k0", "0 1"], [4, "k0", "1 1"], [5, "k1", "1 1"], [7, "k0", "0 1"]]
-        seen = [[], [[0]], [[1, 2], [4, 5]], [read, [8, -1]]]
-        self.assertEqual(dict(zip(CLIENTS, asyncio.run(play()), strict=True)), dict.fromkeys(CLIENTS, (seen, seen)))
+        result = [[], [[0]], [[1, 2], [4, 5]], [read, [8, -1]]]
+        self.assertEqual(dict(zip(CLIENTS, asyncio.run(play()), strict=True)), dict.fromkeys(CLIENTS, (result, result)))
 
 
 class ProgramTests(SynchronousTestCase):
-    """Without a broker."""
+    """Programs without a broker."""
 
     def test_seeds(self) -> None:
         """If this failed, a step or a client would never be played,
@@ -172,7 +174,7 @@ class ProgramTests(SynchronousTestCase):
 
     def test_excuses(self) -> None:
         """If this failed, a difference would pass that the manual does not explain."""
-        self.assertEqual({each.row for each in EXCUSES} - {row.name for row in DIFFERENCES}, set())
+        self.assertEqual({excuse.row for excuse in EXCUSES} - {row.name for row in DIFFERENCES}, set())
         off = parsed("set_feature()")
         self.assertIsNone(first_difference(off, [{"level": 0}], [{"error": "INVALID_UPDATE_VERSION"}]))
         self.assertIsNotNone(first_difference(off, [{"level": 0}], [{"level": 1}]))
@@ -181,7 +183,7 @@ class ProgramTests(SynchronousTestCase):
             first_difference(two, [{"error": "UNKNOWN_SERVER_ERROR"}, 1], [{"error": "INVALID_REQUEST"}, 2], tally)
         )
         self.assertEqual((tally.programs_cut, tally.steps_cut), ({"mistakes": 1}, {"mistakes": 1}))
-        half, whole = ([{"offset, deliveries": [[at, 4] for at in range(count)]}] for count in (4, 8))
+        half, whole = ([{"offset, deliveries": [[index, 4] for index in range(count)]}] for count in (4, 8))
         self.assertIsNone(first_difference(parsed("take()"), whole, half))
-        half, whole = ([{"offset, deliveries": [[at, 2] for at in range(count)]}] for count in (4, 8))
+        half, whole = ([{"offset, deliveries": [[index, 2] for index in range(count)]}] for count in (4, 8))
         self.assertIsNotNone(first_difference(parsed("take()"), half, whole))

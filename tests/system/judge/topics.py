@@ -66,8 +66,8 @@ async def create(
         "assignments": [{"partition_index": index, "broker_ids": [1]} for index in placed],
         "configs": [{"name": name, "value": value} for name, value in configs.items()],
     }
-    answer = await stage.call("CreateTopics", v, {"topics": [row], "timeout_ms": 30_000, "validate_only": check})
-    (made,) = answer["topics"]
+    response = await stage.call("CreateTopics", v, {"topics": [row], "timeout_ms": 30_000, "validate_only": check})
+    (made,) = response["topics"]
     if made["error_code"]:
         return {"error": error_name(made["error_code"])}
     if not check:
@@ -79,33 +79,33 @@ async def create(
 async def delete(stage: Stage, topic: str = "a", by_id: bool = False, v: int = 6) -> Any:
     row = {"topic_id": stage.topic(topic)["topic_id"]} if by_id else {"name": stage.name(topic)}
     body = {"topics": [row], "topic_names": [stage.name(topic)], "timeout_ms": 30_000}
-    answer = await stage.call("DeleteTopics", v, body)
-    if not any(codes(answer)):
+    response = await stage.call("DeleteTopics", v, body)
+    if not any(codes(response)):
         await await_topic(stage, topic, 0)
         await stage.pause()  # groups forget its offsets
-    return stage.plain(answer)
+    return stage.plain(response)
 
 
 @step
 async def grow(stage: Stage, topic: str = "a", to: int = 2, check: bool = False, v: int = 3) -> Any:
     body = {"topics": [{"name": stage.name(topic), "count": to}], "timeout_ms": 30_000, "validate_only": check}
-    answer = await stage.call("CreatePartitions", v, body)
-    if not any(codes(answer)) and not check:
+    response = await stage.call("CreatePartitions", v, body)
+    if not any(codes(response)) and not check:
         await await_topic(stage, topic, to)
-    return stage.plain(answer)
+    return stage.plain(response)
 
 
 @step
 async def metadata(stage: Stage, topics: Sequence[str] = ("a",), create: bool = False, v: int = 12) -> Any:
     """A client that has a topic made asks until it is there."""
-    answer = await stage.call("Metadata", v, _metadata(stage, topics, create))
+    response = await stage.call("Metadata", v, _metadata(stage, topics, create))
     if create or v < 4:
-        for row in answer["topics"]:
+        for row in response["topics"]:
             topic = stage.plain(row["name"])
             if row["error_code"] in (0, 3) and topic not in (*stage.partitions, *LITERAL):
                 await await_topic(stage, topic)
-        answer = await stage.call("Metadata", v, _metadata(stage, topics, create))
-    return stage.plain(answer)
+        response = await stage.call("Metadata", v, _metadata(stage, topics, create))
+    return stage.plain(response)
 
 
 @step
@@ -130,8 +130,8 @@ async def find_coordinator(stage: Stage, key: str = "g", kind: int = 0, v: int =
 
 @step
 async def elect(stage: Stage, topic: str = "a", partition: int = 0, kind: int = 0) -> Any:
-    places = [{"topic": stage.name(topic), "partitions": [partition]}]
-    return await stage.ask("ElectLeaders", 2, {"election_type": kind, "topic_partitions": places})
+    partitions = [{"topic": stage.name(topic), "partitions": [partition]}]
+    return await stage.ask("ElectLeaders", 2, {"election_type": kind, "topic_partitions": partitions})
 
 
 @step
@@ -160,8 +160,8 @@ async def _configs(stage: Stage, resource: Body, keys: Any, v: int = 4) -> Body:
 async def describe_configs(stage: Stage, kind: str = "topic", name: str = "a", keys: Any = None, v: int = 4) -> Any:
     """The defaults are left to the written cases."""
     row = await _configs(stage, _resource(stage, kind, name), keys, v)
-    told = sorted(each["name"] for each in row["configs"]) if keys else bool(row["configs"])
-    return {"error": error_name(row["error_code"]), "told": told, "configs": _chosen(row["configs"])}
+    names = sorted(config["name"] for config in row["configs"]) if keys else bool(row["configs"])
+    return {"error": error_name(row["error_code"]), "told": names, "configs": _chosen(row["configs"])}
 
 
 @step
@@ -177,9 +177,9 @@ async def configure(
     resource = _resource(stage, kind, name)
     rows = [{"name": key, "value": value, "config_operation": OPERATIONS.get(how)} for key, value in configs.items()]
     call = ("AlterConfigs", 2) if how == "replace" else ("IncrementalAlterConfigs", 1)
-    answer = await stage.call(*call, {"resources": [{**resource, "configs": rows}], "validate_only": check})
-    if check or any(codes(answer)):
-        return stage.plain(answer)["responses"][0]
+    response = await stage.call(*call, {"resources": [{**resource, "configs": rows}], "validate_only": check})
+    if check or any(codes(response)):
+        return stage.plain(response)["responses"][0]
     if kind != "topic":
         stage.undo[kind, name] = lambda: _forget_configs(stage, resource)
     wanted = {} if how == "delete" else {key: value for key, value in configs.items() if value is not None}
@@ -210,23 +210,23 @@ async def _forget_configs(stage: Stage, resource: Body) -> None:
 
 
 async def _levels(stage: Stage) -> dict[str, int]:
-    answer = await stage.call("ApiVersions", 4, {"client_software_name": "judge", "client_software_version": "1"})
-    return {row["name"]: row["max_version_level"] for row in answer["finalized_features"]}
+    response = await stage.call("ApiVersions", 4, {"client_software_name": "judge", "client_software_version": "1"})
+    return {row["name"]: row["max_version_level"] for row in response["finalized_features"]}
 
 
 @step
 async def set_feature(
     stage: Stage, name: str = "group.version", level: int = 0, down: bool = True, check: bool = False
 ) -> Any:
-    """It changes the whole cluster, so it is the program's last step."""
+    """Set a feature level. This changes the whole cluster, so it is the program's last step."""
 
     async def update(level: int, kind: int, check: bool) -> int:
         updates = [{"feature": name, "max_version_level": level, "upgrade_type": kind}]
-        answer = await stage.call("UpdateFeatures", 2, {"feature_updates": updates, "validate_only": check})
+        response = await stage.call("UpdateFeatures", 2, {"feature_updates": updates, "validate_only": check})
         async for _ in stage.tries(0.5):
-            if check or answer["error_code"] or (await _levels(stage)).get(name, 0) == level:
+            if check or response["error_code"] or (await _levels(stage)).get(name, 0) == level:
                 break
-        return int(answer["error_code"])
+        return int(response["error_code"])
 
     before = (await _levels(stage)).get(name, 0)
     code = await update(level, 2 if down else 1, check)
@@ -241,25 +241,25 @@ async def set_feature(
 async def set_quota(
     stage: Stage, kinds: Sequence[str] = ("user",), key: str = "producer_byte_rate", value: Any = None
 ) -> Any:
-    """For a user or a client that never comes. None removes it."""
+    """Set a quota for a user or a client that never connects. None removes it."""
     entity = [{"entity_type": kind, "entity_name": stage.name("u")} for kind in kinds]
 
     async def alter(value: Any) -> Body:
         ops = [{"key": key, "value": float(value or 0), "remove": value is None}]
         return await stage.call("AlterClientQuotas", 1, {"entries": [{"entity": entity, "ops": ops}]})
 
-    answer = await alter(value)
-    if not any(codes(answer)):
+    response = await alter(value)
+    if not any(codes(response)):
         stage.undo[key, *kinds] = lambda: alter(None)
         await stage.pause()
-    return stage.plain(answer)
+    return stage.plain(response)
 
 
 @step
 async def describe_quotas(stage: Stage, kinds: Sequence[str] = ("user",), strict: bool = False) -> Any:
     components = [{"entity_type": kind, "match_type": 0, "match": stage.name("u")} for kind in kinds]
-    seen = await stage.ask("DescribeClientQuotas", 1, {"components": components, "strict": strict})
-    return seen.get("error") or seen["entries"]
+    result = await stage.ask("DescribeClientQuotas", 1, {"components": components, "strict": strict})
+    return result.get("error") or result["entries"]
 
 
 @step
@@ -283,7 +283,7 @@ async def restart(stage: Stage) -> None:
 async def _await_short_timeouts(stage: Stage) -> None:
     """Wait until open transactions with a short timeout are aborted.
     Otherwise the speed of the restart would decide their state."""
-    ids = sorted({each.transactional_id for each in stage.producers.values() if each.transactional_id})
+    ids = sorted({producer.transactional_id for producer in stage.producers.values() if producer.transactional_id})
     if not ids:
         return
     async for _ in stage.tries(20):

@@ -65,15 +65,15 @@ class Block(NamedTuple):
 
 
 def blocks(text: str) -> list[Block]:
-    """Those of one page that can be played, in order."""
-    found = []
+    """Return the playable blocks of one page, in order."""
+    blocks = []
     for code in CODE.finditer(text):
         if code["indented"] is not None:
             body = textwrap.dedent(code["indented"])
-            found.append(Block("sh" if OURS.match(body) else "text", body))
+            blocks.append(Block("sh" if OURS.match(body) else "text", body))
         else:
-            found.append(Block(code["kind"].strip(), code["text"]))
-    return [block for block in found if block.kind in PLAYED and not FOREIGN.match(block.text)]
+            blocks.append(Block(code["kind"].strip(), code["text"]))
+    return [block for block in blocks if block.kind in PLAYED and not FOREIGN.match(block.text)]
 
 
 def commands(block: Block) -> list[tuple[str, list[str]]]:
@@ -87,22 +87,22 @@ def commands(block: Block) -> list[tuple[str, list[str]]]:
     return rows
 
 
-def missing(expected: list[str], said: str) -> str:
+def missing(expected: list[str], output: str) -> str:
     """The first expected line that was not said, in its order; empty if all were."""
-    lines = [_plain(line) for line in said.splitlines()]
+    lines = [_plain(line) for line in output.splitlines()]
     for line in expected:
         if line.strip() == "...":
             continue
         pattern = re.compile(".*".join(re.escape(part) for part in _plain(line).split("...")))
-        at = next((number for number, each in enumerate(lines) if pattern.fullmatch(each)), None)
-        if at is None:
+        index = next((number for number, each in enumerate(lines) if pattern.fullmatch(each)), None)
+        if index is None:
             return line
-        lines = lines[at + 1 :]
+        lines = lines[index + 1 :]
     return ""
 
 
 def _plain(line: str) -> str:
-    """Without what differs from run to run: numbers, and how columns are filled."""
+    """Remove the parts of a line that differ between runs: numbers and column padding."""
     counted = re.sub(
         r"[0-9][0-9,]*(\.[0-9]+)?|(?<= )-(?= )", "0", line
     )  # "-" stands for a number that is not known yet
@@ -110,7 +110,7 @@ def _plain(line: str) -> str:
 
 
 class Terminal:
-    """A folder, its programs, and what runs in it."""
+    """A working directory with its programs and running processes."""
 
     def __init__(self, folder: Path, base: int | None = None, brokers: str | None = None) -> None:
         self.folder = folder.absolute()
@@ -138,9 +138,9 @@ class Terminal:
         path.chmod(0o755)
 
     def moved(self, text: str) -> str:
-        """The same with the ports and folders of this terminal."""
+        """Return the text with this terminal's ports and folders."""
         text = re.sub(
-            r"\b([5-8])00([1-9])\b", lambda found: str(self.base + (int(found[1]) - 5) * 1000 + int(found[2]) - 1), text
+            r"\b([5-8])00([1-9])\b", lambda match: str(self.base + (int(match[1]) - 5) * 1000 + int(match[2]) - 1), text
         )
         text = text.replace("nebula dev", f"nebula dev --port {self.base}").replace(
             "nebula demo", "nebula demo --any-port"
@@ -152,7 +152,7 @@ class Terminal:
     # Playing.
 
     def play(self, block: Block) -> None:
-        """:raises AssertionError: it does not work, or prints something else."""
+        """Run a block. :raises AssertionError: it fails, or its output differs."""
         self._played += 1
         if block.kind == "console":
             for command, expected in commands(block):
@@ -173,15 +173,15 @@ class Terminal:
 
     def type(self, command: str, expected: list[str]) -> None:
         """One line of a ``console`` block."""
-        said = self.run(
+        output = self.run(
             ["bash", "-o", "pipefail", "-c", self.moved(command)], any_exit=any(map(UNWELL.match, expected))
         )
-        line = missing(expected, said)
-        assert not line, f"$ {command}\ndoes not print\n{line}\nbut\n{said}"
+        line = missing(expected, output)
+        assert not line, f"$ {command}\ndoes not print\n{line}\nbut\n{output}"
 
     def run(self, command: list[str], *, any_exit: bool = False) -> str:
-        """What it printed. :raises AssertionError: it ended with an error, and nobody said what it prints then."""
-        done = subprocess.run(
+        """Return a command's output. :raises AssertionError: it failed, and the page shows no such output."""
+        result = subprocess.run(
             command,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
@@ -191,8 +191,8 @@ class Terminal:
             stdin=subprocess.DEVNULL,
             timeout=SECONDS,
         )
-        assert any_exit or done.returncode == 0, f"{shlex.join(command)}\nexit {done.returncode}\n{done.stdout}"
-        return done.stdout
+        assert any_exit or result.returncode == 0, f"{shlex.join(command)}\nexit {result.returncode}\n{result.stdout}"
+        return result.stdout
 
     def _paste(self, text: str) -> None:
         if SERVER.search(text):
@@ -213,9 +213,11 @@ class Terminal:
 
     def look_up(self, script: str, arguments: str) -> None:
         """:raises AssertionError: the benchmark has no such flag."""
-        told = self.run([sys.executable, script, "--help"])
+        output = self.run([sys.executable, script, "--help"])
         unknown = [
-            word for word in shlex.split(arguments) if word.startswith("-") and word not in re.findall(r"[\w-]+", told)
+            word
+            for word in shlex.split(arguments)
+            if word.startswith("-") and word not in re.findall(r"[\w-]+", output)
         ]
         assert not unknown, f"{script} has no {unknown}"
 
@@ -236,7 +238,7 @@ class Terminal:
             )
 
     def wait(self, count: int) -> None:
-        """Until each of `count` nodes lists all of them."""
+        """Wait until each of `count` nodes lists all of them."""
 
         def ready(port: int) -> bool:
             ended = [server.returncode for server in self._servers if server.poll() is not None]

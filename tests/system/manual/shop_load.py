@@ -102,7 +102,7 @@ class ShopLoad:
             client.consume("orders", group="billing", commit_on_close=True) as records,
         ):
             while not is_stopping():
-                self.billed += [int(each.value) for each in records.poll(timeout=PAUSE_S)]
+                self.billed += [int(record.value) for record in records.poll(timeout=PAUSE_S)]
 
     def ledger(self, is_stopping):
         with self.client("ledger", transactional_id="ledger") as client:
@@ -112,14 +112,14 @@ class ShopLoad:
                 if batch := records.poll(timeout=PAUSE_S):
                     with suppress(TransactionAborted, TransactionUnknown):
                         with client.transaction(records):
-                            for each in batch:
-                                client.publish_later("bills", each.key, each.value)
-                        self.copied += [int(each.value) for each in batch]
+                            for record in batch:
+                                client.publish_later("bills", record.key, record.value)
+                        self.copied += [int(stored_record.value) for stored_record in batch]
 
     def mailers(self, is_stopping):
         with self.client("mailers") as client, client.consume("mails", group="mailers", protocol="share") as jobs:
             while not is_stopping():
-                self.mailed += [int(each.value) for each in jobs.poll(timeout=PAUSE_S)]
+                self.mailed += [int(record.value) for record in jobs.poll(timeout=PAUSE_S)]
 
     def assert_progress(self, step):
         """Wait until each application has handled a record that was published after this call began."""
@@ -138,7 +138,7 @@ class ShopLoad:
         with self.client("ledger", isolation="read_committed") as client:
 
             def stored(topic):
-                return Counter(int(each.value) for each in client.consume(topic, until_end=True, timeout=START_S))
+                return Counter(int(record.value) for record in client.consume(topic, until_end=True, timeout=START_S))
 
             eventually("the consumer has each order", lambda: set(self.billed) == set(orders), START_S)
             eventually("each job has run", lambda: set(self.mailed) == set(mails), START_S)

@@ -32,9 +32,9 @@ class LearningTests(SynchronousTestCase):
         (program,) = blocks("python")
         with redirect_stdout(io.StringIO()) as printed:
             exec(program, {})
-        found = re.findall(r"(\w+) leads term (\d+); (\d) nodes have committed (\d)@\2", printed.getvalue())
-        self.assertEqual([(nodes, end) for _leader, _term, nodes, end in found], [("3", "1"), ("2", "2")])
-        self.assertLess(int(found[0][1]), int(found[1][1]))
+        matches = re.findall(r"(\w+) leads term (\d+); (\d) nodes have committed (\d)@\2", printed.getvalue())
+        self.assertEqual([(nodes, end) for _leader, _term, nodes, end in matches], [("3", "1"), ("2", "2")])
+        self.assertLess(int(matches[0][1]), int(matches[1][1]))
 
     def test_commands_appended_to_a_script_are_run(self):
         """If this failed, a learner's first own commands would be ignored, because no `----` follows them."""

@@ -1,5 +1,5 @@
-"""The manual builds, and what it says to type works:
-every block of every page is played (`tests/system/manual/manual.py` says how)."""
+"""The manual builds, and every block of every page works.
+`tests/system/manual/manual.py` describes how they are run."""
 
 from __future__ import annotations
 
@@ -61,16 +61,16 @@ class ReferenceTests(SynchronousTestCase):
     def test_builds_without_a_warning(self) -> None:
         """If this failed, a page would be missing from the manual, or a link would lead nowhere."""
         command = [sys.executable, "-m", "sphinx", "-W", "--keep-going", "-q", "-b", "html", str(DOCS), self.mktemp()]
-        done = subprocess.run(command, capture_output=True, text=True)
-        self.assertEqual((done.returncode, done.stderr), (0, ""))
+        result = subprocess.run(command, capture_output=True, text=True)
+        self.assertEqual((result.returncode, result.stderr), (0, ""))
 
 
 class BlocksTests(SynchronousTestCase):
-    """What is to be typed."""
+    """The extraction of commands from pages."""
 
     def play(self, paths: Iterable[Path], least: int) -> None:
         """Each page in one folder, with a broker of its own unless it starts some itself."""
-        terminal, ran, installed = Terminal(Path(self.mktemp())), 0, set[str]()
+        terminal, count, installed = Terminal(Path(self.mktemp())), 0, set[str]()
         self.addCleanup(terminal.close)
         for path in paths:
             for block in blocks(path.read_text()):
@@ -83,9 +83,9 @@ class BlocksTests(SynchronousTestCase):
                         installed.add(block.text)
                 except (AssertionError, ClusterFailed, subprocess.TimeoutExpired) as failed:
                     self.fail(f"{path.relative_to(ROOT)}: {failed}")
-                ran += 1
+                count += 1
             terminal.close()
-        self.assertGreaterEqual(ran, least)
+        self.assertGreaterEqual(count, least)
 
     def test_the_first_pages(self) -> None:
         """If this failed, a newcomer who types what README and the first page say would see it fail,
@@ -101,14 +101,14 @@ class BlocksTests(SynchronousTestCase):
         others = sorted({*DOCS.glob("*.md")} - {*FIRST, *PROGRAMS})
         self.play([path for path in others if path.name not in ELSEWHERE], 6)
 
-    def test_what_should_be_printed(self) -> None:
+    def test_expected_output(self) -> None:
         """If this failed, a page could show any output, and nobody would notice when it changes."""
-        said = "TOPIC   RECORDS\nalerts    1,203\nready after 0.31 s: 127.0.0.1:7001\n"
-        self.assertEqual(missing(["TOPIC RECORDS", "alerts 7", "ready after 9 s: ..."], said), "")
-        self.assertEqual(missing(["alerts 7", "TOPIC RECORDS"], said), "TOPIC RECORDS")
-        self.assertEqual(missing(["alert 7"], said), "alert 7")
+        output = "TOPIC   RECORDS\nalerts    1,203\nready after 0.31 s: 127.0.0.1:7001\n"
+        self.assertEqual(missing(["TOPIC RECORDS", "alerts 7", "ready after 9 s: ..."], output), "")
+        self.assertEqual(missing(["alerts 7", "TOPIC RECORDS"], output), "TOPIC RECORDS")
+        self.assertEqual(missing(["alert 7"], output), "alert 7")
 
-    def test_what_is_played(self) -> None:
+    def test_the_playable_blocks(self) -> None:
         """If this failed, a page could have commands that no test types."""
         page = (
             "a\n\n    nebula dev\n\n    a --> b\n\n```console\n$ ls\n```\n```text\n$ ls\n```\n```{image} x\n```\n"

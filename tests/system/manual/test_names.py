@@ -27,7 +27,7 @@ BLOCK = re.compile(r"^ *```(\w*)[^\n]*\n(.*?)^ *```$|\n\n((?: {4}[^\n]*\n)+)", r
 FLAG = re.compile(r"(?<![\w-])(--[a-z][a-z0-9-]*|-[a-zA-Z])(?![\w-])")
 COMMAND = re.compile(r"(?:^|[|&;] |\$ |/bin/)(?:[A-Z_]+=\S+ )*(nebula|twistd [^|;]*?nebula) ([^|;&#]*)")
 NODE_FLAGS = {f"--{name.rstrip('=')}" for name in Options().longOpt}
-NODE_SETTINGS = {"id", *(each.name for each in SETTABLE)}
+NODE_SETTINGS = {"id", *(setting.name for setting in SETTABLE)}
 FOREIGN = re.compile(
     r"--command-config|--expire|--renew|--renewer-principal"  # Kafka's tools
     r"|allow\.auto\.create\.topics|allow\.everyone\.if\.no\.acl\.found|default\.api\.timeout\.ms"
@@ -62,18 +62,22 @@ def subcommand(group: click.Group, name: str) -> click.Command | None:
 
 
 def flags_of(command: click.Command) -> set[str]:
-    own = {"-h", "--help", *(flag for each in command.params for flag in (*each.opts, *each.secondary_opts))}
+    own = {
+        "-h",
+        "--help",
+        *(flag for parameter in command.params for flag in (*parameter.opts, *parameter.secondary_opts)),
+    }
     return own | NODE_FLAGS if command.name in ("node", "systemd") else own  # these two pass flags on to a node
 
 
 @cache
 def all_flags(command: click.Command = root) -> set[str]:
     """Return the flags of a command and of all its subcommands."""
-    found = set(flags_of(command))
+    flags = set(flags_of(command))
     if isinstance(command, click.Group):
         for name in command.list_commands(click.Context(command)):
-            found |= all_flags(subcommand(command, name))
-    return found
+            flags |= all_flags(subcommand(command, name))
+    return flags
 
 
 def unknown_in_command(program: str, arguments: str) -> Iterator[str]:
@@ -84,11 +88,11 @@ def unknown_in_command(program: str, arguments: str) -> Iterator[str]:
     for word in f"{ALIASES.get(first, first)} {rest}".split():
         if not isinstance(command, click.Group) or not re.fullmatch(r"[a-z][a-z-]*", word):
             break
-        found = subcommand(command, word)
-        if found is None:
+        child = subcommand(command, word)
+        if child is None:
             yield f"{program} {arguments.strip()}"
             return
-        command = found
+        command = child
     known = flags_of(command) if command is root else all_flags(command)
     yield from (f"{command.name} {flag}" for flag in FLAG.findall(arguments) if flag not in known)
 
@@ -118,24 +122,27 @@ def unknown_names(page: str) -> set[str]:
         for line in (fenced + indented).replace("\\\n", " ").splitlines()
         if kind in ("", "sh", "bash") or line.startswith("$ ")
     ]
-    found = {name for span in spans for name in unknown_in_span(span)}
+    unknown = {name for span in spans for name in unknown_in_span(span)}
     for line in (*spans, *lines):
         for program, arguments in COMMAND.findall(line):
-            found.update(unknown_in_command(program, arguments))
+            unknown.update(unknown_in_command(program, arguments))
 
-    settings = NODE_SETTINGS | {each.name for each in fields(Settings)}
-    found |= set(re.findall(r"\bsetting(?:\]\(settings\.md\))?\s`([a-z_]+)[`=]", prose)) - settings
+    settings = NODE_SETTINGS | {field.name for field in fields(Settings)}
+    unknown |= set(re.findall(r"\bsetting(?:\]\(settings\.md\))?\s`([a-z_]+)[`=]", prose)) - settings
     for text in (text for kind, text, _ in blocks if kind == "toml" and re.search(r"^id = ", text, re.M)):
-        found |= set(re.findall(r"^(\w+) = ", text, re.M)) - NODE_SETTINGS
+        unknown |= set(re.findall(r"^(\w+) = ", text, re.M)) - NODE_SETTINGS
     variables = set(re.findall(r"\bNEBULA_[A-Z_]+\b", page)) - {f"NEBULA_{name.upper()}" for name in NODE_SETTINGS}
     alerts_and_errors = set(re.findall(r"\bNebula[A-Z]\w+|\b[A-Z]+(?:_[A-Z]+){2,}\b(?![`=])", prose))
-    found |= (variables | alerts_and_errors) - source_words()
+    unknown |= (variables | alerts_and_errors) - source_words()
     for metric in re.findall(r"`(nebula_\w+)[`{]", prose):
         name = re.sub(r"_(total|bucket|sum|count)$", "", metric)
-        if not any(each in (metric, name) or (metric.endswith("_") and each.startswith(metric)) for each in METRICS):
-            found.add(metric)
-    found |= set(re.findall(r"NEB-\d+", page)) - set(REGISTRY)
-    return {name for name in found if not FOREIGN.fullmatch(name)}
+        if not any(
+            known_metric in (metric, name) or (metric.endswith("_") and known_metric.startswith(metric))
+            for known_metric in METRICS
+        ):
+            unknown.add(metric)
+    unknown |= set(re.findall(r"NEB-\d+", page)) - set(REGISTRY)
+    return {name for name in unknown if not FOREIGN.fullmatch(name)}
 
 
 class NameTests(SynchronousTestCase):

@@ -34,8 +34,8 @@ def anchors(page: Path) -> set[str]:
 
 def dead_links(page: Path) -> Iterator[str]:
     """Yield the relative links and images of a page whose file or anchor does not exist."""
-    for found in LINK.finditer(without_code_blocks(page)):
-        link = found[1] or found[2]
+    for match in LINK.finditer(without_code_blocks(page)):
+        link = match[1] or match[2]
         if "://" in link:
             continue
         name, _, anchor = link.partition("#")

@@ -63,7 +63,7 @@ class RecoveryCase(RunbookCase):
 
 class DisasterTests(RecoveryCase):
     def new_cluster(self, old: ProcessCluster) -> ProcessCluster:
-        """Stop all nodes, and go on with three new ones."""
+        """Stop all nodes, and start three new ones."""
         for name in old.names:
             old.kill(name)
         new = self.enterContext(ProcessCluster(3, settings={"OFFSETS_PARTITIONS": "1"}))
@@ -123,27 +123,29 @@ class DisasterTests(RecoveryCase):
         """If this failed, a lost partition would stop all backups,
         or be mixed up with its recreated successor in them."""
         cluster = self.three_nodes()
-        place = str(self.terminal.folder / "kept")
+        location = str(self.terminal.folder / "kept")
         with self.client() as client:
             client.create_topic("scratch", 3, 1)
         self.publish("scratch", 3)
-        self.assertEqual(nebula("backup", "create", place, "-b", self.bootstrap).code, 0)
+        self.assertEqual(nebula("backup", "create", location, "-b", self.bootstrap).code, 0)
         self.publish("scratch", 3)
         lost = cluster.leader_of("scratch", 0)
         cluster.kill(lost)
         cluster.wipe(lost)
         cluster.restart(lost)
         with NebulaClient(self.bootstrap, timeout=5) as client:
-            making = BackupWriter(ClusterAccess(client), place_at(place))
+            making = BackupWriter(ClusterAccess(client), place_at(location))
             making.read_metadata()
         self.assertEqual(making.catalog.incomplete, [["scratch", "scratch-0 from offset 20 on (it has no leader)"]])
         self.assertEqual(making.catalog.topics["scratch"].partitions, [(0, 20), (0, 40), (0, 40)])
         self.observe(*steps("recovery.md", "The only replica is lost"))
         self.publish("scratch", 3)
         self.publish("scratch", 1)
-        ran = nebula("backup", "create", place, "-b", self.bootstrap)
+        result = nebula("backup", "create", location, "-b", self.bootstrap)
         self.assertEqual(
-            (ran.code, "except scratch-0 from offset 20 on (the cluster has lost" in ran.err), (1, True), ran.err
+            (result.code, "except scratch-0 from offset 20 on (the cluster has lost" in result.err),
+            (1, True),
+            result.err,
         )
 
 
@@ -169,7 +171,7 @@ class UpgradeTests(RecoveryCase):
 
     def test_roll_back_to_nodes_without_status(self) -> None:
         """If this failed, `doctor` would be wrong about nodes of 0.3.0, which do not report their fitness."""
-        self.upgrade_one_and_roll_back(next(each for each in RELEASES if each.level == FIFTH))
+        self.upgrade_one_and_roll_back(next(release for release in RELEASES if release.level == FIFTH))
 
     def test_upgrade_and_roll_back(self) -> None:
         """If this failed, the manual's steps would lose records,
@@ -188,20 +190,22 @@ class UpgradeTests(RecoveryCase):
         """If this failed, the backup that somebody made before an upgrade could not be restored or
         continued after it."""
         for release in (each for each in RELEASES if each.level >= THIRD):
-            place = str(self.terminal.folder / release.commit)
+            location = str(self.terminal.folder / release.commit)
             with Broker() as old, Broker() as new:
                 self.bootstrap = old.bootstrap
                 self.fill()
                 # A group that only resets have used is new in level 7, and needs a catalog of form 3.
                 offsets = old.client().group_offsets("billing")
-                ClusterAccess(old.client()).commit("billing", {tp: StoredOffset(at, "") for tp, at in offsets.items()})
+                ClusterAccess(old.client()).commit(
+                    "billing", {tp: StoredOffset(offset, "") for tp, offset in offsets.items()}
+                )
                 ClusterAccess(old.client()).begin_share(
                     "workers", dict.fromkeys(old.client().group_offsets("billing"), 3)
                 )
-                run(release, SCRIPT, "backup", "create", place, "-b", old.bootstrap)
-                self.assertEqual(nebula("backup", "restore", place, "-b", new.bootstrap).code, 0)
+                run(release, SCRIPT, "backup", "create", location, "-b", old.bootstrap)
+                self.assertEqual(nebula("backup", "restore", location, "-b", new.bootstrap).code, 0)
                 self.assertEqual(records(new.client(), "orders"), records(old.client(), "orders"))
                 for group in ("billing", "workers"):
                     self.assertEqual(new.client().group_lag(group), old.client().group_lag(group))
-                self.assertIn(", 0 of them new", nebula("backup", "create", place, "-b", old.bootstrap).err)
-                run(release, SCRIPT, "backup", "check", place)
+                self.assertIn(", 0 of them new", nebula("backup", "create", location, "-b", old.bootstrap).err)
+                run(release, SCRIPT, "backup", "check", location)

@@ -74,5 +74,5 @@ class RuleCheckTests(SynchronousTestCase):
 
     def test_each_check_exists(self):
         """If this failed, the table would name a check that was moved or deleted."""
-        for place in CHECKS.values():
-            resolve_name(f"nebula.{place}")
+        for import_path in CHECKS.values():
+            resolve_name(f"nebula.{import_path}")

@@ -55,25 +55,28 @@ class RunbookCase(SynchronousTestCase):
     def assert_records(self, rounds: int) -> None:
         """Check that `orders` has exactly what so many calls of `publish` wrote."""
         with self.client() as client:
-            found = Counter(
-                (each.partition, each.value) for each in client.consume("orders", until_end=True, timeout=START_S)
+            counts = Counter(
+                (record.partition, record.value) for record in client.consume("orders", until_end=True, timeout=START_S)
             )
-        self.assertEqual(found, {(p, str(n).encode()): rounds for p in range(PARTITIONS) for n in range(RECORDS)})
+        self.assertEqual(
+            counts, {(partition, str(n).encode()): rounds for partition in range(PARTITIONS) for n in range(RECORDS)}
+        )
 
     def replicas(self) -> list[list[int]]:
         with self.client() as client:
-            return [list(each.replicas) for each in client.describe_topic("orders", offsets=False).partitions]
+            return [list(partition.replicas) for partition in client.describe_topic("orders", offsets=False).partitions]
 
     def assert_doctor(self, *lines: str) -> None:
         """Wait until `nebula doctor` prints exactly these lines, in which `...` stands for anything."""
         pattern = ".*".join(map(re.escape, "".join(f"{line}\n" for line in lines).split("...")))
-        said = [""]
+        output = [""]
 
         def prints_them() -> bool:
-            said[0] = self.terminal.run(["nebula", "doctor"], any_exit=True)
+            output[0] = self.terminal.run(["nebula", "doctor"], any_exit=True)
             return (
                 re.fullmatch(
-                    pattern, re.sub(r"(?m)^(turn|kernel|fast path|the nodes are responding slowly)\b.*\n", "", said[0])
+                    pattern,
+                    re.sub(r"(?m)^(turn|kernel|fast path|the nodes are responding slowly)\b.*\n", "", output[0]),
                 )
                 is not None
             )
@@ -81,7 +84,7 @@ class RunbookCase(SynchronousTestCase):
         try:
             eventually("doctor's verdict", prints_them)
         except ClusterFailed:
-            self.fail(f"expected {lines}, but doctor printed:\n{said[0]}")
+            self.fail(f"expected {lines}, but doctor printed:\n{output[0]}")
 
 
 HEALTHY = "Everything works. The cluster can tolerate the failure of any one node."
@@ -129,7 +132,7 @@ class NodeTests(RunbookCase):
                 lambda: (
                     {
                         *Counter(
-                            each.leader for each in client.describe_topic("orders", offsets=False).partitions
+                            partition.leader for partition in client.describe_topic("orders", offsets=False).partitions
                         ).values()
                     }
                     == {2}
@@ -167,7 +170,7 @@ class NodeTests(RunbookCase):
         self.assert_records(2)
 
     def test_the_only_replica_is_lost(self) -> None:
-        """If this failed, one lost disk would leave a partition without a leader for good,
+        """If this failed, one lost disk would leave a partition without a leader permanently,
         or its groups would skip new records."""
         cluster = self.three_nodes()
         with self.client() as client:

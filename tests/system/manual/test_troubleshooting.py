@@ -36,7 +36,7 @@ RECORDS = 300
 
 
 def take_tmpfs_for_a_disk(_name: str) -> None:
-    """In a node's process: the small disk is a tmpfs, which `doctor` would report in every scene."""
+    """Treat the small tmpfs as a disk in a node's process, or `doctor` would report it in every scene."""
     from nebula.broker.disk import system
 
     system.IN_MEMORY = ()
@@ -48,7 +48,7 @@ class NodesWithSmallDisk(ProcessCluster):
 
 
 class Cluster:
-    """Three nodes with a topic, the third on a small disk, and what may happen to them."""
+    """Three nodes with a topic, the third on a small disk, and the faults to inject."""
 
     def __init__(self, folder: Path) -> None:
         need_root("small disks")
@@ -162,10 +162,10 @@ class Cluster:
         for name in self.nodes.names:
             self.nodes.stop(name)
         for name in self.nodes.names[:2]:
-            there, copy = self.nodes.data_dir(name), f"{self.nodes.data_dir(name)}.copy"
-            subprocess.run(["cp", "-a", there, copy], check=True, timeout=60)
+            original, copy = self.nodes.data_dir(name), f"{self.nodes.data_dir(name)}.copy"
+            subprocess.run(["cp", "-a", original, copy], check=True, timeout=60)
             self.nodes.wipe(name)
-            os.rename(copy, there)
+            os.rename(copy, original)
         self.well()
 
     def two_wiped(self) -> None:
@@ -186,7 +186,7 @@ class Cluster:
 
 
 class TroubleTests(SynchronousTestCase):
-    """What an operator reads at three in the morning."""
+    """The output that an operator sees during incidents."""
 
     def test_every_scene(self) -> None:
         """If this failed, a command would not show what the page says,
@@ -197,7 +197,7 @@ class TroubleTests(SynchronousTestCase):
         pages = "".join(page.read_text() for page in PAGES)
         scenes = SCENE.findall(pages)
         last = ("two wiped", "new cluster")
-        for scene, text in sorted(scenes, key=lambda found: last.index(found[0]) if found[0] in last else -1):
+        for scene, text in sorted(scenes, key=lambda match: last.index(match[0]) if match[0] in last else -1):
             method: Callable[[], None] = getattr(cluster, scene.replace(" ", "_"))
             method()
             for command, expected in commands(Block("console", text)):

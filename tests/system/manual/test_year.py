@@ -86,7 +86,7 @@ class CompanyCluster(NodesWithSmallDisk, MixedCluster):
         return pem(signed).decode()
 
     def arguments(self, name):
-        peers = ",".join(f"{each}:127.0.0.1:{self.port(each)}" for each in self.members if each != name)
+        peers = ",".join(f"{member}:127.0.0.1:{self.port(member)}" for member in self.members if member != name)
         listener = f"ssl:{self.port(name) + 2000}:interface=127.0.0.1:privateKey={self._key_file}"
         words = ["-n", "nebula", "--id", name, "--port", str(self.port(name)), "--data-dir", self.data_dir(name)]
         words += ["--listen-clients", f"{listener}:certKey={self._key_file}", *self.flags.get(name, ())]
@@ -172,7 +172,7 @@ class YearTests(RunbookCase):
 
     def backup_bytes(self):
         self.play(*steps("backup.md", "Create a backup"))
-        return sum(each.stat().st_size for each in (self.folder / "kept/topics").rglob("*.batches"))
+        return sum(path.stat().st_size for path in (self.folder / "kept/topics").rglob("*.batches"))
 
     def test_a_year(self):
         """If this failed, a routine procedure would not end under load, would hit another cluster, or would give
@@ -245,9 +245,9 @@ class YearTests(RunbookCase):
         forgotten = [self.load.producer("billing") for _ in range(8)]
 
         def refusals():
-            for each in forgotten:
-                each.produce("orders", "never stored")
-                each.poll(0.1)
+            for producer in forgotten:
+                producer.produce("orders", "never stored")
+                producer.poll(0.1)
             return self.live.log("n1").count("too many failed attempts")
 
         eventually("the old user is locked out", refusals, START_S)
@@ -284,10 +284,10 @@ class YearTests(RunbookCase):
 
     def drill_with_the_standby(self):
         """A promotion needs stopped clients, so the drill uses a topic without load. Then the standby follows all."""
-        for source, here in (("live", "standby"), ("standby", "admin")):
-            self.type(f"nebula mirror create {source} --topics refunds -b {here}")
-            self.wait_for(f"nebula mirror status {source} -b {here}", "ready for promotion")
-            self.type(f"nebula mirror promote {source} --fence -b {here}")
+        for source, target in (("live", "standby"), ("standby", "admin")):
+            self.type(f"nebula mirror create {source} --topics refunds -b {target}")
+            self.wait_for(f"nebula mirror status {source} -b {target}", "ready for promotion")
+            self.type(f"nebula mirror promote {source} --fence -b {target}")
             self.wait_for(f"nebula doctor -b {'admin' if source == 'live' else source}", "fenced.*: refunds")
         self.type("seq 51 60 | nebula produce refunds")
         self.type("nebula mirror create live -b standby")
@@ -345,13 +345,14 @@ class YearTests(RunbookCase):
         self.wait_for("nebula topic describe logs -o json", '"records": 0')
 
     def restore_a_deleted_topic(self):
-        """Its consumer still runs at first. Afterwards, the standby's copy belongs to the deleted topic."""
+        """Restore a deleted topic whose consumer still runs at first.
+        The standby's copy then belongs to the deleted topic."""
         seen = []
 
         def audit(is_stopping):
             with self.load.client("audit") as client, client.consume("refunds", group="audit") as records:
                 while not is_stopping():
-                    seen.extend(int(each.value) for each in records.poll(timeout=0.2))
+                    seen.extend(int(record.value) for record in records.poll(timeout=0.2))
 
         self.load.run("audit", audit)
         self.wait_for("nebula group lag audit -o json", '"lag": 0')

@@ -38,7 +38,7 @@ START_S = 60
 
 @dataclass
 class Image:
-    """What a Containerfile has made."""
+    """The result of building a Containerfile."""
 
     root: Path
     environ: dict[str, str] = field(
@@ -85,12 +85,12 @@ def build(containerfile: Path, to: Path) -> Image:
         elif word == "COPY":
             *sources, target = (part for part in text.split() if not part.startswith("--"))
             origin = re.match(r"--from=(\S+)", text)
-            place = image.root / image.folder.strip("/") / target.lstrip("/")
+            destination = image.root / image.folder.strip("/") / target.lstrip("/")
             for source in sources:
-                came = (names[origin[1]].root if origin else ROOT) / source.lstrip("/")
-                into = place / came.name if target.endswith("/") else place
+                source_path = (names[origin[1]].root if origin else ROOT) / source.lstrip("/")
+                into = destination / source_path.name if target.endswith("/") else destination
                 into.parent.mkdir(parents=True, exist_ok=True)
-                subprocess.run(["cp", "-a", "-T", str(came), str(into)], check=True)
+                subprocess.run(["cp", "-a", "-T", str(source_path), str(into)], check=True)
         elif word == "RUN":
             pip = {name: value for name, value in os.environ.items() if name.startswith("PIP_") and "LINKS" not in name}
             container = Container(replace(image, environ=image.environ | pip), ["sh", "-c", text])
@@ -128,7 +128,10 @@ class Container:
         root = shlex.quote(str(self.image.root))
         mounts = [f"mount --rbind {root} {root}", f"mount -t proc proc {root}/proc", f"mount --rbind /dev {root}/dev"]
         mounts += [] if self.writable else [f"mount -o remount,bind,ro {root}"]
-        mounts += [f"mount --bind {shlex.quote(str(here))} {root}{there}" for here, there in self.volumes.items()]
+        mounts += [
+            f"mount --bind {shlex.quote(str(host_path))} {root}{container_path}"
+            for host_path, container_path in self.volumes.items()
+        ]
         environ = self.image.environ | dict(self.environ)
         inner = ["env", "-i", *(f"{name}={value}" for name, value in environ.items())]
         inner += ["sh", "-c", f'cd {self.image.folder} && exec "$@"', "sh", *(command or self.command)]
@@ -145,7 +148,7 @@ class Machines:
     """Containers with an address and a name each."""
 
     def __init__(self, folder: Path, names: Mapping[str, Sequence[str]]) -> None:
-        """`names`: what each container is called by the others."""
+        """`names` are the containers' host names."""
         self.folder, self.addresses = folder, {name: f"{SUBNET}.{10 + i}" for i, name in enumerate(names)}
         self._tag = f"{os.getpid() % 100000}"
         self._running: dict[str, subprocess.Popen[bytes]] = {}
@@ -196,12 +199,12 @@ class Machines:
 
 def composed(image: Image, folder: Path) -> None:
     """Run `compose.yaml`, log in, publish, restart a node, and read."""
-    told = yaml.safe_load((EXAMPLES / "compose.yaml").read_text())["services"]
-    machines = Machines(folder, {name: [name] for name in told if name != "secret"})
+    services = yaml.safe_load((EXAMPLES / "compose.yaml").read_text())["services"]
+    machines = Machines(folder, {name: [name] for name in services if name != "secret"})
     owner = int(image.user.partition(":")[0])
 
     def container(name: str) -> Container:
-        service = told[name]
+        service = services[name]
         volumes = {machines.volume(v.split(":")[0], owner): v.split(":")[1] for v in service["volumes"]}
         volumes[machines.hosts] = "/etc/hosts"
         network = machines.network(name) if name in machines.addresses else ""
@@ -212,7 +215,7 @@ def composed(image: Image, folder: Path) -> None:
         nodes = {name: container(name) for name in machines.addresses}
         for name, node in nodes.items():
             machines.start(name, node)
-        checks = {name: told[name]["healthcheck"]["test"][1:] for name in nodes}
+        checks = {name: services[name]["healthcheck"]["test"][1:] for name in nodes}
         for name, node in nodes.items():
             eventually(f"{name} healthy", partial(node.can, checks[name]), START_S)
         first = next(iter(nodes.values()))
@@ -226,7 +229,7 @@ def composed(image: Image, folder: Path) -> None:
 
 
 def commands(before: str) -> list[list[str]]:
-    """What the manual types in a container."""
+    """Return the commands that the manual runs in a container."""
     page = (ROOT / "docs" / "containers.md").read_text()
     return [shlex.split(line) for line in re.findall(rf"^{re.escape(before)} (.*)", page, re.M)]
 
@@ -236,7 +239,7 @@ def expanded(rows: Sequence[Mapping[str, Any]], fields: Mapping[str, str]) -> di
     environ: dict[str, str] = {}
     for row in rows:
         value = row["value"] if "value" in row else fields[row["valueFrom"]["fieldRef"]["fieldPath"]]
-        environ[row["name"]] = re.sub(r"\$\((\w+)\)", lambda found: environ[found[1]], value)
+        environ[row["name"]] = re.sub(r"\$\((\w+)\)", lambda match: environ[match[1]], value)
     return environ
 
 
@@ -245,10 +248,10 @@ def orchestrated(image: Image, folder: Path) -> None:
     parts = {part["kind"]: part for part in yaml.safe_load_all((EXAMPLES / "kubernetes.yaml").read_text())}
     spec = parts["StatefulSet"]["spec"]
     pod, service = spec["template"]["spec"], parts["Service"]["metadata"]["name"]
-    told, user = pod["containers"][0], pod["securityContext"]["runAsUser"]
+    container, user = pod["containers"][0], pod["securityContext"]["runAsUser"]
     names = [f"{parts['StatefulSet']['metadata']['name']}-{number}" for number in range(spec["replicas"])]
     machines = Machines(folder, {name: [f"{name}.{service}", f"{name}.{service}.default.svc"] for name in names})
-    mounts = {mount["name"]: mount["mountPath"] for mount in told["volumeMounts"]}
+    mounts = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
     secret = machines.volume("secret", 0, 0o755)
     (secret / "secret").write_text(os.urandom(32).hex())
     os.chown(secret / "secret", 0, pod["securityContext"]["fsGroup"])
@@ -266,7 +269,7 @@ def orchestrated(image: Image, folder: Path) -> None:
     try:
         nodes = {}
         for name in names:
-            environ = expanded(told["env"], {"metadata.name": name, "metadata.namespace": "default"})
+            environ = expanded(container["env"], {"metadata.name": name, "metadata.namespace": "default"})
             data = machines.volume(name, 0, 0o2775)
             os.chown(data, 0, pod["securityContext"]["fsGroup"])
             volumes = {data: mounts["data"], secret: mounts["secret"], machines.hosts: "/etc/hosts"}
@@ -274,8 +277,8 @@ def orchestrated(image: Image, folder: Path) -> None:
             nodes[name] = Container(as_user, image.command, environ, volumes, machines.network(name), writable=False)
             machines.start(name, nodes[name])
         for name in names:
-            eventually(f"{name} ready", partial(answers, name, told["readinessProbe"]), START_S)
-            assert answers(name, told["livenessProbe"]), name
+            eventually(f"{name} ready", partial(answers, name, container["readinessProbe"]), START_S)
+            assert answers(name, container["livenessProbe"]), name
         for command in commands("kubectl exec nebula-0 --"):
             subprocess.run(nodes[names[0]].line(command), check=True)
     finally:
@@ -293,12 +296,12 @@ def main() -> None:
         print("Nebula and what it needs take", size.split()[0], "MB of the image")
         for run in (composed, orchestrated):
             print(run.__name__, flush=True)
-            place = Path(folder, run.__name__)
-            place.mkdir()
+            directory = Path(folder, run.__name__)
+            directory.mkdir()
             try:
-                run(image, place)
+                run(image, directory)
             except BaseException:
-                for log in place.glob("*.log"):
+                for log in directory.glob("*.log"):
                     print(log.name, log.read_text()[-2000:], sep="\n")
                 raise
     print("both examples work")

@@ -26,10 +26,10 @@ PIP = [sys.executable, "-m", "pip", "--disable-pip-version-check"]
 def source(to: Path) -> Path:
     """Pack the source as pip's build backend does."""
     program = "import sys; sys.path.insert(0, 'nebula/native'); import builder; print(builder.build_sdist(sys.argv[1]))"
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", program, str(to)], cwd=ROOT, check=True, capture_output=True, text=True
     )
-    return to / done.stdout.splitlines()[-1]
+    return to / result.stdout.splitlines()[-1]
 
 
 def wheel(packed: Path, to: Path, options: Iterable[str] = ()) -> Path:
@@ -48,12 +48,12 @@ def wheel(packed: Path, to: Path, options: Iterable[str] = ()) -> Path:
         str(to),
     ]
     subprocess.run(command, check=True)
-    (made,) = {*to.glob("*.whl")} - before
-    return made
+    (wheel_path,) = {*to.glob("*.whl")} - before
+    return wheel_path
 
 
 def notes() -> str:
-    """This version's part of the changelog, or what it would be."""
+    """Return this version's part of the changelog, or a draft of it."""
     parts = re.split(r"^(?=## )", (ROOT / "CHANGELOG.md").read_text(), flags=re.M)
     written = [
         part for part in parts if part.startswith(f"## {__version__}\n") or part.startswith(f"## {__version__} ")
@@ -65,7 +65,7 @@ def notes() -> str:
 
 
 def forgotten() -> str:
-    """What the maker of a release has to do first, if this version's notes are written and there are newer ones."""
+    """Return the step to take first if this version's notes are written and newer notes exist."""
     waiting = len([*(ROOT / "changes").glob("+*.md")])
     written = re.search(rf"^## {re.escape(__version__)}( |$)", (ROOT / "CHANGELOG.md").read_text(), re.M)
     if not (waiting and written):
@@ -76,23 +76,23 @@ def forgotten() -> str:
     )
 
 
-def try_out(made: Path) -> None:
+def try_out(wheel_path: Path) -> None:
     """Install a wheel as a user does, and run the demo. :raises CalledProcessError: something does not work."""
     with tempfile.TemporaryDirectory(prefix="nebula release ") as folder:
         venv.create(folder, with_pip=True)
         programs = Path(folder, "bin")
-        subprocess.run([programs / "pip", "install", "-q", made], check=True, cwd=folder)
-        said = subprocess.run(
+        subprocess.run([programs / "pip", "install", "-q", wheel_path], check=True, cwd=folder)
+        output = subprocess.run(
             [programs / "nebula", "--version"], check=True, cwd=folder, capture_output=True, text=True
         )
-        print(said.stdout, end="")
-        if f"version {__version__}\nbatches are handled in C" not in said.stdout:
+        print(output.stdout, end="")
+        if f"version {__version__}\nbatches are handled in C" not in output.stdout:
             raise SystemExit("the installed package is another version, or has no C extension")
         subprocess.run([programs / "nebula", "demo", "--any-port", "--records", "5000"], check=True, cwd=folder)
 
 
 def main() -> None:
-    """Everything, step by step."""
+    """Run all steps of a release."""
     to = ROOT / "dist"
     to.mkdir(exist_ok=True)
     for old in to.glob("nebula-*"):
@@ -105,11 +105,11 @@ def main() -> None:
         wheels = [wheel(packed, to, [f"--config-settings=target={target}"]) for target in TARGETS]
         del os.environ["PYTHONPATH"]
     machine = native_tag().removeprefix("linux")
-    try_out(next(made for made in wheels if machine in made.name))
+    try_out(next(wheel_path for wheel_path in wheels if machine in wheel_path.name))
     for file in sorted(to.glob("nebula-*")):
         print(f"{file.stat().st_size:>10,} {file.relative_to(ROOT)}")
-    if todo := forgotten():
-        print(todo)
+    if missing := forgotten():
+        print(missing)
 
 
 if __name__ == "__main__":

@@ -31,9 +31,9 @@ class ContainerTests(SynchronousTestCase):
     def settings(self, environ: Mapping[str, str]) -> NodeSettings:
         """A node's settings; each variable must be one."""
         settings = load_settings({}, environ)
-        given = {name for name in environ if name.startswith("NEBULA_")}
+        names = {name for name in environ if name.startswith("NEBULA_")}
         known = {f"NEBULA_{'ID' if name == 'node' else name.upper()}" for name in settings.given}
-        self.assertEqual(given, known)
+        self.assertEqual(names, known)
         return settings
 
     def test_the_image(self) -> None:
@@ -72,7 +72,8 @@ class ContainerTests(SynchronousTestCase):
             settings = self.settings(environ)
             self.assertEqual({*settings.peers, name}, {*names})
             self.assertEqual(
-                {host for host, _ in settings.peers.values()} - {f"{each}.{spec['serviceName']}" for each in names},
+                {host for host, _ in settings.peers.values()}
+                - {f"{node_name}.{spec['serviceName']}" for node_name in names},
                 set(),
             )
             self.assertEqual(settings.advertise, (f"{name}.{service['metadata']['name']}.default.svc:7001",))

@@ -98,8 +98,8 @@ class ControlPlane(ExitStack):
         return subprocess.run(["sh", "-ec", line], cwd=EXAMPLES, env=self._environ, capture_output=True, text=True)
 
     def wait_for(self, line: str) -> None:
-        done = self.shell(f"for _ in $(seq {PATIENCE_S}); do {line} && exit; sleep 1; done; exit 1")
-        assert done.returncode == 0, (done.stderr[-1000:], self.shell("true"))
+        result = self.shell(f"for _ in $(seq {PATIENCE_S}); do {line} && exit; sleep 1; done; exit 1")
+        assert result.returncode == 0, (result.stderr[-1000:], self.shell("true"))
 
     def items(self, kind: str) -> list[dict]:
         return json.loads(self.shell(f"kubectl get {kind} -o json").stdout)["items"]
@@ -116,21 +116,23 @@ class KubernetesTests(SynchronousTestCase):
         self.assertEqual(len(typed), 3)
         levels = " ".join(f"pod-security.kubernetes.io/{mode}=restricted" for mode in ("enforce", "warn"))
         for line in (f"kubectl label namespace default {levels}", *typed):
-            done = plane.shell(f"{line} --warnings-as-errors")
-            self.assertEqual((done.returncode, done.stderr), (0, ""), line)
+            result = plane.shell(f"{line} --warnings-as-errors")
+            self.assertEqual((result.returncode, result.stderr), (0, ""), line)
         plane.wait_for('[ "$(kubectl get pods -o name | wc -l)" = 4 ]')
-        claims = {each["metadata"]["name"] for each in plane.items("pvc")}
+        claims = {claim["metadata"]["name"] for claim in plane.items("pvc")}
         self.assertEqual(claims, {"nebula-backup", *(f"data-nebula-{number}" for number in range(3))})
         for pod in plane.items("pods"):
             (container,), volumes = pod["spec"]["containers"], pod["spec"]["volumes"]
             self.assertIn("memory", container["resources"]["limits"])
-            self.assertEqual([each for each in volumes if "projected" in each], [])
+            self.assertEqual([volume for volume in volumes if "projected" in volume], [])
             mounted = {
-                each["persistentVolumeClaim"]["claimName"] for each in volumes if "persistentVolumeClaim" in each
+                volume["persistentVolumeClaim"]["claimName"] for volume in volumes if "persistentVolumeClaim" in volume
             }
             self.assertLessEqual(mounted, claims)
             if pod["metadata"]["labels"]["app"] == "nebula":
-                self.assertEqual([each["minDomains"] for each in pod["spec"]["topologySpreadConstraints"]], [3])
+                self.assertEqual(
+                    [constraint["minDomains"] for constraint in pod["spec"]["topologySpreadConstraints"]], [3]
+                )
         eventually("the budget has the nodes alone", lambda: plane.items("pdb")[0]["status"]["expectedPods"] == 3)
 
     def test_the_backup_job_s_command(self) -> None:
@@ -147,5 +149,5 @@ class KubernetesTests(SynchronousTestCase):
         environ = [f"PATH={Path(sys.executable).parent}:/usr/bin:/bin", f"PYTHONPATH={ROOT}"]
         in_pod = ["env", "-i", *environ, f"HOME={folder}", f"NEBULA_BROKERS={broker.bootstrap}"]
         run([*in_pod, *shell, line])
-        listed, _said = run([*in_pod, "nebula", "backup", "list", str(folder / "nebula"), "-o", "json"])
+        listed, _stderr = run([*in_pod, "nebula", "backup", "list", str(folder / "nebula"), "-o", "json"])
         self.assertEqual(len(json.loads(listed)), 1)

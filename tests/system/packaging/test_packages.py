@@ -28,22 +28,22 @@ class PackageTests(SynchronousTestCase):
         """If this failed, an installed Nebula would lack a page of the console, its plugin for twistd,
         or the C extension."""
         with tempfile.TemporaryDirectory(prefix="with blanks ") as folder:
-            place = Path(folder)
-            packed = source(place)
+            directory = Path(folder)
+            packed = source(directory)
             with tarfile.open(packed) as archive:
                 folders = {name.split("/")[1] for name in archive.getnames() if name.count("/") > 1}
             self.assertEqual(folders, {"nebula", "nebula.egg-info", "twisted"})
-            with zipfile.ZipFile(wheel(packed, place)) as made:
-                there = set(made.namelist())
-                made.extractall(place / "installed")
+            with zipfile.ZipFile(wheel(packed, directory)) as made:
+                names = set(made.namelist())
+                made.extractall(directory / "installed")
             tracked, _ = run(["git", "-C", str(ROOT), "ls-files", "nebula", "twisted"])
-            self.assertEqual({name for name in tracked.decode().split() if not name.endswith(".md")} - there, set())
+            self.assertEqual({name for name in tracked.decode().split() if not name.endswith(".md")} - names, set())
             program = "from nebula import native; print(native.__file__, native.LANGUAGE)"
-            environ = os.environ | {"PYTHONPATH": str(place / "installed"), "NEBULA_NATIVE": "c"}
-            done = subprocess.run(
+            environ = os.environ | {"PYTHONPATH": str(directory / "installed"), "NEBULA_NATIVE": "c"}
+            result = subprocess.run(
                 [sys.executable, "-c", program], cwd=folder, env=environ, capture_output=True, text=True
             )
-            self.assertEqual(done.stdout, f"{place}/installed/nebula/native/__init__.py C\n", done.stderr)
+            self.assertEqual(result.stdout, f"{directory}/installed/nebula/native/__init__.py C\n", result.stderr)
 
     def test_declarations(self) -> None:
         """If this failed, the C would have a compiler warning,

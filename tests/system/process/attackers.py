@@ -1,5 +1,4 @@
-"""Ten strangers without keys, each at an address of its own on loopback,
-each with one kind of attack that is made again and again."""
+"""Ten unauthenticated clients, each with its own loopback address and one kind of attack, which it repeats."""
 
 from __future__ import annotations
 
@@ -49,7 +48,7 @@ def bomb() -> bytes:
 
 
 class Attackers:
-    """They begin with `start`. `stop` ends them, and returns how often each kind of attack was made."""
+    """The attacking clients. `start` begins, and `stop` ends them and returns the count of each kind of attack."""
 
     def __init__(self, ports: Ports, topic: str) -> None:
         """The ports of a node on 127.0.0.1, and a topic that has records."""
@@ -130,7 +129,7 @@ class Attackers:
         self._connect(address, self._raft).sendall(LENGTH.pack(len(data)) + data)
 
     def gossip(self, address: str, count: int) -> None:
-        """Pings of strangers, and datagrams that mean nothing."""
+        """Send pings from unknown members, and meaningless datagrams."""
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as datagrams:
             datagrams.bind((address, 0))
             for nonce in range(20):

@@ -33,7 +33,7 @@ class Publish(NamedTuple):
 
 
 class Ledger:
-    """What all connections were promised, and what was wrong."""
+    """The acknowledgements that all connections got, and the violations."""
 
     def __init__(self, topic: str) -> None:
         self.topic = topic
@@ -44,10 +44,10 @@ class Ledger:
         """Error codes of rows without a promise."""
         self.wrong = Counter[str]()
 
-    def note(self, asked: Publish, answer: Mapping[str, Any]) -> None:
+    def note(self, request: Publish, answer: Mapping[str, Any]) -> None:
         """One answer that came to where it was asked for."""
         rows = {row["index"]: row for topic in answer["responses"] for row in topic["partition_responses"]}
-        if rows.keys() != asked.values.keys():
+        if rows.keys() != request.values.keys():
             self.wrong["other partitions than those of the request"] += 1
             return
         for index, row in rows.items():
@@ -56,7 +56,7 @@ class Ledger:
             elif (index, row["base_offset"]) in self.acked:
                 self.wrong["an offset that another publish has"] += 1
             else:
-                self.acked[index, row["base_offset"]] = asked.values[index]
+                self.acked[index, row["base_offset"]] = request.values[index]
 
 
 class Connection:
@@ -81,10 +81,10 @@ class Connection:
     def over(self) -> bool:
         return not (self.left or self._row)
 
-    def send(self, most: int | None = None) -> None:
+    def send(self, maximum: int | None = None) -> None:
         """Send as many as may be in flight. :raises OSError: the connection has ended."""
         out = b""
-        while self.left and len(self._row) < (self._depth if most is None else most):
+        while self.left and len(self._row) < (self._depth if maximum is None else maximum):
             self.left -= 1
             out += self._request()
         if out:

@@ -51,9 +51,9 @@ def alarms(cluster: WatchedCluster, name: str) -> list[str]:
 def terms(cluster: WatchedCluster) -> int:
     """The sum of the terms of n1's replicas, which every election raises."""
     lines = get(cluster, "n1", "/metrics")[1].splitlines()
-    found = [float(line.split()[-1]) for line in lines if line.startswith("nebula_raft_term{")]
-    assert len(found) > PARTITIONS, "the metrics lack the replicas' terms"
-    return int(sum(found))
+    terms = [float(line.split()[-1]) for line in lines if line.startswith("nebula_raft_term{")]
+    assert len(terms) > PARTITIONS, "the metrics lack the replicas' terms"
+    return int(sum(terms))
 
 
 def cpu_ticks() -> tuple[int, int]:
@@ -85,9 +85,9 @@ def run(seconds: float, busy: int) -> tuple[list[str], dict[str, int]]:
         time.sleep(SETTLE_S)
         eventually("the cluster is healthy", lambda: not any(alarms(cluster, name) for name in cluster.names))
         found, checks, names = list[str](), 0, cycle(cluster.names)
-        began, terms_before, ticks_before = time.monotonic(), terms(cluster), cpu_ticks()
+        started_at, terms_before, ticks_before = time.monotonic(), terms(cluster), cpu_ticks()
         with busy_processes(busy):
-            while (elapsed := time.monotonic() - began) < seconds:
+            while (elapsed := time.monotonic() - started_at) < seconds:
                 client.publish_many(TOPIC, [(str(number), bytes(1000)) for number in range(100)])
                 found += [f"{elapsed:.0f} s: {alarm}" for alarm in alarms(cluster, next(names))]
                 checks += 1
@@ -104,12 +104,12 @@ def main() -> int:
         "--busy", type=int, default=2 * (os.cpu_count() or 1), help="busy processes; default: two for each core"
     )
     options = parser.parse_args()
-    found, counts = run(options.seconds, options.busy)
-    for alarm in found:
+    alarms, counts = run(options.seconds, options.busy)
+    for alarm in alarms:
         print(alarm)
-    for what, count in {"alarms": len(found), **counts}.items():
-        print(f"{count:>7,} {what}")
-    return int(bool(found or counts["elections"]))
+    for label, count in {"alarms": len(alarms), **counts}.items():
+        print(f"{count:>7,} {label}")
+    return int(bool(alarms or counts["elections"]))
 
 
 if __name__ == "__main__":

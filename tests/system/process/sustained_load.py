@@ -75,8 +75,8 @@ class Load:
 
     def run(self, seconds: float, rate: int) -> None:
         """Produce at `rate`, or as fast as the machine can. Return when all is acknowledged and consumed."""
-        began = time.monotonic()
-        while (elapsed := time.monotonic() - began) < seconds:
+        started_at = time.monotonic()
+        while (elapsed := time.monotonic() - started_at) < seconds:
             due = min(int(elapsed * rate / len(ROUND)), self.rounds + 100)
             while self.rounds < due and len(self._producer) < rate:
                 key, value = b"%d" % (self.rounds % KEYS), self.rounds.to_bytes(8, "big") + PADDING
@@ -163,8 +163,8 @@ def main() -> int:
     parser.add_argument("--rate", type=int, default=20_000, help="records per second, at most")
     options = parser.parse_args()
     work = run(options.seconds, options.rate)
-    for what, count in work.items():
-        print(f"{count:>15,} {what}")
+    for label, count in work.items():
+        print(f"{count:>15,} {label}")
     return int(min(work.values()) <= 0)
 
 

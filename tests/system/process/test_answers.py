@@ -70,19 +70,19 @@ class AnswerTests(ThreeNodes):
         for _ in range(5):
             leaving = self.connect(30, 8, 12)
             work_off(leaving, until=time.monotonic() + 0.02)
-            for each in leaving:
-                each.socket.close()
+            for connection in leaving:
+                connection.socket.close()
             self.assertEqual(work_off(self.connect(30, 2, 4)), 0)
 
     def fail_over(self) -> None:
         """A leader is paused until another leads, and then one is killed, each with publishes in flight."""
-        for how in (signal.SIGSTOP, signal.SIGKILL):
+        for signal_number in (signal.SIGSTOP, signal.SIGKILL):
             self.tick()
             victim = self.cluster.leader_of(TOPIC, 0)
             witness = next(name for name in self.cluster.names if name != victim)
             clients = self.connect(24, 5, 20)
             work_off(clients, until=time.monotonic() + 0.02)
-            self.cluster.processes[victim].send_signal(how)
+            self.cluster.processes[victim].send_signal(signal_number)
             eventually("another leader", lambda: self.leaders(witness, TOPIC).get(0, (victim, 0))[0] != victim)
             self.cluster.processes[victim].send_signal(signal.SIGCONT)
             work_off(clients)
@@ -93,6 +93,6 @@ class AnswerTests(ThreeNodes):
     def compare(self) -> None:
         """Every promised record is where its answer said."""
         for index in range(PARTITIONS):
-            promised = {offset: value for (place, offset), value in self.ledger.acked.items() if place == index}
+            promised = {offset: value for (partition, offset), value in self.ledger.acked.items() if partition == index}
             stored = dict(self.read(TOPIC, index, max(promised) + 1))
             self.assertEqual({offset: stored[offset] for offset in promised}, promised, f"{TOPIC}-{index}")

@@ -31,11 +31,11 @@ class AttackTests(SynchronousTestCase):
             return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
     def healthy(self, port: int) -> bool:
-        with urlopen(f"http://127.0.0.1:{port}/healthz", timeout=20) as answer:
-            return bool(answer.status == 200)
+        with urlopen(f"http://127.0.0.1:{port}/healthz", timeout=20) as response:
+            return bool(response.status == 200)
 
     def test_ten_at_once(self) -> None:
-        """Broken: whoever reaches a node's ports can end it, fill its memory,
+        """If this fails, whoever reaches a node's ports can end it, fill its memory,
         or keep its clients and its supervisor out."""
         cluster = ProcessCluster(1, settings={"GROUP_INITIAL_DELAY": "0"})
         cluster.wrapper = ["sh", "-c", 'ulimit -n 1024 && exec "$@"', "sh"]
@@ -65,8 +65,8 @@ class AttackTests(SynchronousTestCase):
                     self.assertEqual(newcomer.produce("orders", 1, [(b"k", b"v")])["error_code"], 0)
                 acknowledged += 1
                 peak = max(peak, self.memory(cluster))
-            made = attackers.stop()
-            self.assertEqual(len(made), 10, made)
-            self.assertLess(peak - before, GROWTH, made)
+            reports = attackers.stop()
+            self.assertEqual(len(reports), 10, reports)
+            self.assertLess(peak - before, GROWTH, reports)
             self.assertGreaterEqual(client.produce("orders", 1, [(b"k", b"v")])["base_offset"], acknowledged)
             self.assertIsNone(cluster.processes["n1"].poll())

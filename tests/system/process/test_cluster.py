@@ -136,18 +136,18 @@ class RefusalTests(SynchronousTestCase):
         """If this failed, an operator would meet a traceback, or two processes on one directory."""
         with ProcessCluster(1) as cluster:
             command = cluster.command("n1")
-            at = command.index("--data-dir") + 1
-            other = [*command[:at], os.path.join(cluster.directory, "other"), *command[at + 1 :]]
-            stranger = [*command, "--id", "n9"]
+            index = command.index("--data-dir") + 1
+            other = [*command[:index], os.path.join(cluster.directory, "other"), *command[index + 1 :]]
+            wrong_id = [*command, "--id", "n9"]
             bad_port = [*command, "--port", "99999"]
             cases = {"NEB-1202": other, "lock": command, "NEB-1206": bad_port}
             for expected, argv in cases.items():
-                done = subprocess.run(argv, cwd=cluster.directory, capture_output=True, text=True, timeout=START_S)
-                self.assertNotEqual(done.returncode, 0, expected)
-                self.assertNotIn("Traceback", done.stderr + done.stdout)
+                result = subprocess.run(argv, cwd=cluster.directory, capture_output=True, text=True, timeout=START_S)
+                self.assertNotEqual(result.returncode, 0, expected)
+                self.assertNotIn("Traceback", result.stderr + result.stdout)
                 if expected.startswith("NEB"):
-                    self.assertIn(expected, done.stderr + done.stdout)
+                    self.assertIn(expected, result.stderr + result.stdout)
             cluster.kill("n1", signal.SIGTERM)
-            done = subprocess.run(stranger, cwd=cluster.directory, capture_output=True, text=True, timeout=START_S)
-            self.assertIn("NEB-1203", done.stderr)
-            self.assertNotEqual(done.returncode, 0)
+            result = subprocess.run(wrong_id, cwd=cluster.directory, capture_output=True, text=True, timeout=START_S)
+            self.assertIn("NEB-1203", result.stderr)
+            self.assertNotEqual(result.returncode, 0)

@@ -1,5 +1,4 @@
-"""A leader that its clients reach and the other nodes do not:
-what it says, and what the next leader says (scenarios 60, 63, 65)."""
+"""The responses of a leader that only its clients can reach, and those of the next leader (scenarios 60, 63, 65)."""
 
 from __future__ import annotations
 
@@ -31,8 +30,7 @@ class End(NamedTuple):
 
 
 class Client(threading.Thread):
-    """Does the same again and again at one node, until it is told to stop.
-    It connects again when the connection breaks."""
+    """A client that repeats one request at one node until it is stopped. It reconnects when the connection breaks."""
 
     def __init__(self, address: tuple[str, int], work: Callable[[WireClient], None]) -> None:
         super().__init__(daemon=True)
@@ -56,8 +54,7 @@ class Client(threading.Thread):
 
 
 class CutOffTests(SynchronousTestCase):
-    """Three nodes in namespaces of their own; at each of them somebody publishes, reads,
-    and asks for the end of the log."""
+    """Three nodes in separate namespaces. At each, clients publish, read, and request the end of the log."""
 
     def setUp(self) -> None:
         self.cluster = NetnsCluster(3)
@@ -84,11 +81,11 @@ class CutOffTests(SynchronousTestCase):
 
     def ask(self, client: WireClient) -> None:
         part = {"partition_index": 0, "current_leader_epoch": -1, "timestamp": -1}
-        asked = time.monotonic()
+        requested_at = time.monotonic()
         body = {"replica_id": -1, "isolation_level": 0, "topics": [{"name": TOPIC, "partitions": [part]}]}
         row = client.call(Api.ListOffsets, 4, body)["topics"][0]["partitions"][0]
         if not row["error_code"]:
-            self.ends.append(End(asked, time.monotonic(), row["offset"]))
+            self.ends.append(End(requested_at, time.monotonic(), row["offset"]))
 
     def reader(self, name: str) -> Callable[[WireClient], None]:
         def fetch(client: WireClient) -> None:
@@ -100,9 +97,9 @@ class CutOffTests(SynchronousTestCase):
         return fetch
 
     def test_two_leaders_that_do_not_see_each_other(self) -> None:
-        """If this failed, a leader that was replaced would tell of an end that is too low, and consumers would jump
-        back; a consumer would be sent to the beginning by the next leader; or a record that was refused for good would
-        turn up all the same."""
+        """If this failed, a leader that was replaced would report an end that is too low, and consumers would jump
+        back; a consumer would be sent to the beginning by the next leader; or a record that was refused permanently
+        would turn up all the same."""
         cluster = self.cluster
         cluster.leader_of(TOPIC, 0)
         clients = [
@@ -133,9 +130,9 @@ class CutOffTests(SynchronousTestCase):
     def leader(self, witness: str) -> str | None:
         """The leader, as a node names it."""
         with WireClient(self.cluster.client_address(witness)) as client:
-            answer = client.metadata([TOPIC], create=False)
-        hosts = {row["node_id"]: row["host"] for row in answer["brokers"]}
-        leader = next(row["leader_id"] for row in answer["topics"][0]["partitions"] if row["partition_index"] == 0)
+            response = client.metadata([TOPIC], create=False)
+        hosts = {row["node_id"]: row["host"] for row in response["brokers"]}
+        leader = next(row["leader_id"] for row in response["topics"][0]["partitions"] if row["partition_index"] == 0)
         return next((name for name in self.cluster.names if self.cluster.address(name) == hosts.get(leader)), None)
 
     def judge(self) -> None:

@@ -21,7 +21,8 @@ RECORDS_PER_TRANSACTION = 50
 
 
 class Worker(Thread):
-    """A program as Kafka's documents describe it. After any error it begins anew, as the same producer."""
+    """A transactional program as Kafka documents it. After any error it starts again,
+    with the same transactional ID."""
 
     def __init__(self, bootstrap: str, number: int) -> None:
         super().__init__(daemon=True)
@@ -56,7 +57,7 @@ class Worker(Thread):
                 consumer.close()
 
     def _work(self, consumer: Consumer, producer: Producer) -> None:
-        """One transaction. Some are aborted, and the same records come again."""
+        """Run one transaction. Some are aborted, and their records are read again."""
         records = [record for record in consumer.consume(RECORDS_PER_TRANSACTION, 0.3) if record.error() is None]
         if not records:
             return
@@ -65,8 +66,8 @@ class Worker(Thread):
         for record in records:
             producer.produce("out", record.value(), partition=self._rng.randrange(3))
             ends[record.partition()] = record.offset() + 1
-        places = [TopicPartition("in", partition, end) for partition, end in ends.items()]
-        producer.send_offsets_to_transaction(places, consumer.consumer_group_metadata(), 60)
+        partitions = [TopicPartition("in", partition, end) for partition, end in ends.items()]
+        producer.send_offsets_to_transaction(partitions, consumer.consumer_group_metadata(), 60)
         if self._rng.random() < 0.1:
             producer.abort_transaction(60)
             raise KafkaException("given up on purpose")
@@ -89,7 +90,7 @@ class ExactlyOnceTests(ThreeNodes):
             worker.start()
             self.addCleanup(worker.join, START_S)
             self.addCleanup(worker.over.set)
-        found = Counter[bytes]()
+        counts = Counter[bytes]()
         reader = Consumer(
             {
                 "bootstrap.servers": self.cluster.bootstrap,
@@ -103,12 +104,12 @@ class ExactlyOnceTests(ThreeNodes):
         reader.assign([TopicPartition("out", index, 0) for index in range(3)])
 
         def read(wanted: int) -> Any:
-            found.update(record.value() for record in reader.consume(500, 0.5) if record.error() is None)
-            return len(found) >= wanted
+            counts.update(record.value() for record in reader.consume(500, 0.5) if record.error() is None)
+            return len(counts) >= wanted
 
         for turn in range(KILLS):
-            wanted = RECORDS * turn // KILLS + 1
-            eventually(f"{wanted} results", lambda wanted=wanted: read(wanted), START_S)
+            target = RECORDS * turn // KILLS + 1
+            eventually(f"{target} results", lambda wanted=target: read(wanted), START_S)
             victim = self.cluster.names[turn % 3]
             self.cluster.kill(victim, signal.SIGKILL)
             self.cluster.restart(victim)
@@ -118,4 +119,4 @@ class ExactlyOnceTests(ThreeNodes):
             worker.over.set()
             worker.join(START_S)
         read(RECORDS + 1)
-        self.assertEqual(found, Counter(expected))
+        self.assertEqual(counts, Counter(expected))

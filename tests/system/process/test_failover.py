@@ -61,7 +61,7 @@ class FailoverTests(ThreeNodes):
             self.assertEqual(before, {offset: after[offset] for offset in before})
 
     def test_a_leader_that_slept_through_its_end(self) -> None:
-        """If this failed, a leader that was paused would go on acknowledging, or keep records that nobody else has."""
+        """If this failed, a leader that was paused would keep acknowledging, or keep records that nobody else has."""
         cluster = self.cluster
         self.create("asleep", 1)
         load = self.load("asleep")
@@ -73,9 +73,9 @@ class FailoverTests(ThreeNodes):
 
         def succeeded() -> bool:
             with WireClient(cluster.client_address(awake)) as client:
-                answer = client.metadata(["asleep"])
-            ports = {broker["node_id"]: broker["port"] for broker in answer["brokers"]}
-            leader = answer["topics"][0]["partitions"][0]["leader_id"]
+                response = client.metadata(["asleep"])
+            ports = {broker["node_id"]: broker["port"] for broker in response["brokers"]}
+            leader = response["topics"][0]["partitions"][0]["leader_id"]
             return leader > 0 and ports[leader] != cluster.client_address(old)[1]
 
         eventually("a successor", succeeded)
@@ -109,7 +109,7 @@ class FailoverTests(ThreeNodes):
 
     def check_queued(self, clients: list[WireClient]) -> None:
         """The sleeper refused all of it."""
-        first, offsets, second = (client.answer(*asked) for client, asked in zip(clients, ASKED, strict=True))
+        first, offsets, second = (client.answer(*args) for client, args in zip(clients, ASKED, strict=True))
         for answer in (first, second):
             self.assertEqual(answer["responses"][0]["partition_responses"][0]["error_code"], NOT_LEADER)
         row = offsets["topics"][0]["partitions"][0]

@@ -1,4 +1,4 @@
-"""A follower one gigabyte behind catches up over a limited link while publishing goes on."""
+"""A follower one gigabyte behind catches up over a limited link while publishing continues."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ GROWTH = 96 << 20
 
 
 class Publisher(threading.Thread):
-    """Publishes to partition 0 of a topic until it is told to stop; small batches, a few hundred a second at most."""
+    """Publishes small batches to partition 0 of a topic, at most a few hundred a second, until it is stopped."""
 
     def __init__(self, address: tuple[str, int], topic: str) -> None:
         super().__init__(daemon=True)
@@ -70,7 +70,7 @@ class FarBehindTests(SynchronousTestCase):
         return sum(os.path.getsize(os.path.join(folder, file)) for file in os.listdir(folder) if file.endswith(".log"))
 
     def test_a_gigabyte_over_a_narrow_link(self) -> None:
-        """Broken: a node that was away for long is fed from memory, deposes its leader, or never gets there."""
+        """If this fails, a node that was away for long is fed from memory, deposes its leader, or never gets there."""
         cluster = self.cluster
         leader = cluster.leader_of("far", 0)
         victim = next(name for name in cluster.names if name != leader)
@@ -108,7 +108,7 @@ class FarBehindTests(SynchronousTestCase):
         self.votes_again(leader, victim)
 
     def votes_again(self, leader: str, victim: str) -> None:
-        """Without the third node nothing is committed unless the follower has really everything."""
+        """Stop the third node, so that nothing is committed unless the follower has all records."""
         third = next(name for name in self.cluster.names if name not in (leader, victim))
         self.cluster.kill(third)
         with WireClient(self.cluster.client_address(leader), 30.0) as client:

@@ -1,4 +1,4 @@
-"""Nodes that are frozen (SIGSTOP): their connections stand, nothing answers. The others go on without them."""
+"""Frozen nodes (SIGSTOP) keep their connections open but do not respond. The other nodes continue without them."""
 
 from __future__ import annotations
 
@@ -29,15 +29,15 @@ class HungTests(ThreeNodes):
         self.create(topic, 3)
 
         def settled() -> dict[int, tuple[str, int]] | None:
-            found = self.leaders("n1", topic)
-            return found if {name for name, _epoch in found.values()} == set(self.cluster.names) else None
+            current = self.leaders("n1", topic)
+            return current if {name for name, _epoch in current.values()} == set(self.cluster.names) else None
 
         found: dict[int, tuple[str, int]] = eventually("a leader on every node", settled)
         return found
 
     def test_a_frozen_follower_costs_nobody_else_anything(self) -> None:
-        """Broken: a follower that hangs deposes leaders, or holds up acknowledgements of partitions
-        it does not lead."""
+        """If this fails, a follower that hangs deposes leaders,
+        or holds up acknowledgements of partitions it does not lead."""
         before = self.spread("frozen")
         victim = before[2][0]
         load = self.load("frozen", 3)
@@ -59,17 +59,17 @@ class HungTests(ThreeNodes):
             self.replicas_agree("frozen", index, len(load.sent[index]))
 
     def in_step(self, name: str, topic: str) -> set[int]:
-        """How many replicas its partitions have in step, as a node tells it."""
+        """Return the number of in-sync replicas that a node reports for the topic's partitions."""
         with WireClient(self.cluster.client_address(name)) as client:
             rows = client.metadata([topic], create=False)["topics"][0]["partitions"]
         return {len(row["isr_nodes"]) for row in rows}
 
     def test_a_frozen_leader_is_replaced_once(self) -> None:
-        """Broken: a leader that hangs leaves its partition silent, or unseats leaders of other partitions."""
+        """If this fails, a leader that hangs leaves its partition silent, or unseats leaders of other partitions."""
         before = self.spread("stuck")
         victim = self.cluster.controller()  # the hardest: it leads group 0 as well
-        mine = [index for index, (name, _epoch) in before.items() if name == victim]
-        others = [index for index in before if index not in mine]
+        led = [index for index, (name, _epoch) in before.items() if name == victim]
+        others = [index for index in before if index not in led]
         witness = before[others[0]][0]
         load = self.load("stuck", 3)
         load.send(50)
@@ -80,7 +80,7 @@ class HungTests(ThreeNodes):
 
         def replaced() -> bool:
             now = self.leaders(witness, "stuck")
-            return all(index in now and now[index][0] != victim for index in mine)
+            return all(index in now and now[index][0] != victim for index in led)
 
         eventually("a new leader", replaced)
         load.send(100)
@@ -96,7 +96,7 @@ class HungTests(ThreeNodes):
             self.replicas_agree("stuck", index, len(load.sent[index]))
 
     def test_the_librarys_own_client_goes_on(self) -> None:
-        """Broken: Nebula's client waits for a node that hangs until a request times out,
+        """If this fails, Nebula's client waits for a node that hangs until a request times out,
         which here is longer than the test."""
         self.spread("clients")
         client = NebulaClient.at(self.cluster.bootstrap, request_timeout=600, delivery_timeout=600, timeout=60)
@@ -113,7 +113,7 @@ class HungTests(ThreeNodes):
         reader.commit()
         self.assertEqual([row.lag for row in client.group_lag("readers")], [0, 0, 0])
         self.assertEqual(
-            [each.id for each in client.describe_group("readers").members], [each.id for each in where.members]
+            [member.id for member in client.describe_group("readers").members], [member.id for member in where.members]
         )
 
     def coordinator(self, group: str) -> str:

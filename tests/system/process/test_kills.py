@@ -31,7 +31,7 @@ class KillTests(ThreeNodes):
         return int(row["offset"]) if row["error_code"] == 0 else -1
 
     def test_leaders_in_a_row(self) -> None:
-        """Broken: after some death the cluster stays silent, or reports an end before what it acknowledged."""
+        """If this fails, after some death the cluster stays silent, or reports an end before what it acknowledged."""
         cluster = self.cluster
         self.create("again", PARTITIONS)
         load = self.load("again", PARTITIONS)

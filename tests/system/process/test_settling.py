@@ -22,31 +22,37 @@ class SettlingTests(SynchronousTestCase):
         self.cluster.start()
 
     def test_the_first_answer_after_a_kill_names_the_new_leader(self) -> None:
-        """Broken: clients are told the dead leader, and librdkafka asks again only a second later."""
+        """If this fails, clients are told the dead leader, and librdkafka asks again only a second later."""
         victim = self.cluster.leader_of("stars", 0)
         others = [name for name in self.cluster.names if name != victim]
         with WireClient(self.cluster.client_address(others[0])) as client:
             self.cluster.kill(victim)
-            (row,) = [p for p in client.metadata(["stars"])["topics"][0]["partitions"] if p["partition_index"] == 0]
+            (row,) = [
+                partition
+                for partition in client.metadata(["stars"])["topics"][0]["partitions"]
+                if partition["partition_index"] == 0
+            ]
         self.assertEqual(row["error_code"], 0)
         self.assertIn(self.cluster.node_of(row["leader_id"]), others)
 
     def test_the_first_answer_about_a_new_topic_names_its_leaders(self) -> None:
-        """Broken: the first publish to a topic nobody created waits for the client's back-off (two seconds)."""
+        """If this fails, the first publish to a topic nobody created waits for the client's back-off (two seconds)."""
         with WireClient(self.cluster.client_address("n1")) as client:
             topic = client.metadata(["fresh"])["topics"][0]
         self.assertEqual(topic["error_code"], 0)
-        self.assertEqual([p["error_code"] for p in topic["partitions"]], [0, 0, 0])
+        self.assertEqual([partition["error_code"] for partition in topic["partitions"]], [0, 0, 0])
 
-    def test_a_node_that_was_away_hears_who_leads(self) -> None:
-        """Broken: a node that comes back does not know leaders elected meanwhile until they change again."""
+    def test_a_returning_node_learns_the_leaders(self) -> None:
+        """If this fails, a node that comes back does not know leaders elected meanwhile until they change again."""
         self.cluster.leader_of("stars", 0)
         self.cluster.kill("n3")
         self.cluster.restart("n3")
 
         def led() -> bool:
             with WireClient(self.cluster.client_address("n3")) as client:
-                return all(p["error_code"] == 0 for p in client.metadata(["stars"])["topics"][0]["partitions"])
+                return all(
+                    partition["error_code"] == 0 for partition in client.metadata(["stars"])["topics"][0]["partitions"]
+                )
 
         eventually("all leaders known to n3", led)
 
@@ -61,27 +67,27 @@ class SettlingTests(SynchronousTestCase):
         for count in range(4, 19):
             body = {"topics": [topic | {"count": count}], "timeout_ms": 5000, "validate_only": False}
             self.assertEqual(nodes[count % 3].call(Api.CreatePartitions, 2, body)["results"][0]["error_code"], 0)
-            told = [len(client.metadata(["stars"])["topics"][0]["partitions"]) for client in nodes]
-            self.assertEqual(told, [count] * 3)
+            counts = [len(client.metadata(["stars"])["topics"][0]["partitions"]) for client in nodes]
+            self.assertEqual(counts, [count] * 3)
         self.check_comings_and_goings(nodes)
 
     def check_comings_and_goings(self, nodes: list[WireClient]) -> None:
-        """What each node says after the creation of a topic was answered, and after its deletion was."""
+        """Check each node's metadata after a topic's creation is acknowledged, and after its deletion is."""
         for number in range(6):
             name = f"comet{number}"
             topic = {"name": name, "num_partitions": 1, "replication_factor": 3, "assignments": [], "configs": []}
-            asked: list[tuple[int, dict[str, Any], str, int]] = [
+            requests: list[tuple[int, dict[str, Any], str, int]] = [
                 (19, {"topics": [topic], "validate_only": False}, "topics", 0),
                 (20, {"topic_names": [name]}, "responses", 3),
             ]
-            for api_key, body, rows, code in asked:
-                answer = nodes[number % 3].call(api_key, 4, body | {"timeout_ms": 5000})
-                self.assertEqual([row["error_code"] for row in answer[rows]], [0])
-                told = [client.metadata([name], create=False)["topics"][0]["error_code"] for client in nodes]
-                self.assertEqual(told, [code] * 3, name)
+            for api_key, body, rows, code in requests:
+                response = nodes[number % 3].call(api_key, 4, body | {"timeout_ms": 5000})
+                self.assertEqual([row["error_code"] for row in response[rows]], [0])
+                codes = [client.metadata([name], create=False)["topics"][0]["error_code"] for client in nodes]
+                self.assertEqual(codes, [code] * 3, name)
 
     def test_a_node_that_has_not_caught_up_denies_no_topic(self) -> None:
-        """Broken: clients take a topic for deleted, and fail what they were to publish,
+        """If this fails, clients treat a topic as deleted, and fail what they were to publish,
         when one node is back before the others."""
         self.cluster.leader_of("stars", 0)
         for name in self.cluster.names:
@@ -98,15 +104,14 @@ class SettlingTests(SynchronousTestCase):
 
         def known() -> bool:
             with WireClient(self.cluster.client_address("n3")) as client:
-                named, listed = client.metadata(["stars", "nobody"], create=False), client.metadata(None)
-            codes = [row["error_code"] for row in named["topics"]]
+                by_name, listed = client.metadata(["stars", "nobody"], create=False), client.metadata(None)
+            codes = [row["error_code"] for row in by_name["topics"]]
             return codes == [0, 3] and "stars" in [row["name"] for row in listed["topics"]]
 
         eventually("n3 has caught up", known)
 
     def check_answers(self, name: str) -> None:
-        """What a node says that was started alone: what of its log is committed it cannot know,
-        if it has one at all."""
+        """Check the responses of a node that was started alone, and so cannot know how much of its log is committed."""
         with WireClient(self.cluster.client_address(name)) as client:
             self.assertRaises(ConnectionResetError, client.metadata, None)
         with WireClient(self.cluster.client_address(name)) as client:
@@ -115,6 +120,6 @@ class SettlingTests(SynchronousTestCase):
             self.assertEqual([row["error_code"] for row in rows], [5, 5], name)
             listed = client.metadata(None)
             self.assertEqual((listed["topics"], listed["brokers"]), ([], []), name)
-            asked = {"topics": [{"name": "nobody"}], "response_partition_limit": 10, "cursor": None}
-            self.assertEqual(client.call(Api.DescribeTopicPartitions, 0, asked)["topics"][0]["error_code"], 5, name)
+            body = {"topics": [{"name": "nobody"}], "response_partition_limit": 10, "cursor": None}
+            self.assertEqual(client.call(Api.DescribeTopicPartitions, 0, body)["topics"][0]["error_code"], 5, name)
             self.assertEqual(client.produce("nobody", 0, [(None, b"v")])["error_code"], 6, name)

@@ -30,7 +30,7 @@ WORLDS_PER_PROCESS = 50
 
 
 class Played(NamedTuple):
-    """What came of one world."""
+    """The outcome of one simulated world."""
 
     kind: str
     seed: int
@@ -89,15 +89,15 @@ def main() -> int:
     parser.add_argument("--seeds", type=int, default=100, help="how many seeds of each kind")
     parser.add_argument("--jobs", type=int, default=2, help="how many processes")
     parser.add_argument("--kinds", default=",".join(WORLDS), help="kinds of worlds, with commas; default: %(default)s")
-    given = parser.parse_args()
-    kinds, reached, late = given.kinds.split(","), Counter[str](), Counter[str]()
+    options = parser.parse_args()
+    kinds, reached, late = options.kinds.split(","), Counter[str](), Counter[str]()
     if unknown := [kind for kind in kinds if kind not in WORLDS]:
         parser.error(f"unknown kind: {', '.join(unknown)}; --help lists them")
-    began, played, failed, simulated, events = time.monotonic(), Counter[str](), Counter[str](), 0.0, 0
+    started_at, played, failed, simulated, events = time.monotonic(), Counter[str](), Counter[str](), 0.0, 0
     signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell's background jobs ignore it
-    pool = Pool(given.jobs, signal.signal, (signal.SIGINT, signal.SIG_IGN), WORLDS_PER_PROCESS)
+    pool = Pool(options.jobs, signal.signal, (signal.SIGINT, signal.SIG_IGN), WORLDS_PER_PROCESS)
     with pool, suppress(KeyboardInterrupt):
-        for each in pool.imap_unordered(play, tasks(kinds, given.first, given.seeds)):
+        for each in pool.imap_unordered(play, tasks(kinds, options.first, options.seeds)):
             played[each.kind] += 1
             simulated += each.seconds
             events += each.events
@@ -107,7 +107,7 @@ def main() -> int:
                 failed[each.kind] += 1
                 print(f"FAILED: {each.kind}, seed {each.seed}: {each.wrong}", flush=True)
             if played.total() % 100 == 0:
-                spent = time.monotonic() - began
+                spent = time.monotonic() - started_at
                 print(f"{played.total():,} worlds, {simulated / 3600:.2f} simulated hours, {spent:.0f} s", flush=True)
     misses_a_mark = not report_marks(reached) and set(kinds) == set(WORLDS)
     misses_a_call = set(kinds) >= set(LATE_CALLS) and not report_late_calls(late)

@@ -15,7 +15,7 @@ CLIENT_SEEDS = 60
 
 
 class ClientTests(SynchronousTestCase):
-    """What clients are told is true, and stays so."""
+    """The responses to clients are correct, and remain so."""
 
     def test_producers_hold(self) -> None:
         """If this failed, a producer that tries again has a record stored twice,
@@ -36,8 +36,8 @@ class ClientTests(SynchronousTestCase):
         committed, or skips some."""
         answered = read = 0
         for seed in range(CLIENT_SEEDS):
-            for more in ({}, {"turmoil": True}, {"cleaning": True}, {"rot": True}):
-                world = ObservedWorld(seed, seconds=5.0, **more)
+            for extra in ({}, {"turmoil": True}, {"cleaning": True}, {"rot": True}):
+                world = ObservedWorld(seed, seconds=5.0, **extra)
                 world.run()
                 answered, read = answered + world.answered, read + world.read
         self.assertGreater(answered, CLIENT_SEEDS * 100, "hardly a question was answered")

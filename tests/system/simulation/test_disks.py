@@ -1,4 +1,4 @@
-"""Simulated clusters of one partition whose disks rot, fill up and fail."""
+"""Simulated clusters of one partition whose disks corrupt data, fill up and fail."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ FAILING_SEEDS = 20
 class DiskTests(SynchronousTestCase):
     """No disk takes a record with it."""
 
-    def test_rot_holds(self) -> None:
+    def test_bit_rot_loses_nothing(self) -> None:
         """If this failed, one node's bit rot loses a record, keeps a replica from being repaired, or passes unseen."""
         for seed in ROT_SEEDS:
             World(seed, seconds=6.0, rot=True).run()

@@ -30,12 +30,12 @@ class FailoverTests(SynchronousTestCase):
         with Scene() as scene:
             topic = scene.create("t")
             scene.keep_writing()
-            leader, began = scene.leader_of(topic), scene.clock.now
-            heirs = [scene.replica(name, topic) for name in scene.members if name != leader.name]
+            leader, started_at = scene.leader_of(topic), scene.clock.now
+            successors = [scene.replica(name, topic) for name in scene.members if name != leader.name]
             leader.away_s = 3.0, 3.0
             fail(leader)
-            scene.wait("another node leads", lambda: any(each.serving for each in heirs))
-            pause = scene.clock.now - began
+            scene.wait("another node leads", lambda: any(replica.serving for replica in successors))
+            pause = scene.clock.now - started_at
         self.assertEqual(scene.writer.failed, {})
         return pause
 
@@ -61,7 +61,7 @@ class ToleranceTests(SynchronousTestCase):
         for replicas, tolerated in (1, 0), (2, 0), (3, 1), (5, 2):
             with Scene(size=max(3, replicas)) as scene:
                 members = list(scene.members.values())[:replicas]
-                topic = scene.create("t", on=[each.name for each in members])
+                topic = scene.create("t", on=[peer.name for peer in members])
                 take_down(*members[:tolerated])
                 scene.publish(topic)
                 take_down(members[tolerated])
@@ -78,9 +78,9 @@ class ToleranceTests(SynchronousTestCase):
         for replicas, lost in (2, 1), (3, 1), (5, 2):
             with Scene(size=max(3, replicas)) as scene:
                 members = list(scene.members.values())[:replicas]
-                topic = scene.create("t", on=[each.name for each in members])
+                topic = scene.create("t", on=[peer.name for peer in members])
                 scene.publish(topic, 10)
-                for member in sorted(members, key=lambda each: each.name != scene.leads(topic))[:lost]:
+                for member in sorted(members, key=lambda peer: peer.name != scene.leads(topic))[:lost]:
                     member.wipe()
             self.assertEqual(scene.acks, 10, replicas)
 
@@ -119,7 +119,7 @@ class ToleranceTests(SynchronousTestCase):
             report = scene.ask(leader, "cluster")
             self.assertEqual([node["may_stop"] for node in report["nodes"]], [False] * 3)
             self.assertIn("A node failure may stop t, whose writes need all replicas", report["verdict"]["text"])
-            follower = next(each for each in scene.members.values() if each is not leader)
+            follower = next(member for member in scene.members.values() if member is not leader)
             take_down(follower)
             scene.run_for(4.0)
             verdict = scene.ask(leader, "cluster")["verdict"]
@@ -156,7 +156,7 @@ class DurabilityTests(SynchronousTestCase):
             with capturedLogs() as events:
                 member.start()
                 scene.wait("the node stops", lambda: member.node is None, 5.0)
-            self.assertIn("NEB-1304 the controller's replica", " ".join(str(each["log_format"]) for each in events))
+            self.assertIn("NEB-1304 the controller's replica", " ".join(str(event["log_format"]) for event in events))
             member.machine.new_disk()
             member.start()
 

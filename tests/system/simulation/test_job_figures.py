@@ -21,5 +21,5 @@ class FigureTests(SynchronousTestCase):
         self.assertTrue(*outage(2500, 1))
 
     def test_jobs_that_kill_their_workers(self):
-        """If this failed, a job would become a dead letter for the crash of another, or crash workers for ever."""
+        """If this failed, a job would become a dead letter for the crash of another, or crash workers indefinitely."""
         self.assertTrue(*crashes(5000, 1))

@@ -58,7 +58,7 @@ class SceneCase(SynchronousTestCase):
         self.cluster.wait(f"{attempts} attempts", lambda: len(self.seen) >= attempts, seconds)
 
     async def read(self, topic):
-        return [each async for each in await self.admin.consume(topic, until_end=True)]
+        return [record async for record in await self.admin.consume(topic, until_end=True)]
 
 
 class RetryTests(SceneCase):
@@ -138,7 +138,7 @@ class RetryTests(SceneCase):
             self.do(self.admin.delete_topic(RETRIES))
 
     def test_another_worker_continues(self):
-        """If this failed, a retry would wait for ever once its worker has gone, or begin with its first attempt."""
+        """If this failed, a retry would wait indefinitely once its worker has gone, or begin with its first attempt."""
         self.patch(job_retries, "DISCOVERY_S", 3.0)
         self.cluster.send(MAILS, ["healthy"])
         first = Program(self.cluster, self.fail_always, pause=11)
@@ -244,7 +244,7 @@ class RetryTests(SceneCase):
             raise Retry(4, count=len(self.seen) > 1)
 
         self.deploy_often(handle, tries=2, max_pause=60)
-        self.assertEqual([round(each - self.times[0], 1) for each in self.times], [0, 4, 8])
+        self.assertEqual([round(time_s - self.times[0], 1) for time_s in self.times], [0, 4, 8])
 
 
 @in_tier("full")

@@ -106,8 +106,8 @@ class ProgressTests(SynchronousTestCase):
             cluster.send(MAILS, kinds, 0.5)
             sent = dict.fromkeys(cluster.jobs, cluster.clock.now) | sent
             cluster.run_for(0.2)
-        began = {run.job: run.began for run in reversed(cluster.runs)}
-        return max(began.get(job, cluster.clock.now) - at for job, at in sent.items())
+        start_times = {run.job: run.began for run in reversed(cluster.runs)}
+        return max(start_times.get(job, cluster.clock.now) - sent_at for job, sent_at in sent.items())
 
     def check_failing_jobs(self, kind):
         kind(self.cluster, 32, (MAILS,))
@@ -139,8 +139,8 @@ class ProgressTests(SynchronousTestCase):
         """If this failed, a job that must run alone would never start while its leader has Nebula 0.5.0."""
         respond = ShareApi.fetch_response
 
-        def respond_as_before(api, body, *more):
-            return respond(api, body, *more) | ({} if body["max_records"] else {"probed": False, "last_try": False})
+        def respond_as_before(api, body, *extra):
+            return respond(api, body, *extra) | ({} if body["max_records"] else {"probed": False, "last_try": False})
 
         self.patch(ShareApi, "fetch_response", respond_as_before)
         self.check_crashed_job()
@@ -165,15 +165,19 @@ class SceneTests(SynchronousTestCase):
         return self.cluster.do(self.cluster.admin.report(f"groups/{MAILS}"))["queue"]["limits"]
 
     def problems(self):
-        return [each["text"] for each in self.cluster.members["n1"].node.health_checks.all() if each["about"] == MAILS]
+        return [
+            problem["text"]
+            for problem in self.cluster.members["n1"].node.health_checks.all()
+            if problem["about"] == MAILS
+        ]
 
     def stop_node(self):
         """Restart the node in order, and return the seconds that its stop has taken."""
-        member, began = self.cluster.members["n1"], self.cluster.clock.now
+        member, started_at = self.cluster.members["n1"], self.cluster.clock.now
         process = member.machine.process
         member.restart()
         self.cluster.wait("the node has ended", lambda: not process.alive)
-        return self.cluster.clock.now - began
+        return self.cluster.clock.now - started_at
 
     def test_idle_workers_delay_no_stop(self):
         """If this failed, a single node would refuse connections until its workers' fetches time out."""
@@ -409,4 +413,4 @@ class SceneTests(SynchronousTestCase):
         self.cluster.send(MAILS, ["healthy"])
         RunWorker(self.cluster, 1, (MAILS,))
         self.wait_for_runs(1)
-        self.assertEqual(sum("could not be checked or set up" in str(each) for each in warnings), 1)
+        self.assertEqual(sum("could not be checked or set up" in str(warning) for warning in warnings), 1)

@@ -14,6 +14,6 @@ class NewSeedTests(SynchronousTestCase):
         """If this failed, an order of faults that no fixed seed produces would break an invariant."""
         seed = new_seed()
         print(f"seed {seed}")
-        found = {f"python -m tests.support.simulator {seed} '{kind}'": alarm(kind, seed) for kind in WORLDS}
-        failures = [f"{command}\n    {failure}" for command, failure in found.items() if failure]
+        alarms = {f"python -m tests.support.simulator {seed} '{kind}'": alarm(kind, seed) for kind in WORLDS}
+        failures = [f"{command}\n    {failure}" for command, failure in alarms.items() if failure]
         self.assertFalse(len(failures), "\n".join(failures))

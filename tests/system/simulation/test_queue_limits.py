@@ -105,7 +105,7 @@ class PauseTests(QueueTestCase):
         cluster = self.begin(kind, 1, 1, partitions=3)
         cluster.send(MAILS, ["healthy"] * count, seconds)
         cluster.run_for(0.5)
-        began = cluster.clock.now
+        started_at = cluster.clock.now
         cluster.do(cluster.admin.pause_group(MAILS))
         cluster.run_for(4.0)
         for member in cluster.members.values():
@@ -113,7 +113,7 @@ class PauseTests(QueueTestCase):
         cluster.run_for(1.0)
         cluster.wait("the nodes are back", lambda: not unsettled(cluster), every=100)
         cluster.run_for(5.0)
-        self.assertLess(cluster.runs[-1].began - began, 1.0)
+        self.assertLess(cluster.runs[-1].began - started_at, 1.0)
         self.assertLess(len(cluster.runs), count)
         cluster.do(cluster.admin.resume_group(MAILS))
         cluster.drain((MAILS,))

@@ -28,15 +28,15 @@ def soak(*marks: str) -> subprocess.CompletedProcess[str]:
 
 
 class SoakTests(SynchronousTestCase):
-    def test_it_passes_if_every_mark_is_reached(self) -> None:
+    def test_the_soak_passes_if_every_mark_is_reached(self) -> None:
         """If this failed, the marks that a worker process reaches would not be counted."""
-        ran = soak(TRUNCATION)
-        self.assertEqual(ran.returncode, 0, ran)
-        self.assertIn(f"reached: {TRUNCATION}", ran.stdout)
+        result = soak(TRUNCATION)
+        self.assertEqual(result.returncode, 0, result)
+        self.assertIn(f"reached: {TRUNCATION}", result.stdout)
 
-    def test_it_fails_if_a_mark_is_never_reached(self) -> None:
+    def test_the_soak_fails_if_a_mark_is_never_reached(self) -> None:
         """If this failed, simulations could stop reaching a rare branch, and nobody would notice."""
-        ran = soak(TRUNCATION, COMPACTION)
-        self.assertEqual(ran.returncode, 1, ran)
-        self.assertIn(f"NOT REACHED: {COMPACTION} (nebula/storage/recovery.py:", ran.stdout)
-        self.assertIn("; 0 failed", ran.stdout)
+        result = soak(TRUNCATION, COMPACTION)
+        self.assertEqual(result.returncode, 1, result)
+        self.assertIn(f"NOT REACHED: {COMPACTION} (nebula/storage/recovery.py:", result.stdout)
+        self.assertIn("; 0 failed", result.stdout)

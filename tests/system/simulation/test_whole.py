@@ -26,7 +26,7 @@ LEAP_S = 0.2
 
 
 class WholeTests(SynchronousTestCase):
-    """Everything that a node is made of, from its descriptors to Kafka's protocol."""
+    """All components of a node, from its file descriptors to Kafka's protocol."""
 
     def test_seeds_hold(self) -> None:
         """If this failed, some order of operations and faults loses a record, ends a node,
@@ -47,8 +47,8 @@ class WholeTests(SynchronousTestCase):
         self.assertGreater(len(faults), 10, "hardly anything was broken")
         self.assertEqual({kind.__name__ for kind in OPERATIONS} - done.keys(), set(), "an operation was never done")
         self.assertGreater(seen["acknowledged"], SEEDS * 100, "hardly anything was published")
-        for what in ("snapshots", "shortened logs", "compacted logs"):
-            self.assertGreater(seen[what], SEEDS, f"there were hardly any {what}")
+        for feature in ("snapshots", "shortened logs", "compacted logs"):
+            self.assertGreater(seen[feature], SEEDS, f"there were hardly any {feature}")
 
     def test_busy_nodes(self) -> None:
         """If this failed, a fault that meets records on the fast path would lose or double one."""
@@ -65,7 +65,7 @@ class WholeTests(SynchronousTestCase):
     def test_a_seed_is_repeated_exactly(self) -> None:
         """If this failed, nobody could look into a failure: the same seed would do something else in another process,
         or on a busy machine."""
-        out, _said = run(
+        out, _stderr = run(
             [sys.executable, "-m", "tests.support.simulator", "3"], seconds=600
         )  # strings have other hashes there
         with leaping_clocks():

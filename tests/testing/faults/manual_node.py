@@ -74,7 +74,7 @@ class InjectorCase(SynchronousTestCase, NamedFaults):
         return list(map(str, self.injector.timeline()))
 
     def missed(self):
-        return [each.explain().partition("): ")[2] for each in self.injector.pending]
+        return [fault.explain().partition("): ")[2] for fault in self.injector.pending]
 
     def send(self, api, version, client="app", **body):
         """Send a request, and return a list that gets its response or `CLOSED`."""
@@ -94,10 +94,10 @@ class InjectorCase(SynchronousTestCase, NamedFaults):
 
     def wait(self, check):
         deadline = self.node.now + 10
-        while not (found := check()):
+        while not (result := check()):
             self.assertLess(self.node.now, deadline)
             self.node.step_on(0.125)
-        return found
+        return result
 
     def call(self, api, version, client="app", **body):
         return self.wait(self.send(api, version, client, **body).copy)[0]
@@ -115,7 +115,9 @@ class InjectorCase(SynchronousTestCase, NamedFaults):
 
     def stored(self):
         data = self.fetch(client=OWN_CLIENT)[0]["responses"][0]["partitions"][0]["records"] or b""
-        return "".join(bytes(record.value).decode() for at, _header in walk(data) for record in read_records(data, at))
+        return "".join(
+            bytes(record.value).decode() for position, _header in walk(data) for record in read_records(data, position)
+        )
 
     def committed(self):
         topics = [{"name": "t", "partition_indexes": [0]}]

@@ -16,7 +16,7 @@ TIER = "quick"
 
 
 class SimulatedProcess:
-    """It ends with `status` or, if that is None, with its first signal."""
+    """A process that exits with `status` or, if that is None, at its first signal."""
 
     def __init__(self, status):
         self.pid, self.ends = os.getpgrp(), SimpleQueue()
@@ -47,7 +47,7 @@ class ApplicationTests(SynchronousTestCase):
         return Application(["program"], max_restarts, self.restarted.append)
 
     def test_restarts_after_failures(self):
-        """If this failed, a failing program would pass or restart for ever, or its children would survive it."""
+        """If this failed, a failing program would pass or restart indefinitely, or its children would survive it."""
         for statuses, status, restarts in (((0, 1), 0, 0), ((1, 2, 0), 0, 2), ((1, 2, 3, 0), 3, 2)):
             started = self.start(*statuses)
             self.assertEqual((started.wait(), started.restarts, len(self.restarted)), (status, restarts, restarts))

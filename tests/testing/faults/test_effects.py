@@ -32,7 +32,7 @@ client.run(handle, "crashes", group="crashes", protocol="share")
 
 
 class QueueEffects:
-    """A subclass has `work`, which calls a handler for each job until it is told to stop."""
+    """A base class whose subclasses define `work`, which calls a handler for each job until it is stopped."""
 
     def setUp(self):
         self.broker = self.enterContext(Broker(offsets_partitions=1))

@@ -92,8 +92,8 @@ def test_marker_without_the_fixture():
 
 def pytest(folder, *arguments):
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "--show-capture=no", *arguments]
-    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=1200)
-    return f"{done.stdout}{done.stderr}exit status {done.returncode}"
+    result = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=1200)
+    return f"{result.stdout}{result.stderr}exit status {result.returncode}"
 
 
 class FailureTests(SynchronousTestCase):

@@ -66,7 +66,8 @@ class BrokerCase(SynchronousTestCase):
 
 class ProduceTests(BrokerCase):
     def test_lost_acknowledgement(self):
-        """Broken: the fault would hit another request or topic, or lose the record instead of its acknowledgement."""
+        """If this failed, the fault would hit another request or topic,
+        or lose the record instead of its acknowledgement."""
         plain = self.broker.client(idempotence=False)
         self.publish("a", plain)  # its connection is on the fast path now
         self.broker.lose_ack("t", nth=2)
@@ -77,7 +78,7 @@ class ProduceTests(BrokerCase):
         self.assertEqual((self.values(), self.values("other")), (b"abccde", b"x"))
 
     def test_late_request(self):
-        """Broken: the request would arrive before its retry, or never."""
+        """If this failed, the request would arrive before its retry, or never."""
         self.broker.delay_request("t")
         self.assertEqual(self.broker.client(idempotence=False).publish("t", None, "a")["offset"], 0)
         self.broker.delay_request("t")
@@ -85,7 +86,7 @@ class ProduceTests(BrokerCase):
         self.assertEqual(self.values(), b"aab")
 
     def test_overtaken_request(self):
-        """Broken: a producer without idempotence would never reorder records,
+        """If this failed, a producer without idempotence would never reorder records,
         or a fault that is half done would count."""
         plain = self.broker.client(idempotence=False)
         self.broker.delay_request("t", overtaken_by=2)
@@ -98,7 +99,7 @@ class ProduceTests(BrokerCase):
         self.assertIn("overtaken_by=2, nth=1): only 1 of these requests followed the retry", str(missed))
 
     def test_other_producers(self):
-        """Broken: faults would miss the request versions of another library, or a client in another process."""
+        """If this failed, faults would miss the request versions of another library, or a client in another process."""
         bootstrap = self.broker.bootstrap
 
         async def with_aiokafka():
@@ -119,7 +120,7 @@ class ProduceTests(BrokerCase):
         self.assertEqual(self.values(), b"aabbc")
 
     def test_fenced_producer(self):
-        """Broken: the transaction would commit, or the next producer could not start."""
+        """If this failed, the transaction would commit, or the next producer could not start."""
         self.broker.fence_producer("w")
         fenced = self.broker.client(transactional_id="w")
         with self.assertRaises(ProducerFenced), fenced.transaction():
@@ -131,18 +132,18 @@ class ProduceTests(BrokerCase):
         self.assertEqual(eventually("the commit is visible", self.values), b"b")
 
     def test_pause_restart_and_election(self):
-        """Broken: these faults would do nothing, lose records, or leave the registry closed."""
+        """If this failed, these faults would do nothing, lose records, or leave the registry closed."""
 
         def term():
             return next(
-                each.term for place, each in self.broker.cluster.node.replicas.by_name.items() if place.topic == "t"
+                replica.term for tp, replica in self.broker.cluster.node.replicas.by_name.items() if tp.topic == "t"
             )
 
-        url, first_node, began = self.broker.registry_url, self.broker.cluster.node, time.monotonic()
+        url, first_node, started_at = self.broker.registry_url, self.broker.cluster.node, time.monotonic()
         self.broker.pause(0.2)
         self.broker.pause(0.2, "t")
         self.publish("a")
-        self.assertGreater(time.monotonic() - began, 0.4)
+        self.assertGreater(time.monotonic() - started_at, 0.4)
         before = term()
         self.broker.move_leader("t")
         self.broker.move_leader("t", nth=1)
@@ -157,7 +158,7 @@ class ProduceTests(BrokerCase):
             self.assertEqual(page.read(), b"[]")
 
     def test_all_leaders_move(self):
-        """Broken: "*" would be taken for a topic's name."""
+        """If this failed, "*" would be taken for a topic's name."""
 
         def terms():
             replicas = self.broker.cluster.node.replicas.by_name
@@ -170,20 +171,20 @@ class ProduceTests(BrokerCase):
         self.assertEqual(terms(), [term + 1 for term in before])
 
     def test_a_stop_ends_pauses(self):
-        """Broken: the end of a test would wait for the rest of a pause."""
+        """If this failed, the end of a test would wait for the rest of a pause."""
         self.broker.pause(60, "t")
         producer = confluent_kafka.Producer({"bootstrap.servers": self.broker.bootstrap, "log_level": 0})
         producer.produce("t", b"a")
         eventually("the pause begins", lambda: self.broker._injector.injected)
-        began = time.monotonic()
+        started_at = time.monotonic()
         self.broker.stop()
         producer.purge()
         with Broker() as other:
             other.pause(60)
-        self.assertLess(time.monotonic() - began, 50)
+        self.assertLess(time.monotonic() - started_at, 50)
 
     def test_no_faults_unless_requested(self):
-        """Broken: a node would intercept requests, or offer the console's faults,
+        """If this failed, a node would intercept requests, or offer the console's faults,
         although nobody has asked for a fault."""
         self.publish("a")
         with urlopen(f"{self.broker.registry_url}/api/chaos", timeout=60) as page:
@@ -193,7 +194,7 @@ class ProduceTests(BrokerCase):
         self.assertIs(node.server.produce_shortcut, node.broker.produce_shortcut)
 
     def test_a_fault_that_never_happens(self):
-        """Broken: a test with a misspelled name would pass without its fault."""
+        """If this failed, a test with a misspelled name would pass without its fault."""
         self.broker.lose_ack("t", nth=2)
         self.broker.rebalance("biling")
         self.publish("a")
@@ -202,7 +203,7 @@ class ProduceTests(BrokerCase):
         self.assertIn("received 0 OffsetCommit or TxnOffsetCommit requests for group biling", text)
 
     def test_wrong_arguments(self):
-        """Broken: a mistake would be reported only at the end of the test, or not at all."""
+        """If this failed, a mistake would be reported only at the end of the test, or not at all."""
         broker = self.broker
         for wrong in (
             broker.lose_ack,
@@ -232,11 +233,11 @@ class ProduceTests(BrokerCase):
 
 class RefusalTests(BrokerCase):
     def test_publishes(self):
-        """Broken: a refusal would end early, a failure would be retried, or another client would get it."""
+        """If this failed, a refusal would end early, a failure would be retried, or another client would get it."""
         self.broker.refuse(0.3, "t")
-        began = time.monotonic()
+        started_at = time.monotonic()
         self.client.publish_many("t", [(None, value) for value in "ab"])
-        self.assertGreater(time.monotonic() - began, 0.3)
+        self.assertGreater(time.monotonic() - started_at, 0.3)
         self.broker.fail_publish("t", client="app-*")
         self.publish("c")
         application = self.broker.client(client_id="app-1")
@@ -245,10 +246,10 @@ class RefusalTests(BrokerCase):
         self.assertEqual(self.values(), b"abce")
 
     def test_reads(self):
-        """Broken: a client would not recover from a refusal, or a response would not be delayed."""
+        """If this failed, a client would not recover from a refusal, or a response would not be delayed."""
         self.publish("a")
         for protocol in ("classic", "consumer"):
-            group, began = {"group": protocol}, time.monotonic()
+            group, started_at = {"group": protocol}, time.monotonic()
             for api in ("FindCoordinator", "OffsetFetch", "Heartbeat"):
                 self.broker.refuse(0.01, api=api, **group)
             self.broker.refuse(0.01, "t", api="ListOffsets")
@@ -260,10 +261,10 @@ class RefusalTests(BrokerCase):
                 consumer.subscribe(["t"])
                 self.assertEqual(consumer.poll(60).value(), b"a")
                 eventually("a heartbeat is refused", lambda: not self.broker._injector.pending)
-            self.assertGreater(time.monotonic() - began, 0.5)
+            self.assertGreater(time.monotonic() - started_at, 0.5)
 
     def test_a_stop_ends_delays(self):
-        """Broken: the end of a test would wait for a delayed response."""
+        """If this failed, the end of a test would wait for a delayed response."""
         self.broker.delay_response(600, "t")
         self.client.publish_later("t", None, "a")
         eventually("the delay begins", lambda: self.broker._injector.injected)
@@ -276,7 +277,8 @@ class MemberTests(BrokerCase):
     settings = {"group_consumer_heartbeat": 0.2}
 
     def test_without_a_commit(self):
-        """Broken: a group that never commits would not rebalance, or its member would not get its partitions back."""
+        """If this failed, a group that never commits would not rebalance,
+        or its member would not get its partitions back."""
         self.client.create_topic("u", 2)
         for partition in (0, 1):
             self.client.publish("u", None, "a", partition=partition)
@@ -294,7 +296,8 @@ class MemberTests(BrokerCase):
 
 class CrashTests(BrokerCase):
     def test_crash(self):
-        """Broken: the process would survive, stay dead or wait for its old session, or die of another's request."""
+        """If this failed, the process would survive, stay dead or wait for its old session,
+        or die of another's request."""
         self.broker.crash("*")
         self.publish("ab")
         self.broker.crash(group="g")
@@ -304,7 +307,7 @@ class CrashTests(BrokerCase):
         self.assertEqual(self.values("copies"), b"aab")
 
     def test_end(self):
-        """Broken: a process would outlive its broker, or be restarted for ever."""
+        """If this failed, a process would outlive its broker, or be restarted indefinitely."""
         failing = self.broker.start_application(["false"], max_restarts=2)
         self.assertEqual((failing.wait(), failing.restarts), (1, 2))
         sleeping = self.broker.start_application(["sleep", "600"])
@@ -318,15 +321,15 @@ class ThreeNodeTests(BrokerCase):
     nodes = 3
 
     def test_leader_moves_and_time_advances(self):
-        """Broken: the leader would stay, or the nodes would outvote the new time."""
+        """If this failed, the leader would stay, or the nodes would outvote the new time."""
 
         def leader():
             nodes = self.broker.cluster.nodes.items()
             return [
                 name
                 for name, node in nodes
-                for place, each in node.replicas.by_name.items()
-                if place.topic == "t" and each.leads
+                for tp, replica in node.replicas.by_name.items()
+                if tp.topic == "t" and replica.leads
             ]
 
         self.publish("a")
@@ -339,7 +342,7 @@ class ThreeNodeTests(BrokerCase):
         self.assertEqual(self.client.offsets("t")[0], (2, 2))
 
     def test_advance_after_a_restart(self):
-        """Broken: `advance` would skip the partitions that have no leader yet."""
+        """If this failed, `advance` would skip the partitions that have no leader yet."""
         self.publish("a")
         self.client.publish("later", None, "b", at=timedelta(days=1))
         self.broker.restart()
@@ -351,7 +354,7 @@ class RebalanceTests(BrokerCase):
     settings = {"group_consumer_heartbeat": 0.3}
 
     def test_rebalance(self):
-        """Broken: the commit would succeed, or the member would not get its record again."""
+        """If this failed, the commit would succeed, or the member would not get its record again."""
         self.client = self.broker.client(heartbeat_interval=0.3)
         for protocol in ("classic", "consumer"):
             self.publish("a")
@@ -365,7 +368,7 @@ class RebalanceTests(BrokerCase):
 
 class GroupTests(BrokerCase):
     def test_failed_commit(self):
-        """Broken: the application would not notice, or the offset would be stored."""
+        """If this failed, the application would not notice, or the offset would be stored."""
         self.publish("a")
         self.broker.fail_commit("g")
         with self.consumer(auto_commit=False) as records:
@@ -375,7 +378,7 @@ class GroupTests(BrokerCase):
             records.commit()
 
     def test_failed_commit_in_a_transaction(self):
-        """Broken: the error would be its own cause, and the client would follow that chain forever."""
+        """If this failed, the error would be its own cause, and the client would follow that chain forever."""
         self.publish("a")
         self.broker.fail_commit("g")
         writer = self.broker.client(transactional_id="w")
@@ -387,7 +390,7 @@ class GroupTests(BrokerCase):
         self.assertEqual((self.values(), self.client.group_offsets("g")), (b"a", {}))
 
     def test_other_consumers(self):
-        """Broken: faults would miss the commits of another library."""
+        """If this failed, faults would miss the commits of another library."""
         bootstrap = self.broker.bootstrap
         self.publish("a")
         for group in ("aiokafka", "kafka-python", "confluent"):
@@ -416,7 +419,7 @@ class GroupTests(BrokerCase):
             self.assertRaises(confluent_kafka.KafkaException, newer.commit, newer.poll(60), asynchronous=False)
 
     def test_librdkafka_retries_a_commit(self):
-        """Broken: with its default settings, librdkafka would drop its coordinator again and again,
+        """If this failed, with its default settings, librdkafka would drop its coordinator again and again,
         for up to a minute."""
         self.publish("a")
         self.broker.lose_ack(group="g")
@@ -436,7 +439,7 @@ class GroupTests(BrokerCase):
         self.assertEqual(self.client.group_offsets("g"), {("t", 0): 1})
 
     def test_expired_lock(self):
-        """Broken: the acknowledgement would succeed, or the job would not be delivered again."""
+        """If this failed, the acknowledgement would succeed, or the job would not be delivered again."""
         self.publish("a")
         self.broker.expire_lock("g")
         with self.consumer(protocol="share") as jobs:
@@ -445,7 +448,7 @@ class GroupTests(BrokerCase):
         self.broker.wait_until_consumed("g")
 
     def test_expired_lock_of_a_busy_worker(self):
-        """Broken: a worker that has begun to use NextJobs would escape the fault."""
+        """If this failed, a worker that has begun to use NextJobs would escape the fault."""
         self.publish("a" * 30)
         offsets, stop = [], threading.Event()
 
@@ -460,7 +463,7 @@ class GroupTests(BrokerCase):
         self.assertEqual(offsets.count(9), 2, offsets)
 
     def test_waiting_without_a_leader(self):
-        """Broken: during a pause or an election, a partition whose end is unknown would count as consumed."""
+        """If this failed, during a pause or an election, a partition whose end is unknown would count as consumed."""
         self.publish("ab")
         with self.consumer(auto_commit=False) as records:
             next(records)
@@ -470,7 +473,7 @@ class GroupTests(BrokerCase):
         self.assertIn("t-0: its leader has not reported", str(missed))
 
     def test_waiting(self):
-        """Broken: the wait would end early, never end behind a transaction's marker,
+        """If this failed, the wait would end early, never end behind a transaction's marker,
         or not say where the group stands."""
 
         def reason(*topics):
@@ -492,7 +495,8 @@ class GroupTests(BrokerCase):
 
 class ClockTests(BrokerCase):
     def test_retention(self):
-        """Broken: records would expire too early or only minutes later, or a live member would lose its partitions."""
+        """If this failed, records would expire too early or only minutes later,
+        or a live member would lose its partitions."""
         self.publish("a")
         with self.consumer(auto_commit=False) as records:
             next(records)
@@ -508,8 +512,8 @@ class ClockTests(BrokerCase):
             self.assertEqual(self.client.describe_group("g").members, members)
 
     def test_records_after_an_advance(self):
-        """Broken: records would be as old as the clients' clocks are behind,
-        or those with the broker's time would be kept too long."""
+        """If this failed, records would be as old as the clients' clocks are behind, or those with the broker's time
+        would be kept too long."""
         self.client.create_topic("stamped", 1, configs={"message.timestamp.type": "LogAppendTime"})
         self.publish("a")
         self.broker.advance(days=8)
@@ -523,7 +527,7 @@ class ClockTests(BrokerCase):
         self.assertEqual((self.values(), self.values("stamped")), (b"", b""))
 
     def test_delays_and_locks(self):
-        """Broken: a test of a delayed retry would have to wait for it."""
+        """If this failed, a test of a delayed retry would have to wait for it."""
         self.publish("a")
         with self.consumer(protocol="share") as jobs:
             jobs.release(next(jobs), delay=3600)
@@ -535,7 +539,7 @@ class ClockTests(BrokerCase):
             self.assertRaises(CommitFailed, jobs.commit)
 
     def test_schedules_after_an_advance(self):
-        """Broken: a record that is scheduled for an hour from now would be delivered at once."""
+        """If this failed, a record that is scheduled for an hour from now would be delivered at once."""
         self.broker.advance(timedelta(days=1))
         self.client.publish("t", None, "a", at=timedelta(hours=1))
         self.broker.advance(minutes=40)
@@ -544,13 +548,13 @@ class ClockTests(BrokerCase):
         self.assertEqual(self.values(), b"a")
 
     def test_the_client_knows_the_registry(self):
-        """Broken: each test of serialization would have to pass the registry's URL."""
+        """If this failed, each test of serialization would have to pass the registry's URL."""
         self.assertEqual(self.client.serializer("t-value", '"string"')("a"), b"\0\0\0\0\1\2a")
 
 
 class StormTests(BrokerCase):
     def test_late_requests(self):
-        """Broken: the storm's fault would delay no request, or go on after it is healed."""
+        """If this failed, the storm's fault would delay no request, or continue after it is healed."""
         ordered, counts, node = [True], [], self.broker.cluster.node
         self.broker._call(LateRequests(node, lambda: ordered[0], counts.append).tick)
         plain = self.broker.client(idempotence=False)

@@ -129,7 +129,7 @@ class ProduceTests(InjectorCase):
         """If this failed, the fault would be spent on an abort, or the transaction would commit."""
         self.call("FindCoordinator", 2, key="w", key_type=1)
         body = {"transactional_id": "w", "transaction_timeout_ms": 60_000}
-        started = self.wait(lambda: not error_in(found := self.call("InitProducerId", 2, **body)) and found)
+        started = self.wait(lambda: not error_in(result := self.call("InitProducerId", 2, **body)) and result)
         producer = {"transactional_id": "w"} | {name: started[name] for name in ("producer_id", "producer_epoch")}
         adding = producer | {"topics": [{"name": "t", "partitions": [0]}]}
         self.fence_producer("w")
@@ -139,7 +139,7 @@ class ProduceTests(InjectorCase):
             self.call("AddPartitionsToTxn", 3, **{f"v3_and_below_{name}": value for name, value in adding.items()})
             self.assertEqual(error_in(self.call("EndTxn", 3, committed=committed, **producer)), expected)
         self.assertEqual(self.events(), ["the producer is fenced just before the 2nd EndTxn of transactional ID w"])
-        self.assertEqual([each.text for each in self.injector.traffic.effects], ["a transaction was aborted"])
+        self.assertEqual([effect.text for effect in self.injector.traffic.effects], ["a transaction was aborted"])
 
     def test_late_requests_of_a_storm(self):
         """If this failed, a storm would delay no request, or continue after the fault is healed."""
@@ -206,9 +206,9 @@ class GroupTests(InjectorCase):
         self.rebalance("g", api="Heartbeat")
         self.join_member("g")
         self.refuse(1, "t", api="Fetch")
-        stranger = {"member_id": "stranger", "generation_id": 1}
+        unknown_member = {"member_id": "stranger", "generation_id": 1}
         self.assertEqual(
-            (self.commit(1), self.heartbeat(stranger), self.events()), (NONE, errors.UNKNOWN_MEMBER_ID, [])
+            (self.commit(1), self.heartbeat(unknown_member), self.events()), (NONE, errors.UNKNOWN_MEMBER_ID, [])
         )
         self.assertEqual(self.missed()[-1], "the broker received 0 Fetch requests for topic t")
 
@@ -280,7 +280,7 @@ class GroupTests(InjectorCase):
         def acquire():
             self.produce("b")
             topics = ask("ShareFetch", max_records=1, batch_size=1, max_bytes=1 << 20)["responses"]
-            return [each for topic in topics for row in topic["partitions"] for each in row["acquired_records"]]
+            return [acquired for topic in topics for row in topic["partitions"] for acquired in row["acquired_records"]]
 
         self.expire_lock("s")
         job = self.wait(acquire)[0]["first_offset"]

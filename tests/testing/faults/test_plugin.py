@@ -52,7 +52,7 @@ class ScriptedBroker:
         traffic._written_early["t"] = False
         traffic.requests.append(SeenRequest("Produce", target, "app", frozenset("t"), in_setup=traffic.in_setup))
         faults, self.pending = self.pending, []
-        self.injected += [FaultEvent(each.fault, "Produce", 1, time.monotonic(), "app") for each in faults]
+        self.injected += [FaultEvent(fault.fault, "Produce", 1, time.monotonic(), "app") for fault in faults]
         return not faults
 
     def check_faults(self):
@@ -118,8 +118,8 @@ class PluginTests(SynchronousTestCase):
         arguments += [f"-pno:{name}" for name in UNUSED_PLUGINS]
         outcomes, output = Outcomes(), StringIO()
         with redirect_stdout(output), redirect_stderr(output):
-            found = pytest.main([*arguments, *options], [self.plugin, outcomes, *plugins])
-        self.assertEqual(found, status, output.getvalue())
+            result = pytest.main([*arguments, *options], [self.plugin, outcomes, *plugins])
+        self.assertEqual(result, status, output.getvalue())
         self.assertEqual(outcomes.by_name, {name: name.split("_")[1] for name in outcomes.by_name})
         self.assertEqual((runs.RUNNING_BROKERS, FaultRun.current), ([], None))
         return output.getvalue()

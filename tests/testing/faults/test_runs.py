@@ -116,7 +116,7 @@ class RunTests(SynchronousTestCase):
         self.assertFalse(FaultRun(faults, injected=events(faults), failure="a", is_reported_error=True).has_failed)
 
     def test_only_a_long_stall_excuses_an_expired_wait(self):
-        """If this failed, a test that waits in vain for a lost record would pass."""
+        """If this failed, a test that waits needlessly for a lost record would pass."""
         for seconds, is_wrong in ((0.4, True), (0.5, False)):
             run = FaultRun(parse_faults(f'fail_publish("t"); pause({seconds}, "t")'))
             self.assertEqual(_is_wrong_result(None, run, TimeoutError()), is_wrong)

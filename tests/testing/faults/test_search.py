@@ -17,8 +17,8 @@ BILLING = FaultTarget("group", "billing")
 
 def traffic(bills=BILLS):
     """A test writes orders, its application turns them into bills, and the test reads those."""
-    made = RunTraffic()
-    made._written_early, made._committed = {"orders": True, bills.name: False}, {"orders"}
+    run_traffic = RunTraffic()
+    run_traffic._written_early, run_traffic._committed = {"orders": True, bills.name: False}, {"orders"}
     for api, target, client in (
         ("Produce", ORDERS, "test"),
         ("OffsetFetch", BILLING, "app"),
@@ -32,8 +32,8 @@ def traffic(bills=BILLS):
         ("Fetch", bills, "test"),
     ):
         topics = frozenset([target.name if target.scope == "topic" else "orders"])
-        made.requests.append(SeenRequest(api, target, client, topics, from_application=client == "app"))
-    return made
+        run_traffic.requests.append(SeenRequest(api, target, client, topics, from_application=client == "app"))
+    return run_traffic
 
 
 class DrawTests(SynchronousTestCase):
@@ -44,7 +44,8 @@ class DrawTests(SynchronousTestCase):
         return {fault for run in self.drawn("1", 200, **options) for fault in run}
 
     def test_twenty_runs(self):
-        """Broken: a bug that needs one particular fault would be found only with luck, or runs would be slow."""
+        """If this failed, a bug that needs one particular fault would be found only with luck,
+        or runs would be slow."""
         for seed in map(str, range(20)):
             runs = self.drawn(seed)
             long = [(run[0].kind, run[0].api) for run in runs if run[0].seconds == MAX_PAUSE_S]
@@ -56,47 +57,50 @@ class DrawTests(SynchronousTestCase):
         self.assertNotEqual(self.drawn("1"), self.drawn("2"))
 
     def test_delayed_requests(self):
-        """Broken: reordering would not be found, or a late commit would fail a correct application."""
+        """If this failed, reordering would not be found, or a late commit would fail a correct application."""
         delays = self.faults(kinds=["delay_request"])
-        self.assertEqual({(each.nth, each.overtaken_by) for each in delays if each.target == BILLS}, {(1, 2), (2, 1)})
-        self.assertEqual({each.overtaken_by for each in delays if each.target != BILLS}, {0})
+        self.assertEqual(
+            {(delay.nth, delay.overtaken_by) for delay in delays if delay.target == BILLS}, {(1, 2), (2, 1)}
+        )
+        self.assertEqual({delay.overtaken_by for delay in delays if delay.target != BILLS}, {0})
 
     def test_refusal_among_requests_in_flight(self):
-        """Broken: a producer whose retry is overtaken by its next request would pass."""
+        """If this failed, a producer whose retry is overtaken by its next request would pass."""
         pair = parse_faults('delay_response(0.4, "bills", nth=1); refuse(0, "bills", nth=2)')
         for seed in map(str, range(20)):
             self.assertIn(pair, self.drawn(seed, exclude=["crash"]))
         self.assertNotIn(pair, self.drawn("1", 200, exclude=["delay_response"]))
 
     def test_lookups_of_a_producer(self):
-        """Broken: a producer's own lookup would be taken for the test's reading, and get no fault."""
-        made = traffic()
-        made._apis = {("app", BILLS): {"Metadata", "Produce"}, ("test", BILLS): {"Metadata", "Fetch"}}
+        """If this failed, a producer's own lookup would be taken for the test's reading, and get no fault."""
+        run_traffic = traffic()
+        run_traffic._apis = {("app", BILLS): {"Metadata", "Produce"}, ("test", BILLS): {"Metadata", "Fetch"}}
         roles = [
-            made.role_in_test(SeenRequest("Metadata", BILLS, each, frozenset(["bills"]))) for each in ("app", "test")
+            run_traffic.role_in_test(SeenRequest("Metadata", BILLS, client_id, frozenset(["bills"])))
+            for client_id in ("app", "test")
         ]
         self.assertEqual(roles, ["", "the test reads the output"])
 
     def test_selection(self):
-        """Broken: the test's own requests would get faults, or a selection would not apply."""
+        """If this failed, the test's own requests would get faults, or a selection would not apply."""
 
         def of_topics(**options):
-            return {(each.target.name, each.api) for each in self.faults(**options) if each.target.scope == "topic"}
+            return {(fault.target.name, fault.api) for fault in self.faults(**options) if fault.target.scope == "topic"}
 
         self.assertEqual(of_topics(), {("orders", "Fetch"), ("bills", "")})
         self.assertEqual(of_topics(clients=["te*"]), {("orders", ""), ("bills", "Fetch")})
         self.assertEqual(of_topics(topics=["orders"]), {("orders", ""), ("orders", "Fetch")})
         self.assertEqual(of_topics(exclude_topics=["bills"]), {("orders", "Fetch")})
-        self.assertEqual({each.client for each in self.faults(exclude_clients=["app"])}, {"other"})
-        self.assertEqual(max(each.seconds for each in self.faults(max_pause=50)), 50)
+        self.assertEqual({fault.client for fault in self.faults(exclude_clients=["app"])}, {"other"})
+        self.assertEqual(max(fault.seconds for fault in self.faults(max_pause=50)), 50)
 
     def test_random_names(self):
-        """Broken: faults for a topic with a random name would never happen, or would hit the test's input."""
+        """If this failed, faults for a topic with a random name would never happen, or would hit the test's input."""
         faults = self.faults(kinds=["fail_publish"], earlier=traffic(FaultTarget("topic", "bills-7")))
         self.assertEqual({fault.target.name for fault in faults}, {"#2"})
 
     def test_printed_faults_are_parsed(self):
-        """Broken: the printed command would inject other faults, or execute what it is given."""
+        """If this failed, the printed command would inject other faults, or execute what it is given."""
         faults = [
             *(fault for run in self.drawn("1", 200) for fault in run),
             RequestFault("delay_request", BILLING, 2, 1.5),
@@ -123,19 +127,19 @@ class ConfirmationTests(SynchronousTestCase):
         return search.find_failure("test", run_test(())), "\n".join(search.notes)
 
     def test_shrinking(self):
-        """Broken: faults that have nothing to do with a failure would be blamed."""
+        """If this failed, faults that have nothing to do with a failure would be blamed."""
         failed, _notes = self.search(lambda kinds, _number: "fail_commit" in kinds)
         self.assertEqual([fault.kind for fault in failed.drawn], ["fail_commit"])
 
     def test_failures_that_do_not_repeat(self):
-        """Broken: a test that fails now and then would be blamed on faults, or nobody would learn of it."""
+        """If this failed, a test that fails now and then would be blamed on faults, or nobody would learn of it."""
         for failing in ({1}, {2}, {2, 3}, {2, 3, 4, 5}):
             failed, notes = self.search(lambda _kinds, number, failing=failing: number in failing)
             self.assertIsNone(failed)
             self.assertIn("flaky", notes)
 
     def test_deadline(self):
-        """Broken: after a first run with imports or a compilation, each hang would cost many minutes."""
+        """If this failed, after a first run with imports or a compilation, each hang would cost many minutes."""
         timeouts = []
 
         def run_test(faults):
@@ -147,13 +151,14 @@ class ConfirmationTests(SynchronousTestCase):
         self.assertEqual(timeouts, [200, 60, 60])
 
     def test_state_between_runs(self):
-        """Broken: a test that cannot be repeated would pass untested, or be blamed on faults."""
+        """If this failed, a test that cannot be repeated would pass untested, or be blamed on faults."""
         for first_failure in (1, 4):
             failed, _notes = self.search(lambda _kinds, number, first=first_failure: number >= first)
             self.assertEqual(failed.drawn, ())
 
     def test_reported_errors(self):
-        """Broken: an application would fail because it reports a failed publish, or pass although it hides one."""
+        """If this failed, an application would fail because it reports a failed publish,
+        or pass although it hides one."""
         failed, notes = self.search(lambda kinds, _number: "fail_publish" in kinds, is_reported_error=True)
         self.assertIsNone(failed)
         self.assertIn("the application reported it", notes)

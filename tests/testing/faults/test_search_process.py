@@ -157,8 +157,10 @@ def pytest(folder, *arguments, packages=ROOT):
     ]
     environ = {**os.environ, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTHONPATH": f"{packages}{os.pathsep}{ROOT}"}
     environ["CI"] = "true"  # pytest then prints whole messages in its summary
-    done = subprocess.run([*command, *arguments], cwd=folder, env=environ, capture_output=True, text=True, timeout=300)
-    return done.stdout + done.stderr
+    result = subprocess.run(
+        [*command, *arguments], cwd=folder, env=environ, capture_output=True, text=True, timeout=300
+    )
+    return result.stdout + result.stderr
 
 
 HIDDEN = """
@@ -335,7 +337,7 @@ class PytestTests(SynchronousTestCase):
         return folder
 
     def test_shared_brokers(self):
-        """Broken: a test's own broker would get no faults, or the records of one run would fail the next."""
+        """If this failed, a test's own broker would get no faults, or the records of one run would fail the next."""
         folder = self.folder_with(SHARED)
         printed = pytest(folder, "--nebula-faults=1")
         self.assertIn("3 failed, 3 passed", printed)
@@ -346,25 +348,26 @@ class PytestTests(SynchronousTestCase):
         self.assertNotIn("the run fails", printed)
 
     def test_correct_applications(self):
-        """Broken: a fork, a failed last commit or the test's own producer would raise a false alarm."""
+        """If this failed, a fork, a failed last commit or the test's own producer would raise a false alarm."""
         printed = pytest(self.folder_with(CORRECT), "--nebula-faults=1")
         self.assertIn("4 faults injected in 4 runs of 4 tests", printed)
         self.assertIn("4 passed", printed)
         self.assertIn("no fault for client own at", printed)
 
     def test_lost_and_reordered_records(self):
-        """Broken: a lost record would pass as a reported error, or no request could overtake a refused one."""
+        """If this failed, a lost record would pass as a reported error, or no request could overtake a refused one."""
         printed = pytest(self.folder_with(HIDDEN), "--nebula-faults=1")
         for expected in ("FAILED test_orders.py::test_lost[hides]", "'132' == '123'", "2 failed, 2 passed"):
             self.assertIn(expected, printed)
 
     def test_outcomes(self):
-        """Broken: where a test makes its check would decide whether a lost record or a reported error fails it."""
+        """If this failed, where a test makes its check would decide whether a lost record or a reported error fails
+        it."""
         folder = self.folder_with(OUTCOMES)
         self.assertIn("reported it (1x): TimeoutError", pytest(folder, "--nebula-faults=4", "-k", "stalled"))
         printed = pytest(folder, "--nebula-faults=1", "-k", "not stalled")
-        places = "helper", "task_group", "thread", "subtest"
-        wrong = [f"test_{place}[{check}]" for place in places for check in ("asserts", "unpacks")]
+        contexts = "helper", "task_group", "thread", "subtest"
+        wrong = [f"test_{context}[{check}]" for context in contexts for check in ("asserts", "unpacks")]
         wrong += ["TestUnittest::test_asserts", "test_next", "test_waits[queue]", "test_waits[asyncio]"]
         wrong += ["test_checks[raises]", "test_checks[opens]", "test_checks[retries]", "test_caught_deadline"]
         self.assertEqual(re.findall(r"^\w*(?:FAILED|ERROR).* test_orders.py::(\S+)", printed, re.M), wrong)
@@ -379,7 +382,7 @@ class PytestTests(SynchronousTestCase):
             self.assertIn(expected, printed)
 
     def test_unreached(self):
-        """Broken: a test whose application gets no fault would pass, and the summary would not name it."""
+        """If this failed, a test whose application gets no fault would pass, and the summary would not name it."""
         printed = pytest(self.folder_with(UNREACHED), "--nebula-faults=1")
         self.assertEqual(
             re.findall(r"::(test_\w+): no fault for (?!client)(.*)", printed),
@@ -391,14 +394,15 @@ class PytestTests(SynchronousTestCase):
         self.assertIn("3 passed", printed)
 
     def test_hang(self):
-        """Broken: CI would wait for ever exactly when a bug is found, or pytest-timeout would end the process."""
+        """If this failed, CI would wait indefinitely exactly when a bug is found,
+        or pytest-timeout would end the process."""
         options = "-p", "pytest_timeout", "--timeout=1", "--timeout-method=thread", "--nebula-timeout=8"
         printed = pytest(self.folder_with(HANGS), "--nebula-faults=1", *options)
         self.assertIn("keeps the test from ending within 8 s", printed)
         self.assertIn("""--nebula-timeout=8 --nebula-replay 'lose_ack("t", nth=1)'""", printed)
 
     def test_oldest_pytest(self):
-        """Broken: installing Nebula would stop the tests of projects with an old pytest."""
+        """If this failed, installing Nebula would stop the tests of projects with an old pytest."""
         folder = self.folder_with(SUITE)
         packages = (folder / "packages").resolve()
         run([sys.executable, "-m", "pip", "install", "-q", f"--target={packages}", *OLDEST], seconds=300)
@@ -411,7 +415,7 @@ class PytestTests(SynchronousTestCase):
         self.assertIn("1 failed, 1 passed", printed)
 
     def test_search_and_replay(self):
-        """Broken: the flag would miss a bug, blame the wrong faults, or hide that it has tested nothing."""
+        """If this failed, the flag would miss a bug, blame the wrong faults, or hide that it has tested nothing."""
         folder = self.folder_with(SUITE)
         printed = pytest(folder, "--nebula-faults=2")
         for expected in (

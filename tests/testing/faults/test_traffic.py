@@ -1,4 +1,4 @@
-"""The record of a run's requests: which are the test's own, and what the timeline says of them."""
+"""The record of a run's requests: the test's own requests, and their entries in the timeline."""
 
 from nebula.testing.faults.traffic import RunTraffic
 from tests.testing.faults.manual_node import InjectorCase
@@ -14,7 +14,7 @@ class TrafficTests(InjectorCase):
         self.traffic = self.injector.traffic = RunTraffic()
 
     def roles(self):
-        return [self.traffic.role_in_test(each) for each in self.traffic.requests]
+        return [self.traffic.role_in_test(request) for request in self.traffic.requests]
 
     def test_input_and_output_of_the_test(self):
         """If this failed, the test's own requests would get faults, or the application's would get none."""
@@ -34,7 +34,9 @@ class TrafficTests(InjectorCase):
         self.produce("a")
         self.commit(1)
         self.assertEqual(self.roles(), ["", ""])
-        self.assertEqual({(each.from_application, each.in_setup) for each in self.traffic.requests}, {(True, True)})
+        self.assertEqual(
+            {(request.from_application, request.in_setup) for request in self.traffic.requests}, {(True, True)}
+        )
 
     def test_effects(self):
         """If this failed, the timeline would omit the duplicate that explains a failure, or invent one."""
@@ -60,9 +62,11 @@ class TrafficTests(InjectorCase):
             "the commit of offset 3 of t-0 was stored",
             "a member left group g",
         ]
-        self.assertEqual([each.text for each in self.traffic.effects], expected)
+        self.assertEqual([effect.text for effect in self.traffic.effects], expected)
         self.assertEqual(
-            [each.text for each in self.traffic.effects if each.is_duplicate],
+            [effect.text for effect in self.traffic.effects if effect.is_duplicate],
             [text for text in expected if "again" in text],
         )
-        self.assertEqual({each.topics for each in self.traffic.requests if each.target.name == "g"}, {frozenset("t")})
+        self.assertEqual(
+            {request.topics for request in self.traffic.requests if request.target.name == "g"}, {frozenset("t")}
+        )

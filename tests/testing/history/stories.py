@@ -62,7 +62,7 @@ def records(words: list[str]) -> Iterator[KnownRecord]:
 
 
 def verdict(story: str) -> list[Violation]:
-    """What the judge says of a story without its first column."""
+    """Return the checker's verdict on a story without its first column."""
     history, known = PartitionHistory("t", 0, None), writers()
     for clause in story.split("|"):
         word, *words = clause.split()
@@ -89,8 +89,8 @@ def _tell(history: PartitionHistory, known: dict[str, Writer], word: str, words:
     elif word in SEEN:
         history.views = [*history.views, View(SEEN[word], "somebody", [Observation(int(value)) for value in words])]
     elif words[:1] == ["has"]:
-        got = {record.offset for record in records(words[2:])}
-        history.groups = [*history.groups, GroupReads(name, int(words[1]), got, int(since or 0))]
+        offsets = {record.offset for record in records(words[2:])}
+        history.groups = [*history.groups, GroupReads(name, int(words[1]), offsets, int(since or 0))]
     else:
         run = ReaderRun(list(records(words)), name.rstrip("*"), None, word.endswith("*"), int(since or 0))
         history.reads = [*history.reads, run]

@@ -25,10 +25,10 @@ class JudgeTests(SynchronousTestCase):
 
     def check(self, rule: str, kind: str, *broken: AbstractContextManager[None]) -> None:
         with ExitStack() as lies:
-            for each in broken:
-                lies.enter_context(each)
-            found = next(filter(None, (alarm(kind, seed) for seed in range(SEEDS))), "")
-        self.assertIn(f"{rule}: ", found.partition("What happened last:")[0])
+            for patch in broken:
+                lies.enter_context(patch)
+            first_alarm = next(filter(None, (alarm(kind, seed) for seed in range(SEEDS))), "")
+        self.assertIn(f"{rule}: ", first_alarm.partition("What happened last:")[0])
 
     def test_half_visible(self) -> None:
         """If this failed, nobody would notice that a committed transaction is aborted in one of its partitions."""

@@ -22,7 +22,7 @@ class JudgeTests(SynchronousTestCase):
         for line in filter(None, map(str.strip, text.splitlines())):
             rules, _, story = line.partition("|")
             expected = [] if rules.strip() == "well" else rules.strip().split(", ")
-            self.assertEqual(expected, [each.rule for each in verdict(story)], line)
+            self.assertEqual(expected, [finding.rule for finding in verdict(story)], line)
 
     def test_lost(self) -> None:
         """If this failed, acknowledged records could vanish: from the end, from the middle, or all of them."""
@@ -60,8 +60,8 @@ class JudgeTests(SynchronousTestCase):
     def test_doubled_in_another_epoch(self) -> None:
         """If this failed, the judge would blame the broker for what a client sends again as something new."""
         log = [KnownRecord(0, "a", 0), KnownRecord(1, "a", 0, epoch=1), KnownRecord(2, "a", 0, epoch=1)]
-        found = judge([PartitionHistory("t", 0, log)], {"a": Writer("a", sent=["t"])})
-        self.assertEqual([(each.rule, each.offset) for each in found], [("doubled", 2)])
+        findings = judge([PartitionHistory("t", 0, log)], {"a": Writer("a", sent=["t"])})
+        self.assertEqual([(finding.rule, finding.offset) for finding in findings], [("doubled", 2)])
 
     def test_a_group_without_offsets(self) -> None:
         """If this failed, the judge would blame retention for records that no group had a right to."""
@@ -74,10 +74,10 @@ class JudgeTests(SynchronousTestCase):
             (3, False, -1, ["missed"]),
         ):
             group = GroupReads("g", committed, set(range(5)), late=late, asked=asked)
-            found = judge(
+            findings = judge(
                 [PartitionHistory("t", 0, log, start=5, retained=True, groups=[group])], {"a": Writer("a", sent=["t"])}
             )
-            self.assertEqual([each.rule for each in found], rules)
+            self.assertEqual([finding.rule for finding in findings], rules)
 
     def test_reordered(self) -> None:
         """If this failed, a producer's records could lie in another order than it sent them."""

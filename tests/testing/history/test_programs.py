@@ -22,7 +22,7 @@ class TransactionTests(SynchronousTestCase):
 
     def check(self, transactions: RecordedTransactions, *allowed: Places) -> None:
         for found in (NONE, PART, WHOLE, DOUBLED):
-            rules = [each.rule for each in transactions.judge(found)]
+            rules = [finding.rule for finding in transactions.judge(found)]
             self.assertEqual(rules, [] if found in allowed else ["torn"], found)
 
     def test_each_is_there_as_a_whole_or_not_at_all(self) -> None:
@@ -41,12 +41,12 @@ class TransactionTests(SynchronousTestCase):
         """If this failed, a reader could get records of a transaction that was aborted later."""
         transactions = RecordedTransactions()
         transactions.begins(b"t", [0, 2, 0])
-        self.assertEqual([each.rule for each in transactions.judge(NONE, seen=[b"t"])], ["torn"])
+        self.assertEqual([finding.rule for finding in transactions.judge(NONE, seen=[b"t"])], ["torn"])
         transactions.ended(b"t", committed=True)
         self.assertEqual(transactions.judge(WHOLE, seen=[b"t"]), [])
 
     def test_each_ends(self) -> None:
-        """If this failed, a transaction could stay open for ever, and readers would wait behind it."""
+        """If this failed, a transaction could stay open indefinitely, and readers would wait behind it."""
         (wrong,) = RecordedTransactions().judge(NONE, still_open=["t is Ongoing"])
         self.assertEqual((wrong.rule, wrong.what), ("left open", "t is Ongoing"))
 
@@ -73,7 +73,7 @@ class TaskTests(SynchronousTestCase):
         self.tasks.stored([b"a", b"b", b"c"])
 
     def rules(self, lag: int = 0) -> list[str]:
-        return [each.rule for each in self.tasks.judge({0: 0, 1: lag})]
+        return [finding.rule for finding in self.tasks.judge({0: 0, 1: lag})]
 
     def test_each_is_done(self) -> None:
         """If this failed, a queue could lose a task that its writer was told is stored."""
@@ -125,6 +125,8 @@ class CopyTests(SynchronousTestCase):
 
     def test_missing_and_surplus_records(self) -> None:
         """If this failed, a copy could lose one record and repeat another unnoticed."""
-        found = judge_copy("copy", [b"a", b"b"], [b"b", b"b", b"c"])
-        self.assertEqual({(each.rule, each.where) for each in found}, {("not exactly once", "copy")})
-        self.assertEqual([each.what for each in found], ["1 records are missing: a", "2 records are surplus: b, c"])
+        findings = judge_copy("copy", [b"a", b"b"], [b"b", b"b", b"c"])
+        self.assertEqual({(finding.rule, finding.where) for finding in findings}, {("not exactly once", "copy")})
+        self.assertEqual(
+            [finding.what for finding in findings], ["1 records are missing: a", "2 records are surplus: b, c"]
+        )

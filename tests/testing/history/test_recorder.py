@@ -1,4 +1,4 @@
-"""A run's calls become evidence: what was over before something else began counts, and nothing else does."""
+"""A run's calls become evidence: one call precedes another only if it ended before the other began."""
 
 from __future__ import annotations
 
@@ -53,20 +53,20 @@ class RecorderTests(SynchronousTestCase):
         or none would be."""
         self.topic.retained = True
         self.write(4)
-        for name, looks in (("late", (-1, 2)), ("early", (1, 2))):
+        for name, offsets in (("late", (-1, 2)), ("early", (1, 2))):
             group = self.topic.group(name)
             member = group.reader("m", 0)
             for offset in range(2):
                 member.got(offset, "a", offset)
-            for offset in looks:
+            for offset in offsets:
                 group.fetched("m", 0, offset)
         self.topic.group("unanswered").fetched("m", 0, 0)
         self.topic.group("unanswered").fetched("m", 0, 1)
         self.topic.group("unanswered").commits(0, 3)
         self.topic.read_back(0, 3, 4, self.records(3, 4))
-        self.assertEqual([each.what.split()[1] for each in self.history.judge()], ["early"])
+        self.assertEqual([finding.what.split()[1] for finding in self.history.judge()], ["early"])
 
-    def test_it_says_who_when_and_where(self) -> None:
+    def test_a_finding_names_the_client_time_and_place(self) -> None:
         """If this failed, nobody could find the moment of a fault in the logs of its run."""
         self.write(1)
         self.topic.read_back(0, 0, 1, [])
@@ -170,7 +170,9 @@ class RecorderTests(SynchronousTestCase):
         reader.got(1, "a", 1)
         reader.finished()
         self.topic.reader("at the end", 0, 3).finished()
-        self.assertEqual([(each.rule, each.offset) for each in self.history.judge()], [("skipped", 0), ("unseen", 2)])
+        self.assertEqual(
+            [(finding.rule, finding.offset) for finding in self.history.judge()], [("skipped", 0), ("unseen", 2)]
+        )
 
     def test_late_responses_lower_no_bound(self) -> None:
         """If this failed, responses that threads record out of order would hide a violation, or invent one."""
@@ -189,7 +191,7 @@ class RecorderTests(SynchronousTestCase):
             self.writer.stored(self.writer.send(self.topic, key, tombstone=tombstone), 0, offset)
         self.writer.send(self.topic, b"k")
         self.topic.read_back(0, 0, 3, [])
-        self.assertEqual([(each.rule, each.offset) for each in self.history.judge()], [("lost", 2)])
+        self.assertEqual([(finding.rule, finding.offset) for finding in self.history.judge()], [("lost", 2)])
 
     def test_retention_may_follow_a_reset_or_an_unanswered_commit(self) -> None:
         """If this failed, retention would be blamed for records that a group has given up."""
@@ -201,7 +203,7 @@ class RecorderTests(SynchronousTestCase):
         for offset in (3, 2):
             groups["unanswered"].commits(0, offset)
         self.topic.read_back(0, 3, 3, [])
-        self.assertEqual([each.what.split()[1] for each in self.history.judge()], ["behind"])
+        self.assertEqual([finding.what.split()[1] for finding in self.history.judge()], ["behind"])
 
     def test_every_topic_and_partition_is_checked(self) -> None:
         """If this failed, a loss outside the first partition, or in a topic that was deleted later, would pass."""
@@ -210,4 +212,4 @@ class RecorderTests(SynchronousTestCase):
                 self.writer.stored(self.writer.send(topic), partition, 0)
                 topic.read_back(partition, 0, 1, [])
         self.topic.end()
-        self.assertEqual([each.where for each in self.history.judge()], ["t-0", "t-1", "u-0", "u-1"])
+        self.assertEqual([finding.where for finding in self.history.judge()], ["t-0", "t-1", "u-0", "u-1"])

@@ -17,7 +17,7 @@ from tests.testing.scripted_cluster import ScriptedCluster
 
 
 def rules(violations):
-    return [each.rule for each in violations]
+    return [violation.rule for violation in violations]
 
 
 class WorldCase(SynchronousTestCase):

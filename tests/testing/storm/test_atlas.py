@@ -17,19 +17,19 @@ NODES = ("n1", "n2", "n3", "n4")
 class ExclusiveTests(SynchronousTestCase):
     def test_a_partial_failure_is_alone(self) -> None:
         """If this failed, a storm would demand progress while a second fault leaves no healthy majority."""
-        atlas, dice = Atlas(["n1", "n2", "n3", "n4"]), Random(1)
-        other = atlas.take(dice)
-        self.assertEqual(atlas.take(dice, exclusive=True), ())
+        atlas, rng = Atlas(["n1", "n2", "n3", "n4"]), Random(1)
+        other = atlas.take(rng)
+        self.assertEqual(atlas.take(rng, exclusive=True), ())
         atlas.give(other)
-        (name,) = atlas.take(dice, loses=True, exclusive=True)
+        (name,) = atlas.take(rng, loses=True, exclusive=True)
         atlas.lost()
-        stopped = next(each for each in ("n1", "n2") if atlas.take_this(each))
+        stopped = next(node_name for node_name in ("n1", "n2") if atlas.take_this(node_name))
         atlas.give([stopped])
-        self.assertEqual(atlas.take(dice), ())
+        self.assertEqual(atlas.take(rng), ())
         atlas.give([name])
-        self.assertEqual(atlas.take(dice, exclusive=True), ())
+        self.assertEqual(atlas.take(rng, exclusive=True), ())
         atlas.whole(name)
-        self.assertEqual(len(atlas.take(dice, exclusive=True)), 1)
+        self.assertEqual(len(atlas.take(rng, exclusive=True)), 1)
 
 
 class AtlasTests(SynchronousTestCase):
@@ -80,12 +80,12 @@ class AtlasTests(SynchronousTestCase):
     def test_calm(self) -> None:
         """If this failed, an operation that a fault interrupted would count as a fault of the cluster,
         or the other way round."""
-        began = time.monotonic()
-        self.assertTrue(self.atlas.calm_since(began))
+        started_at = time.monotonic()
+        self.assertTrue(self.atlas.calm_since(started_at))
         names = self.atlas.take(self.dice)
         self.assertFalse(self.atlas.calm_since(time.monotonic()))
         self.atlas.give(names)
-        self.assertFalse(self.atlas.calm_since(began))
+        self.assertFalse(self.atlas.calm_since(started_at))
         self.assertTrue(self.atlas.calm_since(time.monotonic()))
 
     def test_a_lost_disk_counts_until_its_own_node_has_recovered(self) -> None:

@@ -63,23 +63,28 @@ class NodeTests(WorldCase):
             self.cluster.logs["n3"] = f"1 {line}\n2 {line}"
             for kind in ("none", "disk", "partial", "unfit", "both"):
                 flags = kind in ("disk", "both"), kind in ("partial", "both"), kind == "unfit"
-                found = rules(nodes.from_logs(self.cluster, *flags))
-                self.assertEqual(found, [] if kind in excuses else ["log"], (line, kind))
+                broken_rules = rules(nodes.from_logs(self.cluster, *flags))
+                self.assertEqual(broken_rules, [] if kind in excuses else ["log"], (line, kind))
 
     def replica(self, values, name="7-t-0", start=0, corruptions=()):
         """The files of a log with one batch for each letter, all with the same key. "-" is a marker."""
-        headers = [SimpleNamespace(base_offset=at, crc=each, is_control=each == "-") for at, each in enumerate(values)]
+        headers = [
+            SimpleNamespace(base_offset=offset, crc=value, is_control=value == "-")
+            for offset, value in enumerate(values)
+        ]
         return SimpleNamespace(
             name=name,
             directory=self.directory,
             corruptions=corruptions,
             start=SimpleNamespace(log_start=start, position=SimpleNamespace(offset=0)),
-            batches=lambda check: [(None, SimpleNamespace(header=each)) for each in headers if check],
-            records=[SimpleNamespace(key=b"k", offset=at, value=each.encode()) for at, each in enumerate(values)],
+            batches=lambda check: [(None, SimpleNamespace(header=header)) for header in headers if check],
+            records=[
+                SimpleNamespace(key=b"k", offset=offset, value=value.encode()) for offset, value in enumerate(values)
+            ],
         )
 
     def compare(self, *replicas, owners=("n1", "n2", "n3")):
-        self.patch(nodes, "find_partitions", Mock(side_effect=[*([each] for each in replicas), [], []]))
+        self.patch(nodes, "find_partitions", Mock(side_effect=[*([replica] for replica in replicas), [], []]))
         self.patch(nodes, "raw_records", lambda files, start: files.records[start:])
         return rules(nodes.from_files(self.cluster, {"t-0": owners}))
 
@@ -113,7 +118,7 @@ class NodeTests(WorldCase):
         for name in ("n1", "n2"):
             self.cluster.stop(name)
         watch.run()
-        self.assertEqual(([each.where for each in watch.ended], self.cluster.spawned), (["n2"], ["n2"]))
+        self.assertEqual(([finding.where for finding in watch.ended], self.cluster.spawned), (["n2"], ["n2"]))
         self.assertFalse(self.world.atlas.has("n2"))
 
     def test_exit_statuses_during_faults(self):
@@ -308,8 +313,10 @@ class DiagnosisTests(WorldCase):
         """If this failed, a wrong "safe to stop" would go unnoticed."""
         stopping = [row(status, "", node, "stopping") for node, status in (("n1", "ok"), ("n2", "bad"), ("n3", "ok"))]
         for needed, expected in (("n2", set()), ("n3", {"not safe to stop"})):
-            found = self.diagnose(self.NAMED, *stopping, works=lambda n=needed: not self.cluster.processes[n].poll())
-            self.assertEqual((found, self.cluster.spawned, self.world.atlas.has("n3")), (expected, ["n3"], False))
+            diagnosis = self.diagnose(
+                self.NAMED, *stopping, works=lambda n=needed: not self.cluster.processes[n].poll()
+            )
+            self.assertEqual((diagnosis, self.cluster.spawned, self.world.atlas.has("n3")), (expected, ["n3"], False))
 
 
 def records(*keys):
@@ -319,8 +326,8 @@ def records(*keys):
 class ProgramTests(WorldCase):
     def without_threads(self, *classes):
         """Threads of these classes never start, and never end."""
-        for each in classes:
-            self.enterContext(patch.multiple(each, start=Mock(), join=Mock(), is_alive=Mock(return_value=True)))
+        for cls in classes:
+            self.enterContext(patch.multiple(cls, start=Mock(), join=Mock(), is_alive=Mock(return_value=True)))
 
     def test_the_last_worker_of_a_queue(self):
         """If this failed, a queue could lose, repeat or hold a task unnoticed."""
@@ -364,8 +371,8 @@ class ProgramTests(WorldCase):
             (1, TimedOut, False),
         ):
             recorded, self.client.publish_later.side_effect = RecordedTransactions(), error
-            dice = SimpleNamespace(random=lambda draw=draw: draw, choice=min, randrange=int)
-            program = transactors.TransactionThread("w", "nebula", "", recorded, dice)
+            rng = SimpleNamespace(random=lambda draw=draw: draw, choice=min, randrange=int)
+            program = transactors.TransactionThread("w", "nebula", "", recorded, rng)
             program.stop = rounds(1)
             program.run()
             self.assertEqual(list(recorded.outcomes.values()), [expected])
@@ -436,4 +443,4 @@ class ProgramTests(WorldCase):
             member.got(ConsumedRecord(0, offset, None, b"w %d" % offset))
         self.client.group_offsets.return_value = {TopicPartition("t", 0): 3}
         storm.ask_group(self.world, topic, "observer")
-        self.assertEqual([(each.rule, each.offset) for each in self.world.history.judge()], [("missed", 1)])
+        self.assertEqual([(finding.rule, finding.offset) for finding in self.world.history.judge()], [("missed", 1)])

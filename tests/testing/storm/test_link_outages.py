@@ -78,7 +78,7 @@ class ScriptedTransactor:
         return commit
 
     def close(self) -> None:
-        """There is nothing to end."""
+        """Do nothing, because the fake has no resources."""
 
 
 class AlternatingTests(SynchronousTestCase):

@@ -1,4 +1,4 @@
-"""The network of a storm, without a network: what the kernel is told."""
+"""The network commands of a storm, without a real network."""
 
 from __future__ import annotations
 
@@ -26,25 +26,25 @@ class CutTests(SynchronousTestCase):
         os.makedirs(directory)
         self.patch(machines.fork_server, "fork_from_here", lambda _prepare: None)  # later tests need theirs
         cluster = machines.Machines(3, directory, {}, Privileges(), False)
-        told: list[str] = []
-        self.patch(machines.subprocess, "run", lambda _command, input, **_given: told.append(input))
+        inputs: list[str] = []
+        self.patch(machines.subprocess, "run", lambda _command, input, **_given: inputs.append(input))
         cuts = [cluster.cut([(name, "n3")]) for name in ("n1", "n2")]
-        self.assertEqual(told[-1].count("drop;"), 2)
-        begun, overtaken = Event(), Event()
+        self.assertEqual(inputs[-1].count("drop;"), 2)
+        started, overtaken = Event(), Event()
 
         def slow(_command: Any, input: str, **_given: Any) -> None:
-            if begun.is_set():
+            if started.is_set():
                 overtaken.set()
             else:
-                begun.set()
+                started.set()
                 overtaken.wait(0.1)  # nobody may overtake it
-            told.append(input)
+            inputs.append(input)
 
         self.patch(machines.subprocess, "run", slow)
         threads = [Thread(target=cluster.restore_links, args=(cut,)) for cut in cuts]
         threads[0].start()
-        self.assertTrue(begun.wait(PATIENCE_S))
+        self.assertTrue(started.wait(PATIENCE_S))
         threads[1].start()
         for thread in threads:
             thread.join(PATIENCE_S)
-        self.assertEqual([text.count("drop;") for text in told[-2:]], [1, 0])
+        self.assertEqual([text.count("drop;") for text in inputs[-2:]], [1, 0])

@@ -1,4 +1,4 @@
-"""The administrative operations of a storm, and what each of them excuses in its history."""
+"""The administrative operations of a storm, and the anomalies that each excuses in its history."""
 
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
@@ -32,7 +32,7 @@ class OperationTests(WorldCase):
         for _ in range(3):
             self.operate(operations.delete)
         self.assertEqual([call.args[0] for call in self.client.delete_topic.mock_calls], ["t1", "t2"])
-        self.assertEqual([each.recorded.ended for each in self.world.topics.all()], [False, True, True])
+        self.assertEqual([topic.recorded.ended for topic in self.world.topics.all()], [False, True, True])
         names = {self.world.topics.name(self.dice)[0] for _ in range(3)}
         self.assertEqual(names & {"t1", "t2"}, {"t2"})
 
@@ -43,8 +43,8 @@ class OperationTests(WorldCase):
         for result, start in ((TimedOut, 0), (7, 7)):
             self.client.delete_records.side_effect = [result]
             self.operate(operations.trim)
-            parts = [each.recorded.part(0) for each in (self.topic, successor)]
-            self.assertEqual([(each.trimmed, each.start) for each in parts], [(6, start), (6, 0)])
+            parts = [topic.recorded.part(0) for topic in (self.topic, successor)]
+            self.assertEqual([(part.trimmed, part.start) for part in parts], [(6, start), (6, 0)])
         self.assertEqual(self.client.delete_records.call_args.args, ("t", 0, 6))
 
     def test_a_kept_topic_gets_no_retention(self):
@@ -54,7 +54,7 @@ class OperationTests(WorldCase):
         for is_kept in (True, False):
             self.topic.kept = is_kept
             self.operate(operations.configure)
-            self.assertEqual({each.recorded.retained for each in (self.topic, successor)}, {not is_kept})
+            self.assertEqual({topic.recorded.retained for topic in (self.topic, successor)}, {not is_kept})
 
     def test_a_refused_reset_excuses_no_lower_offset(self):
         """If this failed, a lost commit would pass, or a reset would be a violation."""

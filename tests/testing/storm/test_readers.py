@@ -1,4 +1,4 @@
-"""Readers of a storm: what the judge hears of them, also if their library never comes back."""
+"""The reports that a storm's readers give the checker, also if their library hangs."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ PATIENCE_S = 60.0
 
 
 class StuckConsumer:
-    """Gives one record. Its second poll does not return until somebody lets it go."""
+    """A consumer that returns one record. Its second poll blocks until the test releases it."""
 
     def __init__(self, *_given: object) -> None:
         self.polls = 0
@@ -36,14 +36,14 @@ class StuckConsumer:
         return [ConsumedRecord(0, self.polls - 1, b"k", encode("w", self.polls - 1, 20))]
 
     def close(self) -> None:
-        """There is nothing to end."""
+        """Do nothing, because the fake has no resources."""
 
 
 class HangingReaderTests(SynchronousTestCase):
     """A reader whose library hangs."""
 
-    def test_it_is_given_up(self) -> None:
-        """If this failed, a storm would wait for ever, or judge records that came after its end,
+    def test_a_stuck_reader_is_given_up(self) -> None:
+        """If this failed, a storm would wait indefinitely, or judge records that came after its end,
         or not say where a reader hangs."""
         history, topics = History(lambda: 0.0), OperatedTopics()
         topic = OperatedTopic("t", 1, 1, {}, history.topic("t"), count())

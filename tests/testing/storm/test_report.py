@@ -38,9 +38,9 @@ class ReportTests(SynchronousTestCase):
     def test_each_rule_is_explained(self) -> None:
         """If this failed, a person would read the name of a rule, and not know what should have held."""
         for rule in (*RULES, *MEANINGS):
-            *_, title, found = lines(self.outcome(Violation(rule, "t1-0", "w1:5 is not there")))
+            *_, title, last_line = lines(self.outcome(Violation(rule, "t1-0", "w1:5 is not there")))
             self.assertRegex(title, rf"^{rule}, 1 times\. [A-Z].*\.$")
-            self.assertEqual(found, "  t1-0: w1:5 is not there")
+            self.assertEqual(last_line, "  t1-0: w1:5 is not there")
 
     def test_a_series(self) -> None:
         """If this failed, nobody would see which kind of fault breaks what."""

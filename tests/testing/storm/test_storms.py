@@ -45,11 +45,11 @@ class StormTests(SynchronousTestCase):
 
     def storm(self, seed: int, faults: str, *options: str, seconds: int = 25) -> str:
         process = self.begin(seed, seconds, faults, *options)
-        said, _ = process.communicate(timeout=600)
-        self.assertEqual(process.returncode, 0, said)
-        self.assertIn(f"Storm {seed}: nothing was broken", said)
+        output, _ = process.communicate(timeout=600)
+        self.assertEqual(process.returncode, 0, output)
+        self.assertIn(f"Storm {seed}: nothing was broken", output)
         self.assertEqual(os.listdir(self.temporary), [], "it has left files")
-        return said
+        return output
 
     def test_nodes_and_networks(self) -> None:
         """If this failed, records would be lost or doubled where nodes die and do not see each other while
@@ -62,27 +62,27 @@ class StormTests(SynchronousTestCase):
 
     def test_tiers(self) -> None:
         """If this failed, tiered topics would lose or repeat records while nodes and the object store fail."""
-        said = self.storm(14, "kill,cut,kill-store,freeze-store", "--tier-server", str(s3_server_program()))
-        self.assertRegex(said, r"faults .*freeze-store \d.*kill-store \d")
-        self.assertRegex(said, r"tier +[1-9][\d,]* offsets were read back from the bucket")
+        output = self.storm(14, "kill,cut,kill-store,freeze-store", "--tier-server", str(s3_server_program()))
+        self.assertRegex(output, r"faults .*freeze-store \d.*kill-store \d")
+        self.assertRegex(output, r"tier +[1-9][\d,]* offsets were read back from the bucket")
 
     def test_partial_failures(self) -> None:
         """If this failed, clients would stall behind a hung disk or a firewall, or `doctor` would not say so."""
         for fault in ("hung-sync", "firewall"):
-            said = self.storm(1, fault, seconds=15)
+            output = self.storm(1, fault, seconds=15)
             for check in ("clients make progress", "doctor names the fault", "/readyz fails"):
-                self.assertRegex(said, rf"within [\d.]+ s, {check}")
+                self.assertRegex(output, rf"within [\d.]+ s, {check}")
 
     def test_link_outages(self) -> None:
         """If this failed, a call between nodes that arrives after its retry would tear a transaction or
         reset a share group."""
-        said = self.storm(2, "link-outage", "--nodes", "5", seconds=30)
-        self.assertIn("Storm 2: 5 nodes", said)
-        self.assertRegex(said, r"faults +link-outage \d")
-        self.assertRegex(said, r"the transactions are checked: \d+ committed, \d+ not committed")
-        self.assertRegex(said, r"share groups that begin to read: queue-")
+        output = self.storm(2, "link-outage", "--nodes", "5", seconds=30)
+        self.assertIn("Storm 2: 5 nodes", output)
+        self.assertRegex(output, r"faults +link-outage \d")
+        self.assertRegex(output, r"the transactions are checked: \d+ committed, \d+ not committed")
+        self.assertRegex(output, r"share groups that begin to read: queue-")
         for library in ("librdkafka", "nebula"):
-            self.assertRegex(said, rf"within [\d.]+ s, copy-by-{library} commits again")
+            self.assertRegex(output, rf"within [\d.]+ s, copy-by-{library} commits again")
 
     def test_the_end_of_a_storm_is_the_end_of_all(self) -> None:
         """If this failed, an interrupted storm would leave nodes, mounts or loop devices behind."""
@@ -102,7 +102,7 @@ class StormTests(SynchronousTestCase):
 
     @staticmethod
     def left() -> str:
-        """What the system still has of storms: loop devices, and the command lines of all processes."""
+        """Return what storms may have left behind: loop devices, and the command lines of all processes."""
         commands = (["losetup", "-a"], ["ps", "-eo", "args", "e"])
         return "".join(
             subprocess.run(c, capture_output=True, text=True, check=True, timeout=30).stdout for c in commands

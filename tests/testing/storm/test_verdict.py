@@ -71,7 +71,7 @@ class OutcomeTests(WorldCase):
     def fetch(self, *_position):
         if self.fetch_errors:
             return {"error_code": self.fetch_errors.pop(0), "records": None, "log_start_offset": 1}
-        return {"error_code": errors.NONE, "records": build_batch([(b"last", each, (), 0) for each in self.values])}
+        return {"error_code": errors.NONE, "records": build_batch([(b"last", value, (), 0) for value in self.values])}
 
     def play(self, **settings):
         plan = Plan(**{"producers": ("nebula",), "readers": 1, "transactors": ()} | settings)
@@ -199,15 +199,15 @@ class OutcomeTests(WorldCase):
         """If this failed, duplicates of other idempotent producers would be excused."""
         self.values = [b"nebula-0 0", b"librdkafka-1 0"]
         _start, records = storm.read_all(self.world, "t", 0, 0, 2)
-        self.assertEqual([each.epoch for each in records], [0, -1])
+        self.assertEqual([record.epoch for record in records], [0, -1])
 
 
 class WriterTests(WorldCase):
     def test_results_of_records(self):
         """If this failed, the checker would not know of an acknowledged record, or take a failed one for it."""
         topic, rows, shared = self.add_topic(), [], self.world
-        dice = SimpleNamespace(choice=lambda among: among[-1], randrange=int)
-        writing = writers.Writing("kind", "w", shared.history, "", shared.topics, shared.timeline, dice)
+        rng = SimpleNamespace(choice=lambda among: among[-1], randrange=int)
+        writing = writers.Writing("kind", "w", shared.history, "", shared.topics, shared.timeline, rng)
         producer = Mock(send=lambda _topic, sent: rows.extend(sent), serve=lambda _seconds: writing.stop.set())
         self.patch(writers, "PRODUCERS", {"kind": ProducerKind(lambda *_arguments: producer, True, "")})
         writing.run()

@@ -43,13 +43,13 @@ class ReportedCase(SynchronousTestCase):
         self.state.level = NEWEST
         self.snapshot = ClusterSnapshot("n1", lambda: self.state, float, lambda name: name not in self._down)
         for number, name in enumerate(self.snapshot.sync_nodes(), 1):
-            news = self.snapshot.nodes[name]
-            news.reported_at, news.is_complete = 0.0, True
-            news.facts = {
+            node_snapshot = self.snapshot.nodes[name]
+            node_snapshot.reported_at, node_snapshot.is_complete = 0.0, True
+            node_snapshot.facts = {
                 "version": "1", "address": name, "client_addresses": [], "python": "3", "started": number,
                 "settings": {}, "all": {"same": "1"},
             }  # fmt: skip
-            news.gauges = {
+            node_snapshot.gauges = {
                 "ready": True, "clients": 1, "stall_ms": 0.0, "disk_free": 50, "disk_size": 100, "disk_full": False,
                 "memory": 1, "histograms": {}, "links": {}, "troubles": [],
             }  # fmt: skip
@@ -64,7 +64,7 @@ class ReportedCase(SynchronousTestCase):
 
     def create(self, name, *partitions, configs=()):
         """Create a topic. A partition is written as "n2 n1", with its leader first."""
-        rows = tuple((0, tuple(each.split())) for each in partitions)
+        rows = tuple((0, tuple(partition.split())) for partition in partitions)
         self.state.carry_out(CreateTopic(name, sha256(name.encode()).hexdigest()[:32], rows, dict(configs)))
         for info in self.state.topics.topics[name].partitions:
             leader, *followers = info.replicas
@@ -72,15 +72,15 @@ class ReportedCase(SynchronousTestCase):
                 self.snapshot.nodes[node].replicas[info.group] = ReplicaRow(
                     info.group, "leader" if node == leader else "follower", term=1, follows=leader, end=10, commit=10,
                     start=2, nbytes=100, published=(0, 0), read=(0, 0), voters=info.replicas,
-                    matches=tuple((each, 10) for each in followers), is_intact=True, newest_ms=5000,
+                    matches=tuple((follower, 10) for follower in followers), is_intact=True, newest_ms=5000,
                 )  # fmt: skip
         self.settle()
 
     def report(self, node, topic, partition=0, **changes):
         """Change a replica's report."""
-        news, group = self.snapshot.nodes[node], self.state.topics.topics[topic].partitions[partition].group
-        news.replicas[group] = news.replicas[group]._replace(**changes)
-        news.changed.add(group)
+        node_snapshot, group = self.snapshot.nodes[node], self.state.topics.topics[topic].partitions[partition].group
+        node_snapshot.replicas[group] = node_snapshot.replicas[group]._replace(**changes)
+        node_snapshot.changed.add(group)
         self.settle()
 
     def refusal(self, coroutine):

@@ -152,8 +152,8 @@ class PermissionTests(AccessCase):
         )
         self.assertEqual(self.get("topics", "orders")["groups"], groups[:1])
         for query in {"internal": "1"}, {"sort": "records"}, {"q": "ord"}:
-            found = self.get("topics", **query)
-            self.assertEqual(([row["topic"] for row in found["rows"]], found["total"]), (["orders"], 1), query)
+            response = self.get("topics", **query)
+            self.assertEqual(([row["topic"] for row in response["rows"]], response["total"]), (["orders"], 1), query)
         self.assertEqual(self.get("users")["rows"][0]["quotas"], {})
 
 
@@ -166,8 +166,10 @@ class RestrictedConsoleTests(AccessCase):
         record = finish(self.node, self.search())[0]["record"]
         hidden = {"kind": "hidden", "text": "", "bytes": 6, "cut": False}
         self.assertEqual([record["key"], record["value"], record["headers"][0]["value"]], [hidden] * 3)
-        me = self.get("me")
-        self.assertEqual([me["values"], me["writes"], self.get("topics", "orders")["may_publish"]], [False] * 3)
+        identity = self.get("me")
+        self.assertEqual(
+            [identity["values"], identity["writes"], self.get("topics", "orders")["may_publish"]], [False] * 3
+        )
         schedules = Mock(status=lambda _topic, count, _user: succeed(count > 0))
         for shows in False, True:
             self.assertEqual(
@@ -210,7 +212,8 @@ class RestrictedConsoleTests(AccessCase):
 
 class TokenTests(SynchronousTestCase):
     def test_a_token_is_valid_until_it_expires(self):
-        """If this failed, an expired token would keep working, or a starting node would reject a valid one for good."""
+        """If this failed, an expired token would keep working,
+        or a starting node would reject a valid one permanently."""
         authenticator = Mock(
             lacks_acls=False, wall_ms=lambda: 999, by_bearer=lambda token: Reply(b"", AuthenticatedUser(token, 1000))
         )

@@ -40,12 +40,14 @@ class EffectTests(ConsoleCase):
 
     def offsets(self):
         groups = (group for shard in self.node.groups.shards() for group in shard.groups.values())
-        return {partition: each.offset for group in groups for (_topic, partition), each in group.offsets.items()}
+        return {
+            partition: committed.offset for group in groups for (_topic, partition), committed in group.offsets.items()
+        }
 
     def test_a_preview_changes_nothing(self):
         """If this failed, opening a dialog would make its change, or confirming it would not."""
         topics = self.state.topics.topics
-        for name, body, observe, wanted in (
+        for name, body, observe, expected in (
             ("publish", {"topic": "orders", "partition": 0}, lambda: len(stored(self.node, "orders")), 4),
             (
                 "topic-configure",
@@ -69,9 +71,9 @@ class EffectTests(ConsoleCase):
             before = observe()
             preview = self.act(name, **body, preview=True)
             self.assertEqual((preview["done"], "would" in preview["text"], observe()), (False, True, before), name)
-            done = self.act(name, **body)
-            self.assertEqual((done["done"], "would" in done["text"], observe()), (True, False, wanted), name)
-            self.assertEqual(self.events.recent[-1]["cause"], f"root: {done['text']}")
+            result = self.act(name, **body)
+            self.assertEqual((result["done"], "would" in result["text"], observe()), (True, False, expected), name)
+            self.assertEqual(self.events.recent[-1]["cause"], f"root: {result['text']}")
 
     def test_a_misspelt_name_is_refused(self):
         """If this failed, a typing error would turn a preview into a deletion, or reset all partitions."""
@@ -127,7 +129,7 @@ class EffectTests(ConsoleCase):
         self.act("right-add", **READ, host="127.0.0.9", prefix=True)
         self.act("right-add", **READ, host="127.0.0.9")
         self.act("right-remove", **READ)
-        others |= {rule._replace(host="127.0.0.9", pattern=each) for each in (Pattern.LITERAL, Pattern.PREFIXED)}
+        others |= {rule._replace(host="127.0.0.9", pattern=pattern) for pattern in (Pattern.LITERAL, Pattern.PREFIXED)}
         self.assertEqual(self.state.access.acls.rules, others)
         self.node.submit(AddRules((rule,)))
         for difference in {"allow": False}, {"host": "127.0.0.9"}, {"name": "*"}:
@@ -138,16 +140,16 @@ class EffectTests(ConsoleCase):
     def test_a_published_record_keeps_its_bytes(self):
         """If this failed, an empty value would become a tombstone, or binary data would be stored as text."""
         for value in None, "", {"base64": "AP8="}:
-            done = self.act(
+            result = self.act(
                 "publish", topic="orders", partition=1, key="k", value=value, headers=[{"name": "h", "value": value}]
             )
         self.assertEqual(
-            [(each.key, each.value) for each in stored(self.node, "orders", 1)],
+            [(record.key, record.value) for record in stored(self.node, "orders", 1)],
             [(b"k", None), (b"k", b""), (b"k", b"\0\xff")],
         )
-        for each in stored(self.node, "orders", 1):
-            self.assertEqual(list(each.headers), [("h", each.value)])
-        self.assertIn('"value": "base64:AP8="', done["command"])
+        for stored_record in stored(self.node, "orders", 1):
+            self.assertEqual(list(stored_record.headers), [("h", stored_record.value)])
+        self.assertIn('"value": "base64:AP8="', result["command"])
 
     def test_resetting_a_share_group(self):
         """If this failed, a preview would skip a queue's jobs, or a refused reset would be reported as done."""
@@ -184,14 +186,14 @@ class EffectTests(ConsoleCase):
         """If this failed, a reset during an upgrade would fail, or repeat finished records without a warning."""
         self.patch(internal_calls, "VERSIONS", {"OffsetCommit": 6})
         self.patch(actions, "CONSOLE_POSITIONS", NEWEST + 1)
-        done = self.act("group-reset", group="g", topic="orders", to={"0": 2})
-        self.assertEqual((done["warning"], self.offsets()), (actions.OLDER_COORDINATOR, {0: 2}))
+        result = self.act("group-reset", group="g", topic="orders", to={"0": 2})
+        self.assertEqual((result["warning"], self.offsets()), (actions.OLDER_COORDINATOR, {0: 2}))
 
     def test_the_response_says_what_happens(self):
         """If this failed, a preview would read like a change, or the command beside it would do something else."""
         self.node.create(schedule_topic("orders"), cleanup_policy="compact")
         reset = {"group": "g", "topic": "orders"}
-        for name, body, wanted in (
+        for name, body, expected in (
             ("topic-delete", {"topic": "orders"}, "and pending schedules would be deleted"),
             ("topic-create", {"topic": "new", "replicas": 1}, "create new -r 1"),
             ("publish", {"topic": "orders", "value": "v"}, "echo v | nebula topic produce orders"),
@@ -211,7 +213,7 @@ class EffectTests(ConsoleCase):
             ("group-reset", reset | {"to": 1, "partition": 0}, "again. nebula group reset g -t orders -p 0 --to @1000"),
             ("right-add", READ | {"host": "127.0.0.9"}, "read topic orders --host 127.0.0.9"),
         ):
-            self.assertIn(wanted, "{text} {command}".format(**self.act(name, **body, preview=True)))
+            self.assertIn(expected, "{text} {command}".format(**self.act(name, **body, preview=True)))
         self.assertIn("n1 transfers", self.act("node-yield", node="n1")["text"])
         self.assertIn("orders", str(self.refused("topic-create", topic="orders")))
         self.assertEqual(
@@ -230,7 +232,7 @@ class EffectTests(ConsoleCase):
         """If this failed, a change that the cluster refuses after the console's checks would be reported as done."""
         kafka, rows = (
             InterceptedCalls(self.node),
-            [{"error_code": each} for each in (errors.INVALID_REQUEST, errors.NONE)],
+            [{"error_code": code} for code in (errors.INVALID_REQUEST, errors.NONE)],
         )
         self.patch(self.node.calls, "dispatch", kafka.dispatch)
         self.node.submit(AddRules((acl("read topic orders"),)))
@@ -273,7 +275,7 @@ class EffectTests(ConsoleCase):
     def test_a_reset_moves_only_the_named_partitions(self):
         """If this failed, a group would skip or repeat the records of a partition that was not named."""
         append(self.node, "orders", b"a", b"b", partition=2)
-        for to, wanted in ({"2": 1}, {0: 1, 2: 1}), ("latest", {0: 3, 1: 0, 2: 2}), ({"0": 0}, {0: 0, 1: 0, 2: 2}):
+        for to, expected in ({"2": 1}, {0: 1, 2: 1}), ("latest", {0: 3, 1: 0, 2: 2}), ({"0": 0}, {0: 0, 1: 0, 2: 2}):
             self.act("group-reset", group="g", topic="orders", to=to)
-            self.assertEqual(self.offsets(), wanted, to)
+            self.assertEqual(self.offsets(), expected, to)
         self.assertEqual(self.refused("group-reset", group="g", topic="orders", to={"0": 1, "3": 1}).status, 400)

@@ -49,31 +49,36 @@ class ChaosTests(SynchronousTestCase):
         self.path = self.settings["CHAOS"]
         self.chaos = Chaos(lambda: self.path, lambda call, *args: succeed(call(*args)))
 
-    def act(self, do: str, node: str = "n1", **more: Any) -> Deferred[Any]:
-        body = {"node": node, "do": do, **more}
-        return Deferred.fromCoroutine(self.chaos.act(body, ["n1", "n2"], "preview" not in more))
+    def act(self, do: str, node: str = "n1", **overrides: Any) -> Deferred[Any]:
+        body = {"node": node, "do": do, **overrides}
+        return Deferred.fromCoroutine(self.chaos.act(body, ["n1", "n2"], "preview" not in overrides))
 
     def test_deeds(self) -> None:
-        """Broken: the demo's nodes cannot be killed and brought back from the console."""
+        """If this fails, the demo's nodes cannot be killed and brought back from the console."""
         self.successResultOf(self.act("kill", preview=True))
         self.assertEqual(self.signals, [])
-        done = self.successResultOf(self.act("freeze"))
-        self.assertEqual((done.text, done.command), ("n1 is frozen.", "kill -STOP 7"))
-        for do in ("thaw", "freeze", "start", "kill"):
-            done = self.successResultOf(self.act(do))
+        result = self.successResultOf(self.act("freeze"))
+        self.assertEqual((result.text, result.command), ("n1 is frozen.", "kill -STOP 7"))
+        for action in ("thaw", "freeze", "start", "kill"):
+            result = self.successResultOf(self.act(action))
         self.code = -9
         self.successResultOf(self.act("start"))
         self.assertEqual(self.signals, ["SIGSTOP", "SIGCONT", "SIGSTOP", "SIGCONT", "SIGKILL", "n1"])
 
-    def test_what_ends_by_itself(self) -> None:
-        """Broken: a link that was cut for a minute stays cut for ever,
+    def test_faults_that_expire(self) -> None:
+        """If this fails, a link that was cut for a minute stays cut indefinitely,
         or the button that heals everything forgets something."""
-        for do, more in (("cut", {"other": "n2"}), ("slow", {}), ("slow", {"seconds": 5}), ("fill", {"preview": True})):
-            self.successResultOf(self.act(do, **more))
-        told = self.chaos.status()
-        self.assertEqual([row["text"].partition(" ")[0] for row in told["mishaps"]], ["n1", "each"])
-        self.assertLess(told["mishaps"][1]["until"], time.time() + 6)
-        write_faults(self.path, [each._replace(until=time.time() - 1) for each in active_faults(self.path)])
+        for action, extra in (
+            ("cut", {"other": "n2"}),
+            ("slow", {}),
+            ("slow", {"seconds": 5}),
+            ("fill", {"preview": True}),
+        ):
+            self.successResultOf(self.act(action, **extra))
+        status = self.chaos.status()
+        self.assertEqual([row["text"].partition(" ")[0] for row in status["mishaps"]], ["n1", "each"])
+        self.assertLess(status["mishaps"][1]["until"], time.time() + 6)
+        write_faults(self.path, [fault._replace(until=time.time() - 1) for fault in active_faults(self.path)])
         self.assertEqual(self.chaos.status()["mishaps"], [])
         self.successResultOf(self.act("cut"))
         self.code = -9
@@ -87,7 +92,7 @@ class ChaosTests(SynchronousTestCase):
         node.gossip.cluster.members = lambda: {"n2": Mock(member=Mock(host="127.0.0.1", port=2))}
         node.data.space.full = False
         faults = InjectedFaults(node)
-        for do, more, wanted in (
+        for action, extra, expected in (
             ("fill", {"node": "n2"}, (set(), 0, False)),
             ("slow", {"seconds": MAX_FAULT_S}, (set(), SLOW_S, False)),
             ("cut", {"node": "n2"}, ({"n2"}, SLOW_S, False)),
@@ -95,25 +100,25 @@ class ChaosTests(SynchronousTestCase):
             ("fill", {}, ({"n2"}, SLOW_S, True)),
             ("heal", {}, (set(), 0, False)),
         ):
-            self.successResultOf(self.act(do, **more))
+            self.successResultOf(self.act(action, **extra))
             faults.apply_faults()
-            self.assertEqual((node.peers.apart, node.data.log_syncs.slower_s, node.data.space.shut), wanted, do)
+            self.assertEqual((node.peers.apart, node.data.log_syncs.slower_s, node.data.space.shut), expected, action)
         node.data.space.ran_out.assert_called_once()
         self.failureResultOf(self.act("slow", seconds=MAX_FAULT_S + 1), BadRequest)
         self.failureResultOf(self.act("cut", other="n9"), BadRequest)
         self.path = ""
         self.assertEqual(self.failureResultOf(self.act("heal"), BadRequest).value.status, 403)
 
-    def test_who_is_apart(self) -> None:
-        """Broken: only one end of a link is cut, so that a node hears others who do not hear it."""
+    def test_links_are_cut_in_both_directions(self) -> None:
+        """If this failed, only one direction of a link would be cut."""
         link, around = InjectedFault("cut", "n1", "n2", 0), InjectedFault("cut", "n1", "", 0)
-        self.assertEqual([link.unreachable_from(me, ["n1", "n2", "n3"]) for me in ("n2", "n3")], [{"n1"}, set()])
-        self.assertEqual([around.unreachable_from(me, ["n2", "n3"]) for me in ("n1", "n3")], [{"n2", "n3"}, {"n1"}])
+        self.assertEqual([link.unreachable_from(node_name, ["n1", "n2", "n3"]) for node_name in ("n2", "n3")], [{"n1"}, set()])
+        self.assertEqual([around.unreachable_from(node_name, ["n2", "n3"]) for node_name in ("n1", "n3")], [{"n2", "n3"}, {"n1"}])
 
     def test_refused(self) -> None:
-        """Broken: a second click kills what is dead, or a node that is no demo's can be broken."""
-        for do, node in (("start", "n1"), ("kill", "n9"), ("burn", "n1"), ("cut", "n9")):
-            self.failureResultOf(self.act(do, node), BadRequest)
+        """If this fails, a second click kills what is dead, or a node that is no demo's can be broken."""
+        for action, node in (("start", "n1"), ("kill", "n9"), ("burn", "n1"), ("cut", "n9")):
+            self.failureResultOf(self.act(action, node), BadRequest)
         self.failureResultOf(self.act("slow", seconds=0), BadRequest)
         self.path += "x"
         self.failureResultOf(self.act("kill"), BadRequest)

@@ -152,12 +152,12 @@ class ConsoleCase(SynchronousTestCase):
         return outcome
 
     def get(self, *path: str, **query: str) -> Any:
-        answer = self.console.answer([*path], {name: [value] for name, value in query.items()}, self.me)
-        return json.loads(json.dumps(self.wait(Deferred.fromCoroutine(answer))))
+        response = self.console.answer([*path], {name: [value] for name, value in query.items()}, self.me)
+        return json.loads(json.dumps(self.wait(Deferred.fromCoroutine(response))))
 
     def fired(self, *path: str) -> Deferred[Any]:
-        asked = Deferred.fromCoroutine(self.console.answer([*path], {}, self.me))
-        return self.settled(asked)
+        pending = Deferred.fromCoroutine(self.console.answer([*path], {}, self.me))
+        return self.settled(pending)
 
     def act(self, name: str, /, **body: Any) -> Any:
         return self.wait(Deferred.fromCoroutine(self.console.act(name, body, self.me)))
@@ -168,7 +168,7 @@ class ConsoleCase(SynchronousTestCase):
 
 
 class ConsoleTests(ConsoleCase):
-    """What is read once."""
+    """The responses that are not streamed."""
 
     settings = {"console": "write"}
 
@@ -185,11 +185,13 @@ class ConsoleTests(ConsoleCase):
         }
         joined = self.wait(self.node.ask("JoinGroup", 2, ask))
         generation = joined["generation_id"]
-        place = {"group_id": "billing", "generation_id": generation, "member_id": joined["member_id"]}
-        mine = b"\0\0\0\0\0\1\0\6orders\0\0\0\1\0\0\0\0\xff\xff\xff\xff"
+        identity = {"group_id": "billing", "generation_id": generation, "member_id": joined["member_id"]}
+        assignment = b"\0\0\0\0\0\1\0\6orders\0\0\0\1\0\0\0\0\xff\xff\xff\xff"
         self.wait(
             self.node.ask(
-                "SyncGroup", 1, place | {"assignments": [{"member_id": joined["member_id"], "assignment": mine}]}
+                "SyncGroup",
+                1,
+                identity | {"assignments": [{"member_id": joined["member_id"], "assignment": assignment}]},
             )
         )
         row = {"partition_index": 0, "committed_offset": 0, "committed_leader_epoch": -1, "committed_metadata": ""}
@@ -198,16 +200,16 @@ class ConsoleTests(ConsoleCase):
             self.node.ask(
                 "OffsetCommit",
                 2,
-                place | {"generation_id_or_member_epoch": generation, "retention_time_ms": -1, "topics": topics},
+                identity | {"generation_id_or_member_epoch": generation, "retention_time_ms": -1, "topics": topics},
             )
         )
 
     def test_the_manual(self) -> None:
-        """Broken: scripts and pages that were written by the manual find other names in the answers."""
+        """If this fails, scripts and pages that were written by the manual find other names in the answers."""
         self.join()
         self.traffic.take_sample()
         self.events.emit("raft", "elected", group="orders-0", to="n1", term=5, offset=850)
-        found = list[str]()
+        differences = list[str]()
         for path, names in {
             "cluster": {},
             "me": {},
@@ -228,22 +230,22 @@ class ConsoleTests(ConsoleCase):
             "users": {},
             "may": {"user": "a", "name": "b"},
         }.items():
-            thing = {"topics/NAME": "orders", "groups/NAME": "billing"}.get(path)
-            answer = self.get(path.split("/")[0], *([thing] if thing else []), **names)
-            self.assertTrue(answer["last_event"])
-            found += unlike(path, answer)
-        self.assertEqual(found, [])
+            name = {"topics/NAME": "orders", "groups/NAME": "billing"}.get(path)
+            response = self.get(path.split("/")[0], *([name] if name else []), **names)
+            self.assertTrue(response["last_event"])
+            differences += unlike(path, response)
+        self.assertEqual(differences, [])
 
-    def test_what_it_says(self) -> None:
-        """Broken: the numbers are those of another topic or group, or of another moment."""
+    def test_reported_numbers(self) -> None:
+        """If this fails, the numbers are those of another topic or group, or of another moment."""
         self.join()
         self.assertEqual(self.get("cluster")["cluster"], self.node.broker.identity.cluster)
         self.assertEqual(
             self.get("cluster")["verdict"]["text"],
             "Everything works. With 1 node, the cluster cannot tolerate a failure.",
         )
-        mine = sum(row["partitions"] for row in self.get("topics")["rows"])
-        self.assertEqual(self.get("cluster")["partitions"]["total"], mine, "the map shows no others")
+        visible = sum(row["partitions"] for row in self.get("topics")["rows"])
+        self.assertEqual(self.get("cluster")["partitions"]["total"], visible, "the map shows no others")
         self.assertEqual(self.get("map")["topics"], {"orders": {"leaders": "111", "states": "+++"}})
         group = self.get("groups", "billing")
         self.assertEqual((group["state"], group["lag"], group["topics"]), ("Stable", 0, ["orders"]))
@@ -255,7 +257,7 @@ class ConsoleTests(ConsoleCase):
         self.assertEqual(self.get("stop", node="n1")["ok"], False)
 
     def test_one_lag(self) -> None:
-        """Broken: a group is behind at the top of its page, and in none of its partitions."""
+        """If this fails, a group is behind at the top of its page, and in none of its partitions."""
         self.join()
         batch = build_batch([(b"k", b"v", [], 1000)] * 3)
         self.node.replicas.by_name[TopicPartition("orders", 0)].append(batch, read_header(batch))
@@ -264,20 +266,20 @@ class ConsoleTests(ConsoleCase):
         self.node.step_on(1)
         self.assertEqual(self.get("groups", "billing")["lag"], 3)
         group = next(group for shard in self.node.groups.shards() for group in shard.groups.values())
-        place = ("orders", 0)
-        group.offsets[place] = group.offsets[place]._replace(offset=2)
+        tp = ("orders", 0)
+        group.offsets[tp] = group.offsets[tp]._replace(offset=2)
         self.node.step_on(1)
-        found = self.get("groups", "billing")
+        response = self.get("groups", "billing")
         lags = (
-            found["lag"],
-            found["partitions"][0]["lag"],
-            found["members"][0]["lag"],
+            response["lag"],
+            response["partitions"][0]["lag"],
+            response["members"][0]["lag"],
             self.get("groups")["rows"][0]["lag"],
         )
         self.assertEqual(lags, (1, 1, 1, 1))
 
     def test_a_group_that_is_newer_than_the_snapshot(self) -> None:
-        """Broken: a program that commits offsets, and asks for its group at once, hears that there is none."""
+        """If this fails, a program that commits offsets, and asks for its group at once, learns that there is none."""
         self.assertEqual(self.get("groups")["rows"], [])
         topics = [
             {"name": "orders", "partitions": [{"partition_index": 0, "committed_offset": 0, "committed_metadata": ""}]}
@@ -287,12 +289,12 @@ class ConsoleTests(ConsoleCase):
         self.assertEqual((self.get("groups")["rows"], self.get("groups", "new")["coordinator"]), ([], "n1"))
 
     def test_many_groups(self) -> None:
-        """Broken: for seconds the list has some of the groups, or none, and looks as if it were whole."""
+        """If this fails, for seconds the list has some of the groups, or none, and looks as if it were whole."""
         for number in range(5):
             self.act("group-reset", group=f"g{number}", topic="orders", to="latest")
         with mock.patch.object(node_report, "PART_ROWS", 2):
-            answer = self.get("groups")
-        self.assertEqual((answer["total"], answer["incomplete"]), (5, None))
+            response = self.get("groups")
+        self.assertEqual((response["total"], response["incomplete"]), (5, None))
         snapshot = self.console._snapshot
         snapshot.nodes["n1"].is_complete = False  # it still tells
         answers = GroupHandlers(snapshot, mock.Mock(), mock.Mock())
@@ -304,7 +306,7 @@ class ConsoleTests(ConsoleCase):
         self.assertEqual(answers.incomplete(), "Not all nodes have reported their groups yet.")
 
     def test_a_lag_that_is_not_measured(self) -> None:
-        """Broken: during a fail-over the overview says that no group is behind."""
+        """If this fails, during a fail-over the overview says that no group is behind."""
         self.join()
         with mock.patch.object(LagWatch, "here", lambda _self, asks: [None] * len(asks)):
             self.assertEqual(self.get("cluster")["groups_incomplete"], "The lag of billing has not been measured yet.")
@@ -313,11 +315,11 @@ class ConsoleTests(ConsoleCase):
             )
         for _ in range(12):
             self.node.step_on(1)
-            answer = self.get("cluster")
-        self.assertEqual((answer["groups_incomplete"], answer["worst_lag"]), (None, None))
+            response = self.get("cluster")
+        self.assertEqual((response["groups_incomplete"], response["worst_lag"]), (None, None))
 
     def test_groups_that_are_equally_late(self) -> None:
-        """Broken: the overview names another group each time that one of the coordinators has measured."""
+        """If this fails, the overview names another group each time that one of the coordinators has measured."""
         for seconds in ((100, 105, 50), (110, 105, 60)):
             rows = {
                 name: {"group": name, "lag": lag, "seconds": late}
@@ -328,14 +330,14 @@ class ConsoleTests(ConsoleCase):
             )
             self.assertEqual(answers.worst()["group"], "a")
 
-    def test_what_there_is_not(self) -> None:
-        """Broken: a misspelt name is a traceback, or an empty page without a hint."""
+    def test_unknown_names(self) -> None:
+        """If this fails, a misspelt name is a traceback, or an empty page without a hint."""
         for path, hint in ((("xyz",), "lists"), (("topics", "ordres"), "'orders'"), (("groups", "x"), "")):
             failure = self.failureResultOf(self.fired(*path), BadRequest)
             self.assertEqual((failure.value.status, hint in failure.value.remedy), (404, True))
 
-    def test_nobody_looks(self) -> None:
-        """Broken: a cluster that nobody looks at is gone through every second for ever."""
+    def test_no_work_without_viewers(self) -> None:
+        """If this fails, a cluster that nobody looks at is gone through every second indefinitely."""
         self.get("cluster")
         calls = [call for call in self.node.clock.getDelayedCalls() if call.active()]
         for _ in range(20):
@@ -379,24 +381,25 @@ class SearchTests(ConsoleCase):
         """The numbers of the orders that were found, and the last line."""
 
         async def search() -> list[dict[str, Any]]:
-            said = {"topic": ["orders"], **{name.rstrip("_"): [value] for name, value in query.items()}}
-            return [line async for line in self.console.records(said, self.me)]
+            arguments = {"topic": ["orders"], **{name.rstrip("_"): [value] for name, value in query.items()}}
+            return [line async for line in self.console.records(arguments, self.me)]
 
         lines = json.loads(json.dumps(self.wait(Deferred.fromCoroutine(search()))))
         self.rows = [line["record"] for line in lines if "record" in line]
         return [round(row["ts"]) for row in self.rows], lines[-1]["searched"]
 
     def test_order(self) -> None:
-        """Broken: the newest record is not on top, or partitions come one after the other."""
-        found, last = self.find(limit="5")
-        self.assertEqual((found, last["done"], last["why"]), ([59, 58, 57, 56, 55], True, "limit"))
-        found, last = self.find()
-        self.assertEqual((found, last["why"], last["records"]), (list(range(59, -1, -1)), "end", 60))
+        """If this fails, the newest record is not on top, or partitions come one after the other."""
+        offsets, last = self.find(limit="5")
+        self.assertEqual((offsets, last["done"], last["why"]), ([59, 58, 57, 56, 55], True, "limit"))
+        offsets, last = self.find()
+        self.assertEqual((offsets, last["why"], last["records"]), (list(range(59, -1, -1)), "end", 60))
         self.assertEqual(self.find(order="oldest", limit="3")[0], [0, 1, 2])
         self.assertEqual(self.find(offset="19")[0], [57, 58, 59])
 
     def test_order_with_gaps(self) -> None:
-        """Broken: the records before a gap, as in a mirrored or compacted topic, are missing from the newest ones."""
+        """If this fails, the records before a gap, as in a mirrored or compacted topic,
+        are missing from the newest ones."""
         self.append(100)
         gap = bytearray(filler_batch(0, 3, 0))
         self.node.replicas.by_name[TopicPartition("orders", 0)].append(gap, read_header(gap))
@@ -405,7 +408,7 @@ class SearchTests(ConsoleCase):
             self.assertEqual(self.find(limit="4")[0], [101, 100, 59, 58])
 
     def test_filters(self) -> None:
-        """Broken: a record is there, and nobody finds it."""
+        """If this fails, a record is there, and nobody finds it."""
         for query, expected in (
             ({"value": "status=failed"}, [53, 43, 33, 23, 13, 3]),
             ({"value": "order=13"}, [13]),
@@ -419,7 +422,7 @@ class SearchTests(ConsoleCase):
             self.assertEqual(self.find(**query)[0], list(range(59, -1, -1)) if expected is None else expected, query)
 
     def test_form(self) -> None:
-        """Broken: the page shows other fields than the manual, or bytes as broken text."""
+        """If this fails, the page shows other fields than the manual, or bytes as broken text."""
         self.find(value="order=13")
         self.assertEqual(misfits(SearchLine, {"record": self.rows[0]}, "line"), [])
         self.assertEqual(self.rows[0]["headers"][0]["value"]["kind"], "hex")
@@ -428,13 +431,13 @@ class SearchTests(ConsoleCase):
         """Records of this time in orders-0; with a producer, in its transaction."""
         rows = [(b"late", b"v", [], 1000 * second)] * count
         self.sequences[producer_id] += count
-        more = {
+        extra = {
             "producer_id": producer_id,
             "producer_epoch": 0,
             "base_sequence": self.sequences[producer_id] - count,
             "attributes": 0x10,
         }
-        batch = build_batch(rows, **(more if producer_id > 0 else {}))
+        batch = build_batch(rows, **(extra if producer_id > 0 else {}))
         self.node.replicas.by_name[TopicPartition("orders", 0)].append(batch, read_header(batch))
         self.node.step_on(0.001)
 
@@ -444,7 +447,7 @@ class SearchTests(ConsoleCase):
         self.node.step_on(0.001)
 
     def test_transactions(self) -> None:
-        """Broken: a search or its download shows records as valid that no reader of committed records gets."""
+        """If this fails, a search or its download shows records as valid that no reader of committed records gets."""
         for second, producer_id, committed in (
             (100, 1, True),
             (101, 1, False),
@@ -461,7 +464,7 @@ class SearchTests(ConsoleCase):
         self.assertEqual([row["transaction"] for row in self.rows], [None, "open", None, "aborted", None])
 
     def test_live_with_transactions(self) -> None:
-        """Broken: a live search never shows records whose transaction was open when it passed them."""
+        """If this fails, a live search never shows records whose transaction was open when it passed them."""
         self.append(100, 1)
         self.append(101, 2)
         lines, found = (
@@ -482,7 +485,7 @@ class SearchTests(ConsoleCase):
 
     @in_tier("gate")
     def test_many_small_records(self) -> None:
-        """Broken: a download lacks records, without a word, where a piece of the log has very many."""
+        """If this fails, a download lacks records silently, where a piece of the log has very many."""
         for second in range(5):
             self.append(100 + second, count=700)
         for query in ({"download": "1"}, {"limit": "10000"}):
@@ -491,17 +494,17 @@ class SearchTests(ConsoleCase):
             self.assertEqual(last["records"], last["of_records"])
 
     def test_a_piece_that_ends_inside_a_batch(self) -> None:
-        """Broken: a search or a download silently omits records of the batch in which one of its pieces ends."""
+        """If this fails, a search or a download silently omits records of the batch in which one of its pieces ends."""
         self.patch(search, "PIECE_BYTES", 1)
         self.append(100, count=7)
         for order in ("newest", "oldest"):
             self.assertEqual(self.find(key="late", order=order, from_="55")[0], [100] * 7, order)
 
     def test_bad_questions(self) -> None:
-        """Broken: a slip in a filter looks like a topic without such records."""
+        """If this fails, a mistake in a filter looks like a topic without such records."""
         for query in ({"topic": "x"}, {"from_": "x"}, {"partition": "3"}, {"limit": "0"}, {"order": "x"}):
-            said = {"topic": ["orders"], **{name.rstrip("_"): [value] for name, value in query.items()}}
-            self.assertRaises(BadRequest, self.console.records, said, self.me)
+            arguments = {"topic": ["orders"], **{name.rstrip("_"): [value] for name, value in query.items()}}
+            self.assertRaises(BadRequest, self.console.records, arguments, self.me)
 
     def test_which_node_is_searched(self) -> None:
         """If this failed, a search would fail without a local replica, or cross the network although there is one."""
@@ -535,10 +538,10 @@ class ActionTests(ConsoleCase):
     settings = {"console": "write"}
 
     def test_topics(self) -> None:
-        """Broken: a preview already changes something, or the command beside an action does another thing."""
-        made = self.act("topic-create", topic="new", partitions=2, configs={"retention.ms": 5}, preview=True)
-        self.assertEqual((made["done"], made["text"]), (False, "The topic new would be created."))
-        self.assertEqual(made["command"], "nebula topic create new -p 2 -c retention.ms=5")
+        """If this fails, a preview already changes something, or the command beside an action does another thing."""
+        result = self.act("topic-create", topic="new", partitions=2, configs={"retention.ms": 5}, preview=True)
+        self.assertEqual((result["done"], result["text"]), (False, "The topic new would be created."))
+        self.assertEqual(result["command"], "nebula topic create new -p 2 -c retention.ms=5")
         self.assertNotIn("new", self.node.cluster.state.topics.topics)
         self.act("topic-create", topic="new", partitions=2)
         changed = self.act("topic-configure", topic="new", configs={"retention.ms": "7ms"})
@@ -548,17 +551,17 @@ class ActionTests(ConsoleCase):
         self.assertEqual(self.refused("topic-delete", topic="new", id="0" * 32).status, 409)
         self.assertEqual(self.act("topic-delete", topic="new")["command"], "nebula topic delete new")
         self.assertNotIn("new", self.node.cluster.state.topics.topics)
-        told = [event["type"] for event in self.events.recent]
-        self.assertEqual(told, ["topic-create", "topic-configure", "topic-delete"])
+        types = [event["type"] for event in self.events.recent]
+        self.assertEqual(types, ["topic-create", "topic-configure", "topic-delete"])
 
     def test_configs_that_delete(self) -> None:
-        """Broken: a config deletes records without a warning,
+        """If this fails, a config deletes records without a warning,
         or harmless changes warn so that nobody reads the warnings."""
         self.act("publish", topic="orders", key="k", value="v")
 
         def warning(**configs: object) -> str:
-            named = {name.replace("_", "."): value for name, value in configs.items()}
-            return self.act("topic-configure", topic="orders", configs=named, preview=True)["warning"] or ""
+            configs_by_name = {name.replace("_", "."): value for name, value in configs.items()}
+            return self.act("topic-configure", topic="orders", configs=configs_by_name, preview=True)["warning"] or ""
 
         self.assertIn("deletes records older than 1 second: 1 record right now", warning(retention_ms="1s"))
         self.assertIn("have consumed them", warning(nebula_retention_consumed="true"))
@@ -571,24 +574,24 @@ class ActionTests(ConsoleCase):
         self.assertIn("older than 7 days", warning(retention_ms=None))
 
     def test_reset_one_partition(self) -> None:
-        """Broken: a reset of one partition moves the others too."""
+        """If this fails, a reset of one partition moves the others too."""
         for partition in (0, 1):
             self.act("publish", topic="orders", value="v", partition=partition)
         self.act("group-reset", group="g", topic="orders", to="earliest")
-        done = self.act("group-reset", group="g", topic="orders", to="latest", partition=1)
-        self.assertEqual(done["command"], "nebula group reset g -t orders -p 1 --to latest --yes")
+        result = self.act("group-reset", group="g", topic="orders", to="latest", partition=1)
+        self.assertEqual(result["command"], "nebula group reset g -t orders -p 1 --to latest --yes")
         self.assertEqual([row["committed"] for row in self.get("groups", "g")["partitions"]], [0, 1, 0])
         self.assertEqual(self.refused("group-reset", group="g", topic="orders", to="latest", partition=3).status, 400)
 
     def test_publish_and_reset(self) -> None:
-        """Broken: a record goes elsewhere than somebody said,
+        """If this fails, a record goes elsewhere than somebody said,
         or a group jumps to another place than the preview showed."""
         for value in ("a", "b", None):
-            done = self.act(
+            result = self.act(
                 "publish", topic="orders", key="k", value=value, partition=1, headers=[{"name": "h", "value": "x y"}]
             )
-        self.assertEqual(done["text"], "Published to orders-1 at offset 2.")
-        self.assertEqual(done["command"], "echo '' | nebula topic produce orders -k k -p 1 -H 'h=x y' -Z")
+        self.assertEqual(result["text"], "Published to orders-1 at offset 2.")
+        self.assertEqual(result["command"], "echo '' | nebula topic produce orders -k k -p 1 -H 'h=x y' -Z")
         self.act("group-reset", group="g", topic="orders", to={"1": 3})
         for preview in (True, False):
             reset = self.act("group-reset", group="g", topic="orders", to="earliest", preview=preview)
@@ -609,14 +612,14 @@ class ActionTests(ConsoleCase):
         self.assertEqual(self.get("groups")["rows"], [])
 
     def test_the_manual(self) -> None:
-        """Broken: an action that the manual lists is not there, or answers otherwise."""
+        """If this fails, an action that the manual lists is not there, or answers otherwise."""
         for name in ACTIONS:
             self.assertNotIn("There is no action", str(self.refused(name)))
         answer = self.act("topic-configure", topic="orders", configs={"retention.ms": "3d"}, preview=True)
         self.assertEqual(misfits(ActionResponse, json.loads(json.dumps(answer)), "action"), [])
 
     def test_refused(self) -> None:
-        """Broken: a slip is a traceback, or an error without a remedy."""
+        """If this fails, a mistake is a traceback, or an error without a remedy."""
         for name, body in (
             ("topic-creat", {}),
             ("topic-create", {"topic": 5}),
@@ -638,17 +641,17 @@ class ActionTests(ConsoleCase):
         self.assertEqual(list(self.events.recent), [])
 
     def test_parameters_of_the_wrong_kind(self) -> None:
-        """Broken: a slip in a script is answered with a traceback, or with "done" though nothing was."""
+        """If this fails, a mistake in a script is answered with a traceback, or with "done" though nothing was."""
         for to in ({"x": 1}, {"3": 1}, {}, {"0": None}, {"0": "1"}, 1e300, -5, [1]):
             self.assertEqual(self.refused("group-reset", group="g", topic="orders", to=to).status, 400, to)
-        for more in ({"headers": "a"}, {"headers": ["a"]}, {"headers": 1}, {"partition": 1.0}, {"partition": True}):
-            self.assertEqual(self.refused("publish", topic="orders", value="v", **more).status, 400, more)
-        for more in ({"partitions": 1 << 40}, {"replicas": 1 << 15}):
-            self.assertEqual(self.refused("topic-create", topic="new", **more).status, 400, more)
+        for extra in ({"headers": "a"}, {"headers": ["a"]}, {"headers": 1}, {"partition": 1.0}, {"partition": True}):
+            self.assertEqual(self.refused("publish", topic="orders", value="v", **extra).status, 400, extra)
+        for extra in ({"partitions": 1 << 40}, {"replicas": 1 << 15}):
+            self.assertEqual(self.refused("topic-create", topic="new", **extra).status, 400, extra)
 
     def test_a_controller_that_moves(self) -> None:
-        """Broken: who acts meanwhile is refused, or hears that the topic which this very action has made
-        is there already."""
+        """If this failed, an action during the move would be refused, or would report that the topic which it has
+        created already exists."""
         submit, faults = self.node.cluster.submit, list[str]()
 
         def unsteady(command: Any) -> Deferred[Any]:
@@ -667,7 +670,7 @@ class ActionTests(ConsoleCase):
         self.assertEqual((faults, "new" in self.node.cluster.state.topics.topics), ([], False))
 
     def test_read_only(self) -> None:
-        """Broken: a console that may only read deletes topics."""
+        """If this fails, a console that may only read deletes topics."""
         self.settings = {"console": "read"}
         self.setUp()
         self.assertEqual(self.refused("topic-delete", topic="orders").status, 403)
@@ -690,17 +693,17 @@ class RightsTests(ConsoleCase):
         self.me = self.console.reader(self.said, "127.0.0.1")
 
     def test_logins(self) -> None:
-        """Broken: whoever reaches the port reads everything, though clients have to log in."""
+        """If this fails, whoever reaches the port reads everything, though clients have to log in."""
         for name, password in (("alice", "wrong"), ("nobody", "secret"), ("", "")):
             self.assertRaises(CredentialsRequired, self.enter, name, password)
-        for said in ("", "Basic", "Basic !", "Bearer YTpi"):
-            self.assertRaises(CredentialsRequired, self.console.reader, said, "127.0.0.1")
+        for header in ("", "Basic", "Basic !", "Bearer YTpi"):
+            self.assertRaises(CredentialsRequired, self.console.reader, header, "127.0.0.1")
         self.enter("root", "a:b")
         self.assertEqual(self.get("cluster")["console"]["user"], "root")
 
     def test_passwords_are_computed_elsewhere(self) -> None:
-        """Broken: each login in a browser stops the node for some milliseconds;
-        or who has logged in does so again for each page."""
+        """If this fails, each login in a browser stops the node for some milliseconds; or a user who has logged in does
+        so again for each page."""
         held = list[Callable[[], object]]()
         run = JobsAtOnce.run
         with mock.patch.object(JobsAtOnce, "run", lambda jobs, *job: held.append(partial(run, jobs, *job))):
@@ -714,7 +717,7 @@ class RightsTests(ConsoleCase):
             self.assertRaises(CredentialsRequired, self.enter, "alice", "secret")
 
     def test_no_more_than_clients(self) -> None:
-        """Broken: somebody reads in the browser what their programs may not read."""
+        """If this fails, a user reads in the browser what their programs may not read."""
         self.enter("alice", "secret")
         self.assertEqual([row["topic"] for row in self.get("topics")["rows"]], ["orders"])
         for path in (("cluster",), ("raft",), ("topics", "salaries"), ("groups", "x")):
@@ -727,13 +730,14 @@ class RightsTests(ConsoleCase):
         self.assertIn("nebula acl add alice", str(self.refused("chaos", node="n1", do="kill")))
 
     def test_pages_of_a_user_with_few_rights(self) -> None:
-        """Broken: whoever may not see the cluster cannot learn how to connect,
+        """If this fails, whoever may not see the cluster cannot learn how to connect,
         or is offered to publish what would be refused."""
         self.enter("alice", "secret")
-        me = self.get("me")
-        self.assertEqual(unlike("me", me), [])
+        identity = self.get("me")
+        self.assertEqual(unlike("me", identity), [])
         self.assertEqual(
-            (me["user"], me["open"], me["addresses"], me["tls"]), ("alice", False, ["127.0.0.1:7001"], False)
+            (identity["user"], identity["open"], identity["addresses"], identity["tls"]),
+            ("alice", False, ["127.0.0.1:7001"], False),
         )
         self.assertEqual(self.get("topics", "orders")["may_publish"], False)
         rule = Rule("User:alice", "*", Operation.WRITE, Resource.TOPIC, Pattern.LITERAL, "orders", True)
@@ -741,7 +745,7 @@ class RightsTests(ConsoleCase):
         self.assertEqual(self.get("topics", "orders")["may_publish"], True)
 
     def test_names(self) -> None:
-        """Broken: somebody learns the names of topics and groups that they may not see, from hints and lists."""
+        """If this fails, a user learns the names of topics and groups that they may not see, from hints and lists."""
         self.enter("root", "a:b")
         self.act("group-reset", group="billing", topic="orders", to={"0": 0})
         self.node.step_on(5)
@@ -757,16 +761,16 @@ class RightsTests(ConsoleCase):
             self.assertEqual(self.refused("topic-configure", topic=name, preview=True).status, 403, name)
 
     def test_guesses(self) -> None:
-        """Broken: passwords can be tried here without an end, and nobody hears of it,
-        though clients have to wait after ten failures."""
+        """If this failed, passwords could be guessed here without limit or report,
+        although clients must wait after ten failures."""
         for _ in range(EACH):
             self.assertRaises(CredentialsRequired, self.enter, "alice", "wrong")
         self.assertRaises(CredentialsRequired, self.enter, "alice", "secret")
         self.node.step_on(PERIOD_S)
         self.enter("alice", "secret")
 
-    def test_a_right_that_is_taken_away(self) -> None:
-        """Broken: somebody goes on to see new records and events after losing the right,
+    def test_a_revoked_permission(self) -> None:
+        """If this fails, a user continues to see new records and events after losing the right,
         for as long as the page is open."""
         rule = Rule("User:alice", "*", Operation.DESCRIBE, Resource.CLUSTER, Pattern.LITERAL, CLUSTER_NAME, True)
         self.node.submit(AddRules((rule,)))
@@ -775,22 +779,22 @@ class RightsTests(ConsoleCase):
         async def search() -> list[dict[str, Any]]:
             return [line async for line in self.console.records({"topic": ["orders"], "live": ["1"]}, self.me)]
 
-        found, told = Deferred.fromCoroutine(search()), list[Any]()
-        self.console.follow({}, "", self.me)(lambda _name, _place, data: told.append(data["type"]))
+        search_task, sent = Deferred.fromCoroutine(search()), list[Any]()
+        self.console.follow({}, "", self.me)(lambda _name, _place, data: sent.append(data["type"]))
         for event in ("ready", "stopping"):
             self.events.emit("node", event)
             for _ in range(10):
                 self.node.step_on(0.5)
-            self.assertEqual(told, ["ready"])
+            self.assertEqual(sent, ["ready"])
             self.node.submit(RemoveRules((Filter(),)))
-        self.assertIn("nebula acl add alice", self.successResultOf(found)[-1]["searched"]["why"])
+        self.assertIn("nebula acl add alice", self.successResultOf(search_task)[-1]["searched"]["why"])
 
 
 class HistoryTests(SynchronousTestCase):
-    """What is made of numbers that were noted now and then."""
+    """The history that is built from periodic samples."""
 
     def test_trends(self) -> None:
-        """Broken: a consumer that falls behind looks as if it caught up, or a guess is shown as known."""
+        """If this fails, a consumer that falls behind looks as if it caught up, or a guess is shown as known."""
         nothing = {"trend": None, "caught_up_in_s": None}
         self.assertEqual([trend([]), trend([(0, 5)]), trend([(0, 5), (10, 900)])], [nothing] * 3)
         self.assertEqual(trend([(0, 900), (60, 300)]), {"trend": "falling", "caught_up_in_s": 30.0})
@@ -800,14 +804,14 @@ class HistoryTests(SynchronousTestCase):
         self.assertEqual(series([(60, 1), (70, 2), (185, 3), (1000, 4)])["lag"][:3], [2, None, 3])
 
     def test_traffic(self) -> None:
-        """Broken: the traffic of three nodes is shown as that of one,
+        """If this fails, the traffic of three nodes is shown as that of one,
         or a time that nobody noted as one without traffic."""
-        one, other = (
+        first, other = (
             [TrafficSample(5, 10.0, 1.0, 2.5), TrafficSample(7, 20.0, 2.0, None)],
             [TrafficSample(7, 5.0, 3.0, 4.5)],
         )
         self.assertEqual(
-            sum_traffic([one, other, []]),
+            sum_traffic([first, other, []]),
             {
                 "step_s": 10,
                 "published_per_s": [10.0, None, 25.0],

@@ -1,4 +1,4 @@
-"""Keys and values as people see them."""
+"""The display of keys and values."""
 
 from __future__ import annotations
 
@@ -15,21 +15,21 @@ TIER = "quick"
 
 
 def avro(topic: str, part: str, data: bytes) -> Any:
-    """Somebody's decoder: it knows values that begin with a zero."""
+    """A third-party decoder for values that begin with a zero byte."""
     if data == b"\0broken":
         raise ValueError("no schema")
     return {"topic": topic, "size": len(data)} if part == "value" and data[:1] == b"\0" else None
 
 
 class DecoderTests(SynchronousTestCase):
-    """What is recognised, and what other packages add."""
+    """The built-in decoders, and those that other packages add."""
 
-    def kind(self, data: bytes | None, **more: Any) -> tuple[str, str] | None:
-        found = describe_bytes(data, **more)
-        return None if found is None else (found["kind"], found["text"])
+    def kind(self, data: bytes | None, **options: Any) -> tuple[str, str] | None:
+        description = describe_bytes(data, **options)
+        return None if description is None else (description["kind"], description["text"])
 
     def test_recognised(self) -> None:
-        """Broken: bytes are shown as broken letters, or a text as bytes."""
+        """If this fails, bytes are shown as broken letters, or a text as bytes."""
         for data, expected in (
             (None, None),
             (b"", ("text", "")),
@@ -47,7 +47,8 @@ class DecoderTests(SynchronousTestCase):
         self.assertIsNone(describe_hidden_bytes(None))
 
     def test_other_formats(self) -> None:
-        """Broken: records of a company's own format stay hex, or one that its decoder cannot read ends the search."""
+        """If this fails, records of a company's own format stay hex,
+        or one that its decoder cannot read ends the search."""
         points = [EntryPoint("avro", f"{__name__}:avro", decoders.ENTRY_POINT_GROUP)]
         self.patch(decoders, "entry_points", lambda group: points if group == "nebula.decoders" else [])
         found = installed_decoders()

@@ -40,7 +40,7 @@ class MemoryTests(SynchronousTestCase):
         return self.successResultOf(self.memory.past(int(since * 1000), int(until * 1000)))
 
     def test_another_life(self) -> None:
-        """Broken: after a restart nobody sees what led to it, or two events have one number."""
+        """If this fails, after a restart nobody sees what led to it, or two events have one number."""
         self.events.emit("node", "one")
         self.memory.flush()
         self.events.emit("node", "two")
@@ -52,11 +52,11 @@ class MemoryTests(SynchronousTestCase):
         )
 
     def test_the_past(self) -> None:
-        """Broken: the snapshot that is wound back shows leaders of another time,
+        """If this fails, the snapshot that is wound back shows leaders of another time,
         or a time without memory as a quiet one."""
         self.memory.flush()
-        for at, kind, group in ((1005, "elected", "a-2"), (1010, "follows", "a-0"), (1020, "elected", "a-0")):
-            self.now = float(at)
+        for time_s, kind, group in ((1005, "elected", "a-2"), (1010, "follows", "a-0"), (1020, "elected", "a-0")):
+            self.now = float(time_s)
             self.events.emit("raft", kind, group=group)
         found = self.past(1012, 1030)
         self.assertEqual(
@@ -72,7 +72,7 @@ class MemoryTests(SynchronousTestCase):
         self.assertEqual(self.past(500, 600), ArchivedPeriod(None, [], [], 1000.0))
 
     def test_bounds_and_damage(self) -> None:
-        """Broken: events fill the disk, or a torn line takes the whole memory."""
+        """If this fails, events fill the disk, or a torn line takes the whole memory."""
         self.patch(event_archive, "MAX_FILE_BYTES", 5000)
         for number in range(200):
             self.events.emit("node", "x", cause=f"{number} \n")
@@ -86,15 +86,15 @@ class MemoryTests(SynchronousTestCase):
 
     @in_tier("gate")
     def test_a_flipped_bit_costs_at_most_its_lines(self) -> None:
-        """Broken: one flipped bit in a node's history keeps it from starting,
+        """If this fails, one flipped bit in a node's history keeps it from starting,
         or makes `doctor` and the console fail on all nodes."""
         self.memory.flush()
         for group in ("a-2", "a-3", "a-4"):
             self.events.emit("raft", "elected", group=group, from_="n2", term=2)
         self.memory.flush()
         intact = Path(self.path).read_bytes()
-        for at, bit in product(range(intact.index(b"a-3")), range(8)):
-            flipped = intact[:at] + bytes([intact[at] ^ 1 << bit]) + intact[at + 1 :]
+        for position, bit in product(range(intact.index(b"a-3")), range(8)):
+            flipped = intact[:position] + bytes([intact[position] ^ 1 << bit]) + intact[position + 1 :]
             with mock.patch.object(EventArchive, "_read", lambda *_: flipped):
                 self.begin()
                 for events in (self.events.recent, self.past(999, 1001).events):
@@ -134,6 +134,6 @@ class MemoryTests(SynchronousTestCase):
         self.assertEqual((len(found.events), found.gaps[-1:]), (2, [(1003, 1009)]))
 
     def test_cost(self) -> None:
-        """Broken: a long memory is read in one piece, and the reactor waits for it."""
+        """If this fails, a long memory is read in one piece, and the reactor waits for it."""
         job: Any = past(["1.000 s {}"] * 2000, 0.0, 9.0)
         self.assertEqual(len(list(job)), 4)

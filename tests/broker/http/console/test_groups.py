@@ -16,10 +16,10 @@ TIER = "quick"
 
 
 class SilentCoordinatorTests(SynchronousTestCase):
-    def test_it_is_unavailable(self):
+    def test_an_unavailable_coordinator(self):
         """If this failed, a coordinator that hangs would cause a traceback, or its group would seem not to exist."""
-        news = {"n1": SimpleNamespace(groups={}), "n2": SimpleNamespace(groups={"billing": {"group": "billing"}})}
-        snapshot = SimpleNamespace(reporting=set(news), nodes=news)
+        snapshots = {"n1": SimpleNamespace(groups={}), "n2": SimpleNamespace(groups={"billing": {"group": "billing"}})}
+        snapshot = SimpleNamespace(reporting=set(snapshots), nodes=snapshots)
         for error in (TimeoutError(), PeerGone("n2 is not connected")):
             handlers = GroupHandlers(snapshot, lambda node, *_: fail(error) if node == "n2" else succeed(None), Mock())
             self.assertEqual(self.failureResultOf(handlers.one("billing"), BadRequest).value.status, 503)

@@ -1,4 +1,4 @@
-"""The console's work with ten times the topics, partitions or groups: it grows no faster, and no turn gets longer."""
+"""The console's work grows at most linearly with topics, partitions and groups, and no reactor turn gets longer."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def names(size: int) -> list[str]:
 
 class GrowthTests(SynchronousTestCase):
     def row(self, group: object, lags: list[PartitionLag]) -> Callable[[], None]:
-        """What makes the row of a group."""
+        """Return a function that builds a group's row."""
         shard, by_group = SimpleNamespace(groups={"g": group}), {"g": GroupLag.of(lags)}
         watch = SimpleNamespace(
             settled=lambda _seconds: succeed(None),
@@ -99,22 +99,22 @@ class GrowthTests(SynchronousTestCase):
                 ).lines()
                 return [line["record"]["partition"] async for line in lines if "record" in line]
 
-            done = Deferred.fromCoroutine(found())
+            deferred = Deferred.fromCoroutine(found())
             clock.advance(0)
-            self.assertEqual(self.successResultOf(done), [size - 1, size - 2, size - 3])
+            self.assertEqual(self.successResultOf(deferred), [size - 1, size - 2, size - 3])
 
         self.assertLess(growth(lambda size: partial(search, size), 100), LINEAR)
 
     def test_a_misspelt_name(self) -> None:
-        """If this failed, one slip would stop a node with ten thousand topics for a second, or get no hint."""
+        """If this failed, one mistake would stop a node with ten thousand topics for a second, or get no hint."""
         self.assertLess(growth(lambda size: partial(suggest_name, "ordres-00042", names(size)), 200), CONSTANT)
         self.assertEqual(
-            [suggest_name(slip, names(2000)) for slip in ("ordres-01042", "orders-01042x")],
+            [suggest_name(typo, names(2000)) for typo in ("ordres-01042", "orders-01042x")],
             ["Did you mean 'orders-01042'?"] * 2,
         )
 
     def test_groups_that_come_and_go(self) -> None:
-        """If this failed, a node would remember the name of each group for ever that the console has once seen."""
+        """If this failed, a node would remember the name of each group indefinitely that the console has once seen."""
         rows = VersionedRows()
         for number in range(3 * SPARE_TOMBSTONES):
             rows.put(number, "row")
@@ -127,7 +127,7 @@ class GrowthTests(SynchronousTestCase):
         merged, counts, numbers = MergedEvents(), [], range(2 * SETTLED_PER_TURN + 1)
         merged.add({"events": [{"ts": n, "id": n + 1, "node": "n1", "kind": "node"} for n in reversed(numbers)]})
         self.successResultOf(merged.settle_in_slices(lambda: succeed(counts.append(len([*merged.events()])))))
-        self.assertEqual((counts, [each["ts"] for each in merged.events()]), ([0, SETTLED_PER_TURN], [*numbers]))
+        self.assertEqual((counts, [event["ts"] for event in merged.events()]), ([0, SETTLED_PER_TURN], [*numbers]))
 
     def test_the_lag_of_a_large_group(self) -> None:
         """If this failed, a report would update the lag of all partitions of a group in one turn."""
@@ -136,7 +136,7 @@ class GrowthTests(SynchronousTestCase):
         group = SimpleNamespace(name="g", offsets={("t", n): SimpleNamespace(offset=3) for n in range(1450)})
         pace = Pace(SimpleNamespace(next=lambda: succeed(rests.append(None))))
         lags = self.successResultOf(reports._paced_lags(group, pace))
-        self.assertEqual((len(rests), [each.records for each in lags]), (3, [2] * 1450))
+        self.assertEqual((len(rests), [lag.records for lag in lags]), (3, [2] * 1450))
 
     def test_metrics(self) -> None:
         """If this failed, a node with ten thousand partitions would stand still for a third of a

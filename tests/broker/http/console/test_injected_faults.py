@@ -29,16 +29,16 @@ class InjectedFaultTests(TestCase):
     timeout = 240
 
     def wrong(self, *mishaps: tuple[str, str, str]) -> None:
-        write_faults(self.path, [InjectedFault(*each, time.time() + 60) for each in mishaps])
-        for each in self.attached:
-            each.apply_faults()
+        write_faults(self.path, [InjectedFault(*fields, time.time() + 60) for fields in mishaps])
+        for replica in self.attached:
+            replica.apply_faults()
 
     async def until(self, what: Any) -> Any:
         deadline = time.monotonic() + WAIT_S
-        while not (found := what()):
+        while not (result := what()):
             self.assertLess(time.monotonic(), deadline, inspect.getsource(what))
             await pause(self.cluster.node.clock, 0.02)
-        return found
+        return result
 
     async def until_link_is_blamed(self, node: str, other: str) -> None:
         """Wait until a node's console advises repairing its link. The wording changes when the fitness check fails."""
@@ -55,12 +55,12 @@ class InjectedFaultTests(TestCase):
 
     def leaders(self) -> list[str]:
         """The nodes that lead orders-0 by their own opinion."""
-        place = TopicPartition("orders", 0)
-        found = ((name, node.replicas.by_name.get(place)) for name, node in self.cluster.nodes.items())
-        return [name for name, replica in found if replica is not None and replica.leads]
+        tp = TopicPartition("orders", 0)
+        replicas = ((name, node.replicas.by_name.get(tp)) for name, node in self.cluster.nodes.items())
+        return [name for name, replica in replicas if replica is not None and replica.leads]
 
-    def test_what_a_full_node_hears(self) -> Deferred[None]:
-        """Broken: a node with a full disk says for minutes that there is no such topic,
+    def test_a_node_with_a_full_disk_learns_of_changes(self) -> Deferred[None]:
+        """If this fails, a node with a full disk says for minutes that there is no such topic,
         and lets in who has lost the right."""
         from twisted.internet import reactor
 
@@ -86,7 +86,7 @@ class InjectedFaultTests(TestCase):
             node.breaker = self.path
 
     def test_links_and_disks(self) -> Deferred[None]:
-        """Broken: the buttons for chaos do nothing, or what they did stays when it should be over."""
+        """If this fails, the buttons for chaos do nothing, or what they did stays when it should be over."""
 
         from twisted.internet import reactor
 

@@ -1,4 +1,4 @@
-"""When a Kafka request of the console is retried, refused, or counted as done."""
+"""Retries, refusals and completion of the console's Kafka requests."""
 
 from __future__ import annotations
 
@@ -31,10 +31,10 @@ class InternalCallTests(SynchronousTestCase):
             return fail(outcome) if isinstance(outcome, Exception) else succeed(outcome)
 
         calls = InternalCalls(None, clock, SimpleNamespace(dispatch=dispatch))
-        done = Deferred.fromCoroutine(calls.run(api, body, ALICE, "results.rows"))
+        deferred = Deferred.fromCoroutine(calls.run(api, body, ALICE, "results.rows"))
         clock.pump([RETRY_TIMEOUT_S / 4] * 4)
         return self.successResultOf(
-            done.addCallbacks(lambda _: 200, lambda failure: failure.trap(BadRequest) and failure.value.status)
+            deferred.addCallbacks(lambda _: 200, lambda failure: failure.trap(BadRequest) and failure.value.status)
         )
 
     def test_any_error_fails_the_action(self):
@@ -51,7 +51,7 @@ class InternalCallTests(SynchronousTestCase):
         self.assertEqual(self.status(errors.NONE, api="DeleteRecords"), 400)
 
     def test_transient_errors_are_retried_until_the_timeout(self):
-        """If this failed, an election would fail an action, or an outage would keep it waiting for ever."""
+        """If this failed, an election would fail an action, or an outage would keep it waiting indefinitely."""
         for outcome in (
             errors.COORDINATOR_LOAD_IN_PROGRESS,
             errors.COORDINATOR_NOT_AVAILABLE,
@@ -95,9 +95,11 @@ class InternalCallTests(SynchronousTestCase):
         cluster = Mock(topic={"state": topic}.get, wait_until=lambda *_: succeed(None), live_leader=lambda _: (None, 1))
         cluster.ask_leader.return_value = succeed({"error_code": errors.GROUP_ID_NOT_FOUND})
         calls = InternalCalls(cluster, clock := Clock(), None)
-        done = Deferred.fromCoroutine(calls.run("DeleteGroups", {}, ALICE, "", lambda: calls.coordinator("a", "state")))
+        deferred = Deferred.fromCoroutine(
+            calls.run("DeleteGroups", {}, ALICE, "", lambda: calls.coordinator("a", "state"))
+        )
         cluster.live_leader = lambda _group: ("n2", 1)
         clock.advance(1)
-        self.assertEqual(self.failureResultOf(done, BadRequest).value.status, 409)
+        self.assertEqual(self.failureResultOf(deferred, BadRequest).value.status, 409)
         group = 100 + ord("a") % 7  # Java's hash code of the key
         cluster.ask_leader.assert_called_once_with(group, ANY, "DeleteGroups", {}, "User:alice", "127.0.0.1")

@@ -117,7 +117,7 @@ class QueueTests(JobCase):
             (row,) = self.page(job=f"orders-0@{offset}")["rows"]
             self.assertEqual((row["record"]["offset"], row["record"]["value"]["text"]), (offset, str(offset)))
         self.assertEqual((row["attempts"], row["error"], row["next_attempt_ms"]), (2, "HTTP 404", LATER_MS - 1))
-        self.assertEqual([each["name"] for each in row["record"]["headers"]], ["own"])
+        self.assertEqual([header["name"] for header in row["record"]["headers"]], ["own"])
         self.assertEqual(self.listed(job="orders-1@1"), "")
 
     def test_a_missing_leader(self):
@@ -192,7 +192,7 @@ class QueueTests(JobCase):
 
     def test_bad_values(self):
         """If this failed, an empty or malformed selection would stand for all jobs."""
-        lists = [{"jobs": each} for each in ([], "orders-0@1", ["1"], [1])]
+        lists = [{"jobs": jobs} for jobs in ([], "orders-0@1", ["1"], [1])]
         for selection in {}, {"error": ""}, {"error": 1}, {"all": "no"}, {"all": True, "error": "x"}, *lists:
             self.assertEqual(self.refused("job-discard", group="g", **selection).status, 400)
         for text in "", "1", "{}", '{"group": "g", "all": true, "step": [1]}':

@@ -36,65 +36,65 @@ class FollowerTests(SynchronousTestCase):
         return self.successResultOf(Deferred.fromCoroutine(self.followers.send_updates()))
 
     def follow(self, *watched: str, kinds: tuple[str, ...] = ()) -> tuple[LiveStream, list[Any]]:
-        follower, told = LiveStream(READER, "", list(kinds), list(watched)), list[Any]()
-        follower.tell = lambda name, _place, data: told.append((name, data))
+        follower, sent = LiveStream(READER, "", list(kinds), list(watched)), list[Any]()
+        follower.tell = lambda name, _place, data: sent.append((name, data))
         self.followers.add(follower)
-        return follower, told
+        return follower, sent
 
     def test_changes(self) -> None:
-        """Broken: a page is sent whole every second, or misses what changed."""
-        follower, told = self.follow("/api/cluster")
-        self.assertEqual(told.pop()[1]["patch"], self.answers["cluster"])
+        """If this fails, a page is sent whole every second, or misses what changed."""
+        follower, sent = self.follow("/api/cluster")
+        self.assertEqual(sent.pop()[1]["patch"], self.answers["cluster"])
         self.answers["cluster"] = {"at": 2, "nodes": {"n1": "up", "n2": "up"}}
         self.told()
-        self.assertEqual(told.pop()[1]["patch"], {"at": 2}, "the page sees that the stream lives")
+        self.assertEqual(sent.pop()[1]["patch"], {"at": 2}, "the page sees that the stream lives")
         self.answers["cluster"] = {"at": 3, "nodes": {"n1": "up", "n2": "away"}}
         self.told()
-        self.assertEqual(told, [("answer", {"path": "/api/cluster", "patch": {"at": 3, "nodes": {"n2": "away"}}})])
+        self.assertEqual(sent, [("answer", {"path": "/api/cluster", "patch": {"at": 3, "nodes": {"n2": "away"}}})])
         self.followers.remove(follower)
         self.assertFalse(self.told())
 
     def test_one_answer_for_all(self) -> None:
-        """Broken: ten viewers cost ten times the work."""
+        """If this fails, ten viewers cost ten times the work."""
         for _ in range(10):
             self.follow("/api/cluster")
         self.asked.clear()
         self.assertTrue(self.told())
         self.assertEqual(self.asked, [["cluster"]])
 
-    def test_what_is_gone(self) -> None:
-        """Broken: a topic's deletion ends the stream of everybody who looks at something else, too."""
-        _, told = self.follow("/api/topics/a%2Fb?q=x")
-        self.assertEqual(told[0][1]["error"]["text"], "It is gone.")
+    def test_a_deleted_topic(self) -> None:
+        """If this fails, a topic's deletion ends the stream of everybody who looks at something else, too."""
+        _, sent = self.follow("/api/topics/a%2Fb?q=x")
+        self.assertEqual(sent[0][1]["error"]["text"], "It is gone.")
         self.assertEqual(split("/api/topics/a%2Fb?q=x"), (["topics", "a/b"], {"q": ["x"]}))
 
     def test_events(self) -> None:
-        """Broken: whoever asked for one kind of events gets all, or one event twice."""
+        """If this fails, whoever asked for one kind of events gets all, or one event twice."""
         empty = dict.fromkeys(("group", "type", "from", "to", "term", "offset", "cause"))
-        _, told = self.follow(kinds=("raft",))
+        _, sent = self.follow(kinds=("raft",))
         for number, kind in ((1, "raft"), (2, "gossip"), (3, "raft")):
             self.events.add({"events": [{"id": number, "ts": 1.0, "node": "n1", "kind": kind, **empty}]})
             self.told()
-        self.assertEqual([data["id"] for _, data in told], [1, 3])
+        self.assertEqual([data["id"] for _, data in sent], [1, 3])
 
     def test_refused(self) -> None:
-        """Broken: one page has a node make answers without end."""
+        """If this fails, one page has a node make answers without end."""
         self.assertRaises(BadRequest, LiveStream, READER, "", [], ["/api/cluster"] * (MAX_WATCHED_PATHS + 1))
         self.assertRaises(BadRequest, LiveStream, READER, "", [], ["/metrics"])
 
     def test_lost_events_are_reported(self) -> None:
         """If this failed, a filtered stream would look complete although events were lost."""
-        _, told = self.follow(kinds=("raft",))
-        for number, what, gone_since in (1, "dead", 1), (3, "left", 1), (4, "alive", None):
+        _, sent = self.follow(kinds=("raft",))
+        for number, status, gone_since in (1, "dead", 1), (3, "left", 1), (4, "alive", None):
             self.events.add(
-                {"events": [{"id": number, "ts": number, "node": "n1", "kind": "gossip", "type": what, "to": "n2"}]}
+                {"events": [{"id": number, "ts": number, "node": "n1", "kind": "gossip", "type": status, "to": "n2"}]}
             )
             self.told()
             self.assertEqual(self.events.gone("n2"), gone_since)
-        self.assertEqual(told, [("gap", {"gap": {"node": "n1", "after": 1, "before": 3}})])
+        self.assertEqual(sent, [("gap", {"gap": {"node": "n1", "after": 1, "before": 3}})])
 
     def test_a_stream_that_ends_before_it_begins(self) -> None:
-        """If this failed, a page that is closed at once would have the cluster polled for ever."""
+        """If this failed, a page that is closed at once would have the cluster polled indefinitely."""
         follower = LiveStream(READER, "", [], [])
         self.followers.remove(follower)
         self.followers.add(follower)

@@ -41,19 +41,19 @@ class PartitionTests(ReportedCase):
 
     def test_nodes(self):
         """If this failed, the only replica's node would look safe to stop, or a drain would look finished."""
-        seen = [NodeAssessment(name, "up") for name in NODES]
-        handlers = ClusterHandlers(self.snapshot, Mock(assess_nodes=lambda: seen))
+        nodes = [NodeAssessment(name, "up") for name in NODES]
+        handlers = ClusterHandlers(self.snapshot, Mock(assess_nodes=lambda: nodes))
         self.snapshot.nodes["n3"].facts["all"]["other"] = "2"
         self.snapshot.nodes["n3"].gauges |= {"ready": False, "disk_full": True}
         self.state.carry_out(Reassign("b", 0, ("n1",)))
-        found = handlers.nodes()
+        response = handlers.nodes()
         self.assertEqual(
-            columns(found["nodes"], "may_stop", "ready", "disk_full", "leads", "replicas", "partitions", "leaving"),
+            columns(response["nodes"], "may_stop", "ready", "disk_full", "leads", "replicas", "partitions", "leaving"),
             [(True, True, False, 1, 2, 4, 0), (False, True, False, 1, 3, 3, 1), (True, False, True, 1, 2, 3, 0)],
         )
-        self.assertEqual(found["differ"], [{"setting": "other", "values": {"n1": None, "n2": None, "n3": "2"}}])
+        self.assertEqual(response["differ"], [{"setting": "other", "values": {"n1": None, "n2": None, "n3": "2"}}])
         self.stop("n3")
-        seen[2] = NodeAssessment("n3", "away")
+        nodes[2] = NodeAssessment("n3", "away")
         self.assertEqual(
             columns(handlers.nodes()["nodes"], "may_stop", "ready", "address")[::2],
             [(False, True, "n1"), (None, None, None)],
@@ -70,7 +70,7 @@ class PartitionTests(ReportedCase):
         names = "state", "records", "bytes", "last_record", "lag"
         self.assertEqual(columns(rows(), *names), [("ok", 16, 200, 5.0, 7), ("ok", 8, 100, 5.0, None)])
         self.assertEqual(
-            [rows(**each)[0]["topic"] for each in ({"sort": "records"}, {"q": "B"}, {"internal": "1"})],
+            [rows(**query)[0]["topic"] for query in ({"sort": "records"}, {"q": "B"}, {"internal": "1"})],
             ["b", "b", OFFSETS_TOPIC],
         )
         self.stop("n3")
@@ -87,7 +87,8 @@ class PartitionTests(ReportedCase):
             [(True, "leader", 10), (False, None, None), (True, "follower", 10)],
         )
         self.assertEqual(
-            (row["in_sync"], [bool(each["last"]) for each in row["replicas"]]), (["n1", "n3"], [False, True, False])
+            (row["in_sync"], [bool(replica["last"]) for replica in row["replicas"]]),
+            (["n1", "n3"], [False, True, False]),
         )
         for parameters, names in (
             ({"topic": "a", "partition": "2"}, []),
@@ -108,10 +109,10 @@ class PartitionTests(ReportedCase):
             "n2": ArchivedPeriod({"a": [0], "b": [0]}, [{"ts": 95}], [], 10),
         }
         handlers = HistoryHandlers(self.snapshot, SimpleNamespace(ask=responses(archives)), lambda: 100)
-        found = self.successResultOf(handlers.history(query(at="-10"), pace()))
-        self.assertEqual(columns(found["map"]["topics"].values(), "leaders", "states"), [("x?", "x-"), ("2", "+")])
+        response = self.successResultOf(handlers.history(query(at="-10"), pace()))
+        self.assertEqual(columns(response["map"]["topics"].values(), "leaders", "states"), [("x?", "x-"), ("2", "+")])
         self.assertEqual(
-            (found["kept_from"], found["events"], found["gaps"]),
+            (response["kept_from"], response["events"], response["gaps"]),
             (10, [{"ts": 95}, {"ts": 99}], [{"node": "n3", "from": 90, "until": 100}]),
         )
         archives["n3"] = ArchivedPeriod({}, [], [], 10)
@@ -129,9 +130,9 @@ class ListTests(ReportedCase):
             "n2": [status | {"partition": 1, "uploaded": 5}, status | {"partition": 2, "uploaded": -1}],
         }
         handlers = TierHandlers(self.snapshot, "", responses(reports))
-        found = self.successResultOf(handlers.rows({}, pace()))
-        self.assertEqual(found["totals"], {"partitions": 4, "unreported": 2, "stored_bytes": 60, "pending_bytes": 8})
-        self.assertEqual(columns(found["rows"], "topic", "uploads", "local_bytes"), [("t", True, 400)])
+        response = self.successResultOf(handlers.rows({}, pace()))
+        self.assertEqual(response["totals"], {"partitions": 4, "unreported": 2, "stored_bytes": 60, "pending_bytes": 8})
+        self.assertEqual(columns(response["rows"], "topic", "uploads", "local_bytes"), [("t", True, 400)])
         self.assertEqual(
             columns(self.successResultOf(handlers.one("t"))["rows"], "uploaded", "local_start"),
             [(0, 2), (5, 2), (None, 2), (None, None)],
@@ -169,24 +170,24 @@ class ListTests(ReportedCase):
             handlers = permissions.AclHandlers(
                 self.snapshot, Mock(enabled=True), Clock(), responses({"n1": [], "n2": [used], **third})
             )
-            found = self.successResultOf(handlers.list_acls(query(unused="1"), pace()))
-            self.assertEqual((columns(found["rows"], "name"), found["used_since"]), (names, since))
+            response = self.successResultOf(handlers.list_acls(query(unused="1"), pace()))
+            self.assertEqual((columns(response["rows"], "name"), response["used_since"]), (names, since))
         self.patch(permissions, "MAX_REPORTED_RULES", 1)
         self.assertEqual([permissions.needed(Mock(needed=each)) for each in ({used}, {used, unused})], [[used], None])
 
     def test_mirrors(self):
         """If this failed, the overview would hide a partition that is no longer copied."""
         rows = [
-            {"topic": "a", "partition": at, "state": state}
-            for at, state in enumerate(("copying", "failing", "stopped"))
+            {"topic": "a", "partition": index, "state": state}
+            for index, state in enumerate(("copying", "failing", "stopped"))
         ]
 
         async def statuses():
             return [{"name": "dc1", "partitions": rows}]
 
-        for brief, wanted in ("", rows), ("1", [rows[2], rows[1]]):
+        for brief, expected in ("", rows), ("1", [rows[2], rows[1]]):
             self.assertEqual(
-                self.successResultOf(mirrors(statuses, query(brief=brief)))["mirrors"][0]["partitions"], wanted
+                self.successResultOf(mirrors(statuses, query(brief=brief)))["mirrors"][0]["partitions"], expected
             )
         self.assertEqual(
             self.successResultOf(mirrored(statuses, query(mirror="dc1", q="a-1")))["rows"][0]["state"], "failing"
@@ -211,9 +212,9 @@ class ListTests(ReportedCase):
         rules = {name: [acl(f"read topic {name}")] for name in (*NODES, "unused")}
         self.state.carry_out(AddRules(tuple(rule for (rule,) in rules.values())))
         handlers = permissions.AclHandlers(self.snapshot, Mock(enabled=True), clock := Clock(), responses(rules))
-        for wanted in [True, True, True, False], [True, True, None, None]:
+        for expected in [True, True, True, False], [True, True, None, None]:
             self.assertEqual(
-                [row["used"] for row in self.successResultOf(handlers.list_acls({}, pace()))["rows"]], wanted
+                [row["used"] for row in self.successResultOf(handlers.list_acls({}, pace()))["rows"]], expected
             )
             self.stop("n3")
             clock.advance(permissions.USAGE_CACHE_S)

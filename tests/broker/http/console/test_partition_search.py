@@ -39,8 +39,8 @@ class FilterTests(SynchronousTestCase):
             ("from_ms", 1000, 1001),
             ("to_ms", 1001, 1000),
         ):
-            wanted = RecordFilter(**{name: matching})
-            self.assertTrue(wanted.may_be_in(batch) and wanted.matches(record), matching)
+            record_filter = RecordFilter(**{name: matching})
+            self.assertTrue(record_filter.may_be_in(batch) and record_filter.matches(record), matching)
             self.assertFalse(RecordFilter(**{name: other}).matches(record), other)
 
     def test_a_download_is_complete_and_ends(self):
@@ -51,7 +51,7 @@ class FilterTests(SynchronousTestCase):
     def test_which_replica_is_searched(self):
         """If this failed, a replica that lacks records would be searched in the place of the leader."""
         follower = {"stopped": False, "leads": False, "leader": "n2", "has_cold_records": False}
-        for state, wanted in (
+        for state, expected in (
             ({}, True),
             ({"stopped": True}, False),
             ({"leader": None}, False),
@@ -59,13 +59,15 @@ class FilterTests(SynchronousTestCase):
             ({"has_cold_records": True, "leads": True}, True),
         ):
             replicas = Mock(by_name={TopicPartition("a", 0): Mock(**follower | state)})
-            self.assertEqual(PartitionSearcher(replicas, JobsAtOnce(), False).has("a", 0), wanted, state)
+            self.assertEqual(PartitionSearcher(replicas, JobsAtOnce(), False).has("a", 0), expected, state)
 
     def test_the_bounds_of_transactions(self):
         """If this failed, a committed batch would be hidden by its neighbour's abort, or an aborted one be shown."""
         uncommitted = partition_search.UncommittedRecords({1: 8}, [(1, 1, 3), (1, 5, 7), (2, 3, 5)])
-        found = [uncommitted.state(Mock(is_transactional=True, producer_id=1, base_offset=at)) for at in range(10)]
-        self.assertEqual(found, [None, "aborted", "aborted", None, None, "aborted", "aborted", None, "open", "open"])
+        states = [
+            uncommitted.state(Mock(is_transactional=True, producer_id=1, base_offset=index)) for index in range(10)
+        ]
+        self.assertEqual(states, [None, "aborted", "aborted", None, None, "aborted", "aborted", None, "open", "open"])
 
 
 class PieceTests(SynchronousTestCase):
@@ -83,14 +85,14 @@ class PieceTests(SynchronousTestCase):
         """If this failed, a search would skip records, or give uncommitted ones to a node that cannot mark them."""
         self.patch(partition_search, "MAX_MATCHES", 2)
         append(self.node, "a", b"open", producer=1)
-        for span, wanted in {
+        for span, expected in {
             (1, 9): ([1, 2], 3, 2),
             (1, 2): ([1], 2, 1),
             (3, 9): ([3], 5, 2),
             (5, 9): ([], 5, 0),
         }.items():
             piece = self.scan(*span)
-            self.assertEqual(([row["offset"] for row in piece.records], piece.until, piece.number), wanted, span)
+            self.assertEqual(([row["offset"] for row in piece.records], piece.until, piece.number), expected, span)
         self.assertEqual([self.scan(3, 4, whole).records[0]["value"]["cut"] for whole in (False, True)], [True, False])
 
     def test_values_are_matched_as_their_schema_shows_them(self):

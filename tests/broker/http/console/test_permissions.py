@@ -37,7 +37,8 @@ class PermissionTests(ConsoleCase):
         return {row["right"]: row["used"] for row in self.get("rights", **query)["rows"]}
 
     def test_a_dead_letter_that_is_made_up(self) -> None:
-        """Broken: a user who may write a dead letter topic has the administrator publish a record to any topic."""
+        """If this fails, a user who may write a dead letter topic has the administrator publish a record to any
+        topic."""
         self.act("topic-create", topic="dead", partitions=1)
         self.node.submit(AddRules((READ._replace(operation=Operation.WRITE, name="dead"),)))
         self.act("publish", topic="dead", value="made up", headers=[{"name": "dead.topic", "value": "orders"}])
@@ -47,12 +48,12 @@ class PermissionTests(ConsoleCase):
         self.assertEqual(self.act("topic-resend", topic="dead")["text"], "1 record went back to orders.")
 
     def test_the_manual(self) -> None:
-        """Broken: scripts and pages that were written by the manual find other names in the answers."""
+        """If this fails, scripts and pages that were written by the manual find other names in the answers."""
         for path, query in (("rights", {}), ("users", {}), ("may", {"user": "alice", "name": "orders"})):
             self.assertEqual(unlike(path, self.get(path, **query)), [])
 
-    def test_what_nobody_needs(self) -> None:
-        """Broken: somebody removes a right that is in use, because the console says that nobody needs it."""
+    def test_unused_acls(self) -> None:
+        """If this fails, a user removes a right that is in use, because the console says that nobody needs it."""
         reads, writes = "alice may read topic orders", "alice may not write topic ord…"
         self.assertEqual(self.list_acls(), {reads: False, writes: False})
         self.assertEqual([row["topic"] for row in self.topics(self.alice)], ["orders"])
@@ -78,12 +79,12 @@ class PermissionTests(ConsoleCase):
         own = self.failureResultOf(self.fired("tiers", "orders"), BadRequest).value
         self.assertEqual((own.status, str(own)), (404, "orders does not use tiered storage."))
 
-    def test_who_decides(self) -> None:
-        """Broken: the page says that somebody may do what their program is refused,
+    def test_the_deciding_acl(self) -> None:
+        """If this fails, the page says that somebody may do what their program is refused,
         or names another rule as the reason."""
         nothing = Rule("User:eve", "*", Operation.ALL, Resource.TOPIC, Pattern.LITERAL, "orders", False)
         self.node.submit(AddRules((nothing, READ._replace(name="x", host="127.0.0.9"))))
-        for query, allowed, why in (
+        for query, allowed, reason in (
             ({"user": "alice", "name": "orders"}, True, "alice may read topic orders."),
             ({"user": "alice", "name": "x", "host": "127.0.0.9"}, True, "The deciding ACL"),
             ({"user": "alice", "name": "x", "host": "127.0.0.8"}, False, "No ACL"),
@@ -95,22 +96,22 @@ class PermissionTests(ConsoleCase):
             ({"user": "alice", "kind": "cluster", "do": "create"}, False, "alice may not create topics."),
             ({"user": "alice", "kind": "cluster", "do": "describe"}, False, "No ACL"),
         ):
-            answer = self.get("may", **query)
-            self.assertEqual(answer["allowed"], allowed)
-            self.assertIn(why, f"{answer['text']} {answer['why']}")
-        self.assertEqual(answer["command"], "nebula acl check alice describe cluster")
+            response = self.get("may", **query)
+            self.assertEqual(response["allowed"], allowed)
+            self.assertIn(reason, f"{response['text']} {response['why']}")
+        self.assertEqual(response["command"], "nebula acl check alice describe cluster")
 
     def test_users(self) -> None:
-        """Broken: a user is missing, or has the quota of another one."""
+        """If this fails, a user is missing, or has the quota of another one."""
         self.assertEqual([row["password"] for row in self.get("users")["rows"]], [True, False])
-        found = {row["user"]: (row["super"], row["rights"], row["quotas"]) for row in self.get("users")["rows"]}
-        self.assertEqual(found, {"alice": (False, 2, {"producer_byte_rate": 5.0}), "root": (True, 0, {})})
+        users = {row["user"]: (row["super"], row["rights"], row["quotas"]) for row in self.get("users")["rows"]}
+        self.assertEqual(users, {"alice": (False, 2, {"producer_byte_rate": 5.0}), "root": (True, 0, {})})
         self.assertEqual(
             self.get("users")["other_quotas"], [{"for": "client id *", "quotas": {"consumer_byte_rate": 7.0}}]
         )
 
     def test_changes(self) -> None:
-        """Broken: the button removes another rule than the one beside it, or the command that is shown does."""
+        """If this fails, the button removes another rule than the one beside it, or the command that is shown does."""
         row = {"user": "alice", "do": "write", "kind": "topic", "name": "ord", "prefix": True, "allow": False}
         self.assertEqual(self.refused("right-add", **row).status, 409)
         like = self.act("right-add", **{**row, "prefix": False})
@@ -129,6 +130,6 @@ class OpenTests(ConsoleCase):
     """A cluster whose clients do not log in."""
 
     def test_everybody(self) -> None:
-        """Broken: the page of an open cluster looks as if something were protected."""
+        """If this fails, the page of an open cluster looks as if something were protected."""
         self.assertEqual((self.get("rights")["open"], self.get("cluster")["console"]["open"]), (True, True))
         self.assertEqual(self.get("may", user="alice", name="orders")["allowed"], True)

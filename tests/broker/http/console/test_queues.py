@@ -66,8 +66,8 @@ class QueueTests(ReportedCase):
             live_leader=lambda group: (self.snapshot.health[group].leader, 1),
         )
         partitions = [{"topic": "a", "partition": index} for index in range(4)]
-        found = self.successResultOf(queue_report(cluster, calls, "g", partitions))
-        wanted = {
+        report = self.successResultOf(queue_report(cluster, calls, "g", partitions))
+        expected = {
             "ready": 11,
             "running": 22,
             "delayed": 33,
@@ -76,6 +76,6 @@ class QueueTests(ReportedCase):
             "uncounted": 2,
             "limits": ["limit of n1"],
         }
-        self.assertEqual({name: found[name] for name in wanted}, wanted)
+        self.assertEqual({name: report[name] for name in expected}, expected)
         self.state.level = QUEUE_REPORTS - 1
         self.assertIsNone(self.successResultOf(queue_report(cluster, calls, "g", partitions)))

@@ -41,8 +41,8 @@ class ResendTests(ConsoleCase):
         added = zip((prefix + name for name in ("topic", "partition", "offset")), origin.encode().split(), strict=True)
         append(self.node, "dead", value, headers=[*headers, *added], **batch)
 
-    def resend(self, **more):
-        return self.act("topic-resend", topic="dead", **more)["text"]
+    def resend(self, **options):
+        return self.act("topic-resend", topic="dead", **options)["text"]
 
     def assert_refused(self, status):
         self.assertEqual(self.refused("topic-resend", topic="dead").status, status)
@@ -55,8 +55,8 @@ class ResendTests(ConsoleCase):
         self.assertEqual(
             [self.resend(), self.resend()], ["2 records went back to orders.", "dead has no dead letters to send back."]
         )
-        found = [(each.key, each.value, list(each.headers)) for each in stored(self.node, "orders", 2)]
-        self.assertEqual(found, [(b"k", b"\xff", [("trace", b"1")]), (None, b"b", [])])
+        records = [(record.key, record.value, list(record.headers)) for record in stored(self.node, "orders", 2)]
+        self.assertEqual(records, [(b"k", b"\xff", [("trace", b"1")]), (None, b"b", [])])
 
     def test_letters_without_a_target_are_skipped(self):
         """If this failed, one letter would block all others, or write to an internal topic."""
@@ -144,7 +144,9 @@ class ResendTests(ConsoleCase):
             self.letter(value, key=key)
             self.assert_refused(403)
             self.act("group-reset", group="dead-resent", topic="dead", to="latest")
-        self.assertEqual([(each.value, *each.headers) for each in stored(self.node, "orders")], [(b"original",)] * 3)
+        self.assertEqual(
+            [(record.value, *record.headers) for record in stored(self.node, "orders")], [(b"original",)] * 3
+        )
 
     def test_progress_is_kept_by_topic(self):
         """If this failed, the group's offset in another topic would make a resend skip letters."""

@@ -1,4 +1,4 @@
-"""The console of one node asks the others: what is only there travels between them as JSON."""
+"""One node's console gets the data of other nodes as JSON."""
 
 from __future__ import annotations
 
@@ -28,12 +28,12 @@ class SeveralCase(TestCase):
         self.me = self.console.reader("", "127.0.0.1")
 
     async def act(self, name: str, **body: Any) -> Any:
-        """Do it, and go on once this node knows of it."""
-        done = await self.console.act(name, body, self.me)
+        """Run an action, and wait until this node has applied it."""
+        result = await self.console.act(name, body, self.me)
         controllers = [node.broker.cluster.controller for node in self.cluster.nodes.values()]
         while len({controller.applied for controller in controllers if controller is not None}) > 1:
             await pause(self.cluster.node.clock, 0.05)
-        return done
+        return result
 
     async def get(self, *path: str, **query: str) -> Any:
         return await self.console.answer([*path], {name: [value] for name, value in query.items()}, self.me)
@@ -45,7 +45,8 @@ class SeveralCase(TestCase):
             await pause(self.cluster.node.clock, 0.05)
 
     async def coordinator(self, group: str) -> str:
-        """Who coordinates a group, once that node has told of it: a page does not wait for one that is late."""
+        """Return a group's coordinator once that node has reported the group,
+        because a page does not wait for a late report."""
         while True:
             try:
                 return (await self.get("groups", group))["coordinator"]
@@ -57,7 +58,7 @@ class SeveralTests(SeveralCase):
     """Two real nodes in this process, looked at through the first."""
 
     async def test_a_node_that_leaves(self) -> None:
-        """Broken: nobody sees how far a drain is and what comes after it,
+        """If this fails, nobody sees how far a drain is and what comes after it,
         or a preview promises a removal that is then refused."""
         await self.act("topic-create", topic="one", partitions=4, replicas=1)
 

@@ -35,14 +35,14 @@ class TierTests(SynchronousTestCase):
                 for _ in range(8):
                     scene.publish(topic, 2, partition)
             scene.run_for(4.0)
-            listed, one = get(scene, "tiers"), get(scene, "tiers/t")
-            self.assertEqual(unlike("tiers", listed) + unlike("tiers/NAME", one), [])
+            listed, detail = get(scene, "tiers"), get(scene, "tiers/t")
+            self.assertEqual(unlike("tiers", listed) + unlike("tiers/NAME", detail), [])
             self.assertEqual([(row["topic"], row["unreported"]) for row in listed["rows"]], [("t", 0)])
             self.assertEqual(
                 listed["totals"]["stored_bytes"], sum(len(scene.bucket.objects[name]) for name in scene.bucket.names())
             )
-            self.assertEqual({row["leader"] for row in one["rows"]}, {"n1", "n2", "n3"})
-            for row in one["rows"]:
+            self.assertEqual({row["leader"] for row in detail["rows"]}, {"n1", "n2", "n3"})
+            for row in detail["rows"]:
                 self.assertTrue(0 == row["start"] < row["local_start"] <= row["uploaded"] <= row["end"] == 16, row)
 
             scene.bucket.fault = "refuses"
@@ -50,5 +50,5 @@ class TierTests(SynchronousTestCase):
             scene.run_for(2.0)
             later = get(scene, "tiers/t")
             unknown = [row["stored_bytes"] is None for row in later["rows"]]
-            self.assertEqual(unknown, [row["leader"] == "n3" for row in one["rows"]])
+            self.assertEqual(unknown, [row["leader"] == "n3" for row in detail["rows"]])
             self.assertEqual(later["unreported"], 1)

@@ -13,9 +13,9 @@ from nebula.broker.http.console.timelines import timeline
 TIER = "quick"
 
 
-def event(ts: float, node: str, kind: str, what: str, **more: Any) -> dict[str, Any]:
+def event(ts: float, node: str, kind: str, what: str, **overrides: Any) -> dict[str, Any]:
     empty = dict.fromkeys(("group", "from", "to", "term", "offset", "cause"))
-    return {"ts": ts, "node": node, "kind": kind, "type": what, **empty, **more}
+    return {"ts": ts, "node": node, "kind": kind, "type": what, **empty, **overrides}
 
 
 FAILOVER = [
@@ -43,8 +43,8 @@ class TimelineTests(SynchronousTestCase):
         return [step["text"] for step in answer["steps"]]
 
     def test_a_failover(self) -> None:
-        """Broken: nobody can see why publishing stood still for a second:
-        the silence, the votes, or the first publish."""
+        """If this fails, nobody can see why publishing stood still for a second: the silence, the votes,
+        or the first publish."""
         self.assertEqual(
             self.steps(FAILOVER),
             [
@@ -57,10 +57,12 @@ class TimelineTests(SynchronousTestCase):
         )  # fmt: skip
 
     def test_a_killed_node(self) -> None:
-        """Broken: what happened to a killed node is an empty page,
-        for nobody can say when it was heard for the last time."""
+        """If this failed, the timeline of a killed node would be empty,
+        because the time of its last contact is unknown."""
         for cause in ("the process of n1 has ended", "inf s since n1 was heard"):
-            events = [each | {"cause": cause} if each["group"] == "a-0" and each["from"] else each for each in FAILOVER]
+            events = [
+                event | {"cause": cause} if event["group"] == "a-0" and event["from"] else event for event in FAILOVER
+            ]
             steps = self.steps(events)
             self.assertEqual(steps[1], "n2 detects that the process of n1 has exited")
             self.assertNotIn("Last contact with n1", steps)
@@ -74,19 +76,20 @@ class TimelineTests(SynchronousTestCase):
             events = [FAILOVER[0], FAILOVER[1] | fields | {"cause": "other words"}, *FAILOVER[2:]]
             self.assertEqual(self.steps(events)[1], step)
 
-    def test_a_lead_that_is_given_away(self) -> None:
-        """Broken: a node that gave its leadership away is told to have been heard for the last time."""
-        events = [each for each in FAILOVER if each["kind"] == "raft"]
+    def test_a_leadership_transfer(self) -> None:
+        """If this failed, the timeline would report a loss of contact with a node that has only transferred its
+        leadership."""
+        events = [event for event in FAILOVER if event["kind"] == "raft"]
         self.assertEqual(self.steps(events)[:2], ["n1 gives up its leadership", "The first election begins"])
 
-    def test_who_was_lost(self) -> None:
-        """Broken: a node whose links were cut is told to have lost all others, as if they had failed."""
+    def test_an_isolated_node(self) -> None:
+        """If this failed, the timeline would report that all other nodes have failed when one node's links are cut."""
         self.assertEqual(
             [row["text"].partition(",")[0] for row in recent_changes(FAILOVER)], ["n1 is killed.", "n1 lost"][::-1]
         )
 
     def test_a_rebalance(self) -> None:
-        """Broken: nobody sees how long a group stood still, and for whom."""
+        """If this fails, nobody sees how long a group stood still, and for whom."""
         events = [
             event(
                 1.0,
@@ -110,11 +113,11 @@ class TimelineTests(SynchronousTestCase):
                 cause="member m sent no heartbeat for 45.0 s",
             ),
         ]
-        begun = "member m sent no heartbeat for 45.0 s: g starts to rebalance, with 3 members"
-        self.assertEqual(self.steps(events), [begun, "2 members have their partitions"])
+        expected = "member m sent no heartbeat for 45.0 s: g starts to rebalance, with 3 members"
+        self.assertEqual(self.steps(events), [expected, "2 members have their partitions"])
         events[-1]["to"] = "1 member"
-        self.assertEqual(self.steps(events), [begun, "1 member has its partitions"])
+        self.assertEqual(self.steps(events), [expected, "1 member has its partitions"])
 
     def test_forgotten(self) -> None:
-        """Broken: a link that was sent to a colleague is a traceback a day later."""
+        """If this fails, a link that was sent to a colleague is a traceback a day later."""
         self.assertRaises(BadRequest, timeline, FAILOVER, {"ts": ["5"], "node": ["n1"]})

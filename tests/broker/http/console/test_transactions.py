@@ -110,7 +110,7 @@ class TransactionTests(ReportedCase):
             self.assertEqual((self.calls.fenced, self.calls.markers), (["pay"] * doing, []))
         self.assertEqual(
             self.required,
-            [(each, Resource.TRANSACTIONAL_ID, "pay") for each in (Operation.DESCRIBE, Operation.WRITE)] * 2,
+            [(operation, Resource.TRANSACTIONAL_ID, "pay") for operation in (Operation.DESCRIBE, Operation.WRITE)] * 2,
         )
 
     def test_a_commit_is_never_reported_as_an_abort(self):

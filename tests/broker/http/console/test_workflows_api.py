@@ -74,10 +74,12 @@ class WorkflowTests(SynchronousTestCase):
         self.client = self.broker.client()
 
     def records(self, topic: str) -> list[tuple[Any, ...]]:
-        return [(each.key, each.value, tuple(each.headers)) for each in self.client.consume(topic, until_end=True)]
+        return [
+            (record.key, record.value, tuple(record.headers)) for record in self.client.consume(topic, until_end=True)
+        ]
 
     def test_queue(self) -> None:
-        """Broken: delayed jobs look like lag, a dead letter cannot be sent back or goes twice,
+        """If this fails, delayed jobs look like lag, a dead letter cannot be sent back or goes twice,
         or a queue cannot be reset."""
         self.broker.stuck_queue("mails").close()
         self.client.publish("mails", None, "ready")
@@ -104,13 +106,13 @@ class WorkflowTests(SynchronousTestCase):
         eventually("the reset", lambda: self.broker.request("/api/groups/mails")["queue"]["ready"] == 5)
 
     def test_records(self) -> None:
-        """Broken: bytes change on their way through an action or its command,
+        """If this fails, bytes change on their way through an action or its command,
         or one action sends an unbounded number of letters."""
         self.client.create_topic("bytes", 3)
         self.client.create_topic("bytes-dead", 3)
         headers = [{"name": "a=b", "value": {"base64": "/wA="}}, {"name": "none", "value": None}]
-        done = self.broker.act("publish", topic="bytes", key={"base64": "AP8="}, value="two\nlines", headers=headers)
-        self.assertEqual(run(root, [*shlex.split(done["command"])[1:], "-b", self.broker.bootstrap]), 0)
+        result = self.broker.act("publish", topic="bytes", key={"base64": "AP8="}, value="two\nlines", headers=headers)
+        self.assertEqual(run(root, [*shlex.split(result["command"])[1:], "-b", self.broker.bootstrap]), 0)
         record = (b"\x00\xff", b"two\nlines", (("a=b", b"\xff\x00"), ("none", None)))
         self.assertEqual(self.records("bytes"), [record] * 2)
         self.assertIn("error", self.broker.act("publish", topic="bytes", value={"base64": "?"}))
@@ -145,7 +147,7 @@ class WorkflowTests(SynchronousTestCase):
         eventually("both commits", lambda: [row[1] for row in self.records("paid")] == [b"committed", b"not fenced"])
 
     def test_transactions(self) -> None:
-        """Broken: an open or a hanging transaction cannot be aborted,
+        """If this fails, an open or a hanging transaction cannot be aborted,
         or a young one is ended behind its coordinator's back."""
         self.client.create_topic("bills", 1)
         producer = self.broker.client(transactional_id="bills-1")
@@ -160,7 +162,9 @@ class WorkflowTests(SynchronousTestCase):
         ids: dict[str, Any] = {"producer_id": 77, "producer_epoch": 0, "base_sequence": 0, "attributes": 0x10}
         batch = build_batch([(None, b"hanging", [], int(time.time() * 1000))], **ids)
         replicas = [node.replicas.by_name[TopicPartition("bills", 0)] for node in self.broker.cluster.nodes.values()]
-        self.broker._call(lambda: next(each for each in replicas if each.leads).append(batch, read_header(batch)))
+        self.broker._call(
+            lambda: next(replica for replica in replicas if replica.leads).append(batch, read_header(batch))
+        )
         self.client.publish("bills", None, "visible")
         eventually(
             "the list", lambda: [row["producer"] for row in self.broker.request("/api/transactions")["rows"]] == [77]
@@ -239,8 +243,8 @@ class OneNodeTests(SynchronousTestCase):
                 if job.offset % 2 == 0:
                     jobs.release(job, delay=600)
             jobs.commit()
-        done = self.broker.act("group-reset", group="q", topic="jobs", to={"0": 1})
-        self.assertEqual(done["text"], "q skips 1 record of jobs. It keeps 3 later records that it has finished.")
+        result = self.broker.act("group-reset", group="q", topic="jobs", to={"0": 1})
+        self.assertEqual(result["text"], "q skips 1 record of jobs. It keeps 3 later records that it has finished.")
         reset = self.client.reset_group("q", "jobs", 3, [0])
         self.assertEqual((reset, reset.skipped, reset.repeated, reset.kept), ({("jobs", 0): 4}, 1, 0, 2))
         self.assertEqual(self.client.reset_group("q", "jobs", 4, [0], dry_run=True).repeated, 1)

@@ -141,8 +141,8 @@ class RestCase(SynchronousTestCase):
 
     def register(self, subject, schema):
         """Register an Avro schema. Returns its ID, or the error code."""
-        found = self.json(f"POST /subjects/{subject}/versions", {"schema": json.dumps(schema)})
-        return found.get("id") or found["error_code"]
+        response = self.json(f"POST /subjects/{subject}/versions", {"schema": json.dumps(schema)})
+        return response.get("id") or response["error_code"]
 
     def throttle(self, api, milliseconds):
         """Report an exceeded quota in the responses of an API."""

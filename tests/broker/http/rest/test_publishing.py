@@ -1,4 +1,4 @@
-"""POST /topics/TOPIC/records and /topics/TOPIC/schedules: what is stored, acknowledged and refused."""
+"""POST /topics/TOPIC/records and /topics/TOPIC/schedules: storage, acknowledgements and refusals."""
 
 from __future__ import annotations
 
@@ -48,12 +48,18 @@ class PublishingTests(RestCase):
         """If this failed, a record would be acknowledged without a quorum, or with the offset of another."""
         self.assertEqual(self.json(f"{POST}?partition=1&key=k&header=h=1", b"a"), {"partition": 1, "offset": 0})
         body = lines(
-            *({"value": value, "partition": at, "timestamp": 0} for value, at in (("b", 1), ("c", 0), ("d", 1)))
+            *(
+                {"value": value, "partition": partition, "timestamp": 0}
+                for value, partition in (("b", 1), ("c", 0), ("d", 1))
+            )
         )
-        found = self.json(f"{POST}?lines", body)["records"]
-        self.assertEqual([(row["partition"], row["offset"]) for row in found], [(1, 1), (0, 0), (1, 2)])
+        rows = self.json(f"{POST}?lines", body)["records"]
+        self.assertEqual([(row["partition"], row["offset"]) for row in rows], [(1, 1), (0, 0), (1, 2)])
         self.assertEqual(
-            [(each.key, each.value, list(each.headers), each.timestamp) for each in stored(self.node, "orders", 1)],
+            [
+                (record.key, record.value, list(record.headers), record.timestamp)
+                for record in stored(self.node, "orders", 1)
+            ],
             [(b"k", b"a", [("h", b"1")], 1000), (None, b"b", [], 0), (None, b"d", [], 0)],
         )
         self.assertEqual(self.json(f"{POST}?partition=1", b"e")["offset"], 3)
@@ -63,8 +69,8 @@ class PublishingTests(RestCase):
 
     def test_the_choice_of_a_partition(self):
         """If this failed, a key would have another partition than with Kafka's clients, or keyless records only one."""
-        found = self.json(f"{POST}?lines", lines(*({"key": key, "value": 1} for key in "abcdef")))["records"]
-        self.assertEqual([row["partition"] for row in found], [partition_of(key.encode(), 2) for key in "abcdef"])
+        result_rows = self.json(f"{POST}?lines", lines(*({"key": key, "value": 1} for key in "abcdef")))["records"]
+        self.assertEqual([row["partition"] for row in result_rows], [partition_of(key.encode(), 2) for key in "abcdef"])
         requests = [self.json(f"{POST}?lines", lines({"value": 1}, {"value": 2}))["records"] for _ in range(2)]
         self.assertCountEqual([[row["partition"] for row in rows] for rows in requests], [[0, 0], [1, 1]])
 
@@ -102,13 +108,13 @@ class PublishingTests(RestCase):
         self.assertEqual([len(self.kafka.producer_ids), len(set(self.kafka.producer_ids))], [len(statuses)] * 2)
 
     def test_a_partial_failure_lists_the_stored_records(self):
-        """If this failed, a client would not know which records to send again, or would wait for ever."""
+        """If this failed, a client would not know which records to send again, or would wait indefinitely."""
         self.refuse(errors.NOT_ENOUGH_REPLICAS, partition=1)
-        began = self.node.clock.seconds()
+        started_at = self.node.clock.seconds()
         reply = self.reply(f"{POST}?lines", lines({"value": 1, "partition": 0}, {"value": 2, "partition": 1}))
         self.assertEqual((reply.status, reply.headers), (503, {"retry-after": "1"}))
         self.assertEqual(json.loads(reply.body)["records"], [{"partition": 0, "offset": 0}, None])
-        self.assertApproximates(self.node.clock.seconds() - began, RETRY_TIMEOUT_S, 2)
+        self.assertApproximates(self.node.clock.seconds() - started_at, RETRY_TIMEOUT_S, 2)
 
     def test_a_retry_does_not_write_to_a_recreated_topic(self):
         """If this failed, a record for a deleted topic would appear in its successor."""
@@ -144,8 +150,8 @@ class PublishingTests(RestCase):
         ):
             self.assertEqual(self.status(line, body), status, (line, body))
         self.assertEqual(self.kafka.bodies("Produce"), [])
-        found = self.json(f"{small}&header=a&token=1&ignore_unknown", lines(*[valid] * 3))["records"]
-        self.assertEqual(([row["offset"] for row in found], len(self.kafka.producer_ids)), ([0, 1, 2], 3))
+        rows = self.json(f"{small}&header=a&token=1&ignore_unknown", lines(*[valid] * 3))["records"]
+        self.assertEqual(([row["offset"] for row in rows], len(self.kafka.producer_ids)), ([0, 1, 2], 3))
 
     def test_a_quota_delays_only_its_user(self):
         """If this failed, HTTP clients would evade quotas, or one user's quota would stop the others."""
@@ -164,8 +170,8 @@ class PublishingTests(RestCase):
         """If this failed, the call that forwards records between nodes could delete a topic."""
         body = {"topic_names": ["orders"], "timeout_ms": 1000}
         frame = base64.b64encode(b"".join(wire.encode_request(wire.NUMBERS["DeleteTopics"], 4, 0, "c", body))[4:])
-        asked = self.node.peer_calls.ask("n1", forward_kafka_request, frame.decode(), "User:root", "127.0.0.1")
-        self.assertIn("not forwarded", str(self.assertRaises(NebulaError, finish, self.node, asked)))
+        pending = self.node.peer_calls.ask("n1", forward_kafka_request, frame.decode(), "User:root", "127.0.0.1")
+        self.assertIn("not forwarded", str(self.assertRaises(NebulaError, finish, self.node, pending)))
 
     def test_a_request_is_forwarded_to_the_leader_as_its_sender(self):
         """If this failed, another node would execute the request with other permissions, or not get it."""
@@ -204,12 +210,12 @@ class PublishingTests(RestCase):
         self.assertEqual(self.node.broker.budget.uncommitted, 0)
 
     def test_a_topic_that_cannot_be_created(self):
-        """If this failed, a request would wait for ever without a controller, or retry at the partition limit."""
+        """If this failed, a request would wait indefinitely without a controller, or retry at the partition limit."""
         for refusal, seconds in (TooManyPartitions("too many"), 0), (None, RETRY_TIMEOUT_S):
             self.patch(self.node.broker.topics, "first_use", lambda _name: succeed(refusal))
-            began = self.node.clock.seconds()
+            started_at = self.node.clock.seconds()
             self.assertEqual(self.status("POST /topics/new/records"), 503)
-            self.assertApproximates(self.node.clock.seconds() - began, seconds, 2)
+            self.assertApproximates(self.node.clock.seconds() - started_at, seconds, 2)
 
     def test_headers_of_responses(self):
         """If this failed, a client would not learn that its lines were stored as one value, or which methods exist."""
@@ -242,8 +248,8 @@ class PublishingTests(RestCase):
         """If this failed, a partition would be left out, or a failure be hidden by the success of the others."""
         self.node.submit(AddPartitions("orders", 2, ((0, ("n1",)),) * 31))
         body = lines(*({"value": 1, "partition": index} for index in range(33)))
-        found = self.json(f"{POST}?lines", body)["records"]
-        self.assertEqual(found, [{"partition": index, "offset": 0} for index in range(33)])
+        rows = self.json(f"{POST}?lines", body)["records"]
+        self.assertEqual(rows, [{"partition": index, "offset": 0} for index in range(33)])
         self.refuse(errors.INVALID_RECORD)
         reply = self.reply(f"{POST}?lines", body)
         missing = [index for index, row in enumerate(json.loads(reply.body)["records"]) if row is None]
@@ -294,14 +300,14 @@ class ScheduleTests(RestCase):
     def test_scheduling_and_cancelling(self):
         """If this failed, a record would be due at another time, replace another one, or not be cancelled."""
         self.patch(self.node.clock, "wall_ms", lambda: 1_800_000_000_000)
-        found = self.json(f"POST {SCHEDULED}?at=10m&id=a&key=k&partition=1", b"v")
-        due_ms = found.pop("due_ms")
+        response = self.json(f"POST {SCHEDULED}?at=10m&id=a&key=k&partition=1", b"v")
+        due_ms = response.pop("due_ms")
         self.assertApproximates(due_ms, 1_800_000_600_000, 1)
-        self.assertEqual(found, {"id": "a", "offset": 0})
+        self.assertEqual(response, {"id": "a", "offset": 0})
         ids = [row["id"] for row in self.json(f"POST {SCHEDULED}?at=1h&lines", lines(*[{"value": 1}] * 2))["records"]]
         self.assertEqual(self.json(f"DELETE {SCHEDULED}?id=a"), {"id": "a"})
         records = stored(self.node, schedule_topic("orders"))
-        self.assertEqual(([each.key.decode() for each in records], len(set(ids))), (["a", *ids, "a"], 2))
+        self.assertEqual(([record.key.decode() for record in records], len(set(ids))), (["a", *ids, "a"], 2))
         self.assertEqual(Schedule.of(records[0])._replace(headers=()), Schedule(due_ms, b"k", b"v", (), 1))
         self.assertIsNone(records[-1].value)
 
@@ -310,7 +316,7 @@ class ScheduleTests(RestCase):
         for query in "cron=0+3+*+*+*&zone=Asia/Tokyo&at=@3999999999", "every=90s&at=@4000000000":
             self.assertEqual(self.json(f"POST {SCHEDULED}?id=a&{query}", b"v").keys(), {"id", "offset"})
         self.assertEqual(
-            [timing_of(each) for each in stored(self.node, schedule_topic("orders")) if each.key == b"a"],
+            [timing_of(record) for record in stored(self.node, schedule_topic("orders")) if record.key == b"a"],
             [
                 (RecurrenceRule("0 3 * * *", "Asia/Tokyo"), 4_000_039_200_000),
                 (RecurrenceRule(every_ms=90_000), 4_000_000_000_000),

@@ -43,7 +43,7 @@ class RangeTests(ReadingCase):
 
     def test_ranges(self):
         """If this failed, a response would lack records of the requested range, or have others."""
-        for query, wanted in {
+        for query, expected in {
             "": "abcx",
             "partition=1": "x",
             "limit=2": "ab",
@@ -56,7 +56,7 @@ class RangeTests(ReadingCase):
             "until=0:9,1:0": "abc",
         }.items():
             for form in "lines", "ndjson":
-                self.assertEqual(self.values(self.reply(f"{GET}?{query}&format={form}")), wanted, (query, form))
+                self.assertEqual(self.values(self.reply(f"{GET}?{query}&format={form}")), expected, (query, form))
 
     def test_a_range_ends_where_the_topic_ended(self):
         """If this failed, a download of a busy topic would never end, or lose records between two pieces."""
@@ -124,9 +124,9 @@ class RangeTests(ReadingCase):
     def test_a_quota_delays_the_next_fetch(self):
         """If this failed, one long response would evade the consumer's quota."""
         self.throttle("Fetch", 3000)
-        began = self.node.clock.seconds()
+        started_at = self.node.clock.seconds()
         self.assertEqual(self.values(self.reply(GET)), "abcx")
-        self.assertGreaterEqual(self.node.clock.seconds() - began, 3)
+        self.assertGreaterEqual(self.node.clock.seconds() - started_at, 3)
         self.assertEqual(self.status(GET), 429)
 
     def test_concurrent_responses_are_limited(self):
@@ -140,13 +140,13 @@ class RangeTests(ReadingCase):
             self.body_of(first)
             second = self.reply(line)
             self.assertEqual(second.status, 200)
-        self.assertEqual([each.stopped for each in self.processes[-2:]], [True, False])
+        self.assertEqual([process.stopped for process in self.processes[-2:]], [True, False])
         self.rest.stopService()
         self.assertTrue(self.processes[-1].stopped)
 
     def test_an_empty_response_ends_a_range_only_at_its_end(self):
         """If this failed, a new leader that lags for a moment would silently truncate a download."""
-        for stable, wanted in (2, "abcx"), (3, "x"):
+        for stable, expected in (2, "abcx"), (3, "x"):
 
             def without_records(response):
                 self.kafka.handlers.clear()
@@ -154,7 +154,7 @@ class RangeTests(ReadingCase):
                 return response
 
             self.kafka.handlers["Fetch"] = lambda _body, execute: maybeDeferred(execute).addCallback(without_records)
-            self.assertEqual(self.values(self.reply(GET)), wanted)
+            self.assertEqual(self.values(self.reply(GET)), expected)
 
     def test_a_failed_lookup_fails_the_request(self):
         """If this failed, a partition without a leader would be left out, or cause a traceback."""
@@ -241,17 +241,18 @@ class TableTests(ReadingCase):
             append(self.node, "t", value)
         self.assertIn(b'"n"', self.body_of(self.reply("GET /topics/t/records?format=csv&from=latest")))
         escaped, plain = (
-            self.reply(f"GET /topics/t/records?format=csv&values=text{more}") for more in ("", "&escape_formulas=false")
+            self.reply(f"GET /topics/t/records?format=csv&values=text{extra}")
+            for extra in ("", "&escape_formulas=false")
         )
         self.assertEqual(
-            [(b"'=text" in self.body_of(each), bool(each.headers)) for each in (escaped, plain)],
+            [(b"'=text" in self.body_of(response), bool(response.headers)) for response in (escaped, plain)],
             [(True, True), (False, False)],
         )
         for kept in table_process.MAX_KEPT_BYTES, 0:
             self.patch(table_process, "MAX_KEPT_BYTES", kept)
             self.assertEqual(self.status("GET /topics/t/records?format=ndjson"), 422)
-            for query, wanted in ("on_invalid=skip", [1, 1.5]), ("limit=2&type=n=text", ["1", "1.5"]):
-                self.assertEqual([row["n"] for row in self.rows(f"format=ndjson&{query}", "t")], wanted)
+            for query, expected in ("on_invalid=skip", [1, 1.5]), ("limit=2&type=n=text", ["1", "1.5"]):
+                self.assertEqual([row["n"] for row in self.rows(f"format=ndjson&{query}", "t")], expected)
 
     def test_values_with_a_schema(self):
         """If this failed, records would be decoded without a request for that, or not at all."""

@@ -42,7 +42,7 @@ class ChangeTests(RestCase):
         self.assertEqual((len(stored(self.node, SCHEMAS_TOPIC)), audited.call_count), (1, 1))
         self.assertEqual(self.reply("GET /schemas/ids/1/schema").body, b'"int"')
         self.registry.stopService()
-        self.assertEqual([each.stopped for each in self.processes], [True, True])
+        self.assertEqual([process.stopped for process in self.processes], [True, True])
 
     def test_no_id_is_assigned_twice(self):
         """If this failed, a write during a decision would give two schemas the same ID."""
@@ -57,7 +57,7 @@ class ChangeTests(RestCase):
         parser.run = parse_during_a_write
         self.assertEqual(self.register("b", "long"), 3)
         both = [self.send(f"POST /subjects/{kind}/versions", {"schema": f'"{kind}"'}) for kind in ("float", "double")]
-        self.assertEqual([json.loads(finish(self.node, each).body)["id"] for each in both], [4, 5])
+        self.assertEqual([json.loads(finish(self.node, pending).body)["id"] for pending in both], [4, 5])
         self.write_directly("late", 6)
         self.assertEqual(self.json("GET /schemas/ids/6")["subject"], "late")
 
@@ -167,8 +167,8 @@ class ChangeTests(RestCase):
         self.patch(registry, "CHANGE_S", 0.5)
         for written in fail(registry.NotLeading("another node leads")), Deferred():
             with mock.patch.object(replica_of(self.node, SCHEMAS_TOPIC), "append", return_value=written) as appended:
-                found = self.json("DELETE /subjects/a/versions/latest")
-            self.assertEqual((found["error_code"], appended.call_count), (OUTCOME_UNKNOWN, 1))
+                response = self.json("DELETE /subjects/a/versions/latest")
+            self.assertEqual((response["error_code"], appended.call_count), (OUTCOME_UNKNOWN, 1))
 
     def test_an_id_of_several_contexts_is_read_from_a_current_copy(self):
         """If this failed, a consumer would decode a record with the schema of another context."""
@@ -181,13 +181,13 @@ class DecodingTests(RestCase):
     def test_a_number_is_not_taken_for_another_topics_record(self):
         """If this failed, a long would be shown as a record, or a copy in another topic would not be decoded."""
         self.register("orders-value", "string")
-        for topic, payload, wanted in (
+        for topic, payload, expected in (
             ("orders", b"\4ab", ("avro", '"ab"')),
             ("copy", b"\4ab", None),
             ("copy", b"\2a", ("avro", '"a"')),
             ("orders", b"\4a", None),
         ):
-            self.assertEqual(self.registry.decoded(topic, "value", framed(1, payload), ()), wanted)
+            self.assertEqual(self.registry.decoded(topic, "value", framed(1, payload), ()), expected)
         self.assertEqual(self.registry.texts("copy").keys() & {" 1", "value 1", "latest"}, {" 1"})
 
     def test_a_topic_that_ends_the_decoder_is_skipped_for_a_while(self):
@@ -222,8 +222,8 @@ class PermissionTests(RestCase):
         """If this failed, a record would reveal the fields of a schema that its reader may not see."""
         self.assertEqual([self.register("orders-value", kind) for kind in ("int", "long")], [1, 2])
         self.reply("DELETE /subjects/orders-value/versions/2")
-        found = [self.registry.decoded(topic, "value", framed(1, b"\2"), ()) for topic in ("orders", "order")]
-        self.assertEqual((found, self.registry.texts("order")), ([("avro", "1"), None], {}))
+        decoded = [self.registry.decoded(topic, "value", framed(1, b"\2"), ()) for topic in ("orders", "order")]
+        self.assertEqual((decoded, self.registry.texts("order")), ([("avro", "1"), None], {}))
         texts = self.registry.texts("orders")
         self.assertEqual((texts["latest"].text, texts["value 2"].text, "key 1" in texts), ('"int"', '"long"', False))
 
@@ -232,8 +232,8 @@ class PermissionTests(RestCase):
         self.register("secret-orders-value", "int")
         guid = UUID(self.json("GET /schemas/ids/1")["guid"]).bytes
         for record in (framed(1, b"\2"), ()), (b"\2", [("__value_schema_id", b"\1" + guid)]):
-            found = [self.registry.decoded(topic, "value", *record) for topic in ("orders", "secret-orders")]
-            self.assertEqual(found, [None, ("avro", "1")])
+            decoded = [self.registry.decoded(topic, "value", *record) for topic in ("orders", "secret-orders")]
+            self.assertEqual(decoded, [None, ("avro", "1")])
         self.assertEqual(self.registry.texts("orders"), {})
 
     def test_acls_for_the_senders_address_apply(self):
@@ -259,10 +259,10 @@ class TaskProcessTests(SynchronousTestCase):
     def test_only_results_are_remembered(self):
         """If this failed, a refusal would count as a result, or a task would get the result of another."""
         output = b'{"number": 42201, "text": "invalid"}\n{"result": 1}\n{"result": 2}\n{"result": 3}\n'
-        for remembers, wanted in (True, [1, 2, 1]), (False, [1, 2, 3]):
+        for remembers, expected in (True, [1, 2, 1]), (False, [1, 2, 3]):
             tasks = self.tasks((output, 0), remembers=remembers)
             self.assertEqual(self.assertRaises(RegistryRefusal, tasks.do, "a").number, 42201)
-            self.assertEqual([tasks.do(task) for task in "aba"], wanted)
+            self.assertEqual([tasks.do(task) for task in "aba"], expected)
 
     def test_a_task_is_repeated_only_after_an_idle_exit(self):
         """If this failed, a valid schema would be refused after a pause, or a stopping node would start processes."""

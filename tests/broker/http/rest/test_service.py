@@ -1,4 +1,4 @@
-"""Which requests `RestService` admits, and the form of the registry's responses."""
+"""The admission of requests by `RestService`, and the form of the registry's responses."""
 
 from __future__ import annotations
 

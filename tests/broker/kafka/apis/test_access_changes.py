@@ -127,10 +127,10 @@ class AccessChangeTests(ApiTestCase):
         self.assert_errors(self.ask("CreateAcls", creations=[ACL, *invalid, denial]), *[errors.INVALID_REQUEST] * 2)
         stored = {(rule.allow, rule.host, rule.pattern) for rule in self.state.access.acls.rules}
         self.assertEqual(stored, {(True, "*", Pattern.LITERAL), (False, "127.0.0.2", Pattern.PREFIXED)})
-        for wanted, permission in (({"host_filter": "*"}, acls.ALLOW), ({"permission_type": acls.DENY}, acls.DENY)):
-            self.assertEqual(values(self.ask("DescribeAcls", **ALL_ACLS | wanted), "permission_type"), [permission])
+        for acl_filter, permission in (({"host_filter": "*"}, acls.ALLOW), ({"permission_type": acls.DENY}, acls.DENY)):
+            self.assertEqual(values(self.ask("DescribeAcls", **ALL_ACLS | acl_filter), "permission_type"), [permission])
             self.assertEqual(
-                values(self.ask("DeleteAcls", filters=[ALL_ACLS | wanted]), "permission_type"), [permission]
+                values(self.ask("DeleteAcls", filters=[ALL_ACLS | acl_filter]), "permission_type"), [permission]
             )
 
     def test_a_users_change_succeeds_only_for_all_mechanisms(self):
@@ -203,22 +203,22 @@ class DelegationTokenTests(ApiTestCase):
     def test_acls_refer_to_the_owner_and_not_to_the_requester(self):
         """If this failed, the permission to see one user's tokens would show those of another."""
         self.user = ADMIN
-        made = self.ask(
+        token = self.ask(
             "CreateDelegationToken", owner_principal_type="User", owner_principal_name="eve", max_lifetime_ms=5
         )
-        self.assertEqual(made["expiry_timestamp_ms"], self.now_ms + 5)
+        self.assertEqual(token["expiry_timestamp_ms"], self.now_ms + 5)
         self.allow(Operation.CREATE_TOKENS, "User:eve", Resource.USER)
         owners = [{"principal_type": "User", "principal_name": name} for name in ("bob", "eve")]
-        for user, shown in ((ADMIN, []), ("User:eve", [made["token_id"]])):
+        for user, expected in ((ADMIN, []), ("User:eve", [token["token_id"]])):
             self.allow(Operation.DESCRIBE_TOKENS, user, Resource.USER)
-            self.assertEqual(values(self.ask("DescribeDelegationToken", owners=owners), "token_id"), shown)
+            self.assertEqual(values(self.ask("DescribeDelegationToken", owners=owners), "token_id"), expected)
 
     def test_a_token_of_a_retired_secret_cannot_be_renewed(self):
         """If this failed, tokens would outlast a rotation of the cluster secret, or new ones would use the old one."""
         newer = Secret(b"fedcba9876543210" * 2)
         self.keys.secrets = lambda: (newer, SECRET)
-        made = self.ask("CreateDelegationToken")
+        token = self.ask("CreateDelegationToken")
         self.assert_ok(self.renew(5))
         self.keys.secrets = lambda: (newer,)
         self.assert_errors(self.renew(5), errors.DELEGATION_TOKEN_NOT_FOUND)
-        self.assertIsNotNone(self.keys.living(made["token_id"]))
+        self.assertIsNotNone(self.keys.living(token["token_id"]))

@@ -149,7 +149,7 @@ class MetadataTests(ApiTestCase):
         self.assert_ok(self.ask("Metadata", topics=[{"name": "u"}]))
 
     def test_a_starting_node_reports_no_topic_as_missing(self):
-        """If this failed, clients would take a topic for deleted because one node has not caught up."""
+        """If this failed, clients would treat a topic as deleted because one node has not caught up."""
         self.node.cluster.caught_up = False
         self.node.client.software = "nebula"
         self.assert_errors(

@@ -21,8 +21,8 @@ def resource(configs, kind=TOPIC, name="t", operation=SET):
 class ConfigChangeTests(ApiTestCase):
     auth = "on"
 
-    def alter(self, *arguments, **more):
-        return self.ask("IncrementalAlterConfigs", resources=[resource(*arguments)], **more)
+    def alter(self, *arguments, **options):
+        return self.ask("IncrementalAlterConfigs", resources=[resource(*arguments)], **options)
 
     def own(self):
         return self.node.cluster.topic("t").own

@@ -30,12 +30,12 @@ class GroupTestCase(ApiTestCase):
         )
         return member
 
-    def send_commit(self, offset, topic="t", row=(), **more):
+    def send_commit(self, offset, topic="t", row=(), **overrides):
         topics = [{"name": topic, "partitions": [{"committed_offset": offset, **dict(row)}]}]
-        return self.send("OffsetCommit", 9, **{"group_id": "g", "topics": topics, **more})
+        return self.send("OffsetCommit", 9, **{"group_id": "g", "topics": topics, **overrides})
 
-    def commit(self, *arguments, **more):
-        return self.wait(self.send_commit(*arguments, **more))
+    def commit(self, *arguments, **options):
+        return self.wait(self.send_commit(*arguments, **options))
 
     def offsets(self, group="g"):
         return values(self.assert_ok(self.ask("OffsetFetch", 7, group_id=group)), "name", "committed_offset")
@@ -66,15 +66,15 @@ class ClassicGroupTests(GroupTestCase):
 
     def test_a_group_waits_for_the_offset_that_a_restore_sets(self):
         """If this failed, a consumer would reset its position, and process a restored topic again."""
-        asked = {"group_id": "g", "topics": [{"name": "t", "partition_indexes": [0]}]}
-        self.assert_ok(self.ask("OffsetFetch", 7, **asked))
+        body = {"group_id": "g", "topics": [{"name": "t", "partition_indexes": [0]}]}
+        self.assert_ok(self.ask("OffsetFetch", 7, **body))
         self.node.submit(EditConfigs("topic", "t", (("nebula.restoring", "set", "true"),)))
-        self.assert_errors(self.ask("OffsetFetch", 7, **asked), errors.UNSTABLE_OFFSET_COMMIT)
-        self.assertEqual(self.ask("OffsetFetch", 5, **asked)["error_code"], errors.COORDINATOR_LOAD_IN_PROGRESS)
+        self.assert_errors(self.ask("OffsetFetch", 7, **body), errors.UNSTABLE_OFFSET_COMMIT)
+        self.assertEqual(self.ask("OffsetFetch", 5, **body)["error_code"], errors.COORDINATOR_LOAD_IN_PROGRESS)
         self.assertEqual(self.offsets(), [])
         self.commit(1)
         for version in (5, 7):
-            self.assertEqual(values(self.assert_ok(self.ask("OffsetFetch", version, **asked)), "committed_offset"), [1])
+            self.assertEqual(values(self.assert_ok(self.ask("OffsetFetch", version, **body)), "committed_offset"), [1])
 
     def test_only_an_empty_group_is_deleted(self):
         """If this failed, running consumers or another group would lose their offsets."""
@@ -115,11 +115,11 @@ class OffsetTests(GroupTestCase):
         self.commit(1)
         self.commit(2, "u")
         self.commit(3, row={"partition_index": 1})
-        for how, code in (
+        for options, code in (
             ({"kind": "connect"}, errors.NON_EMPTY_GROUP),
             ({"metadata": b"?"}, errors.GROUP_SUBSCRIBED_TO_TOPIC),
         ):
-            member = self.join(**how)
+            member = self.join(**options)
             self.assert_errors(self.delete_offsets("u"), code)
             self.ask("LeaveGroup", 2, **member)
         self.assertEqual(self.offsets(), ["t", 1, 3, "u", 2])
@@ -239,7 +239,8 @@ class ReplicatedCoordinatorTests(GroupTestCase):
 
 class GroupLifetimeTests(GroupTestCase):
     def test_a_running_group_loses_only_its_unused_offsets(self):
-        """If this failed, expiry would try to delete a group that has members, and keep its old offsets for ever."""
+        """If this failed, expiry would try to delete a group that has members,
+        and keep its old offsets indefinitely."""
         self.start(offsets_retention_check=2)
         self.node.create("u")
         self.commit(1, "u")

@@ -102,9 +102,9 @@ class LargeCountTests(SynchronousTestCase):
         node.broker.topics.plan, node.clock.turn = plan_slowly, lambda: (planned.append(0), turn())
         shape = {"num_partitions": 1, "replication_factor": 1, "assignments": [], "configs": []}
         for expected in ([MAX_CONCURRENT_ROWS], [MAX_CONCURRENT_ROWS + 10, 10, 10, 5]):
-            planned[:], wanted = [0], names(sum(expected))
-            body = {"topics": [{"name": name, **shape} for name in wanted], "validate_only": True}
+            planned[:], topic_names = [0], names(sum(expected))
+            body = {"topics": [{"name": name, **shape} for name in topic_names], "validate_only": True}
             response, turns = self.ask_in_turns(node, "CreateTopics", 5, body)
-            self.assertEqual([row["name"] for row in response["topics"] if row["configs"]], wanted)
+            self.assertEqual([row["name"] for row in response["topics"] if row["configs"]], topic_names)
             self.assertEqual(list(filter(None, planned)), expected)
         self.assertLess(max(turns[1:]), sum(turns[1:]) / 2, "the response is encoded in slices too")

@@ -20,7 +20,7 @@ class LogTestCase(ApiTestCase):
     def setUp(self):
         self.start(data_dir=".")
         self.node.replicas.listen(
-            Cleaner(JobsAtOnce(), lambda _replica, call, *more: call(*more), self.node.replicas.has)
+            Cleaner(JobsAtOnce(), lambda _replica, call, *extra: call(*extra), self.node.replicas.has)
         )
         for timestamp in (100, 300, 200):
             self.produce(timestamp)
@@ -78,7 +78,7 @@ class DeleteRecordsTests(LogTestCase):
         self.assertEqual(
             values(self.ask("DeleteRecords", topics=topics, timeout_ms=300), "low_watermark"), [-1, -1, 1, 3]
         )
-        self.assertEqual([self.replica(partition=each).log_start for each in (0, 1)], [3, 1])
+        self.assertEqual([self.replica(partition=partition).log_start for partition in (0, 1)], [3, 1])
 
     def test_compaction_by_default_protects_a_topic_too(self):
         """If this failed, keys could be deleted from a topic that the cluster's default makes compacted."""
@@ -87,13 +87,13 @@ class DeleteRecordsTests(LogTestCase):
 
 
 class OffsetLookupTests(LogTestCase):
-    def look_up(self, timestamp, version=None, topic="t", times=1, **more):
-        rows = [{"timestamp": timestamp, **more}] * times
+    def look_up(self, timestamp, version=None, topic="t", times=1, **overrides):
+        rows = [{"timestamp": timestamp, **overrides}] * times
         return self.send("ListOffsets", version, topics=[{"name": topic, "partitions": rows}])
 
-    def epoch_end(self, epoch, topic="t", **more):
+    def epoch_end(self, epoch, topic="t", **overrides):
         return self.send(
-            "OffsetForLeaderEpoch", topics=[{"topic": topic, "partitions": [{"leader_epoch": epoch, **more}]}]
+            "OffsetForLeaderEpoch", topics=[{"topic": topic, "partitions": [{"leader_epoch": epoch, **overrides}]}]
         )
 
     def test_offsets_by_timestamp(self):
@@ -126,8 +126,8 @@ class OffsetLookupTests(LogTestCase):
         self.replicate(replica)
         pending = [self.look_up(LATEST, topic="r"), self.epoch_end(replica.term + 1, "r")]
         self.depose(replica)
-        for each in (*pending, self.epoch_end(1, "r")):
-            self.assert_errors(self.wait(each), errors.NOT_LEADER_OR_FOLLOWER)
+        for deferred in (*pending, self.epoch_end(1, "r")):
+            self.assert_errors(self.wait(deferred), errors.NOT_LEADER_OR_FOLLOWER)
 
     def test_end_of_a_leader_epoch(self):
         """If this failed, consumers would report a truncation that has not happened."""
@@ -191,7 +191,7 @@ class PendingDeletionTests(ApiTestCase):
 
 
 class RecordsEndTests(LogTestCase):
-    def test_it_excludes_membership_changes_that_took_offsets(self):
+    def test_lag_excludes_membership_changes_that_took_offsets(self):
         """If this failed, `group_lag` would disagree with the metrics, or other clients would get Nebula's tag."""
         members = self.replica().members
         members.change(set(members.voters), {N2})

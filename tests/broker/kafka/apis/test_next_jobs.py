@@ -1,4 +1,5 @@
-"""NextJobs on one node: what its responses confirm, and that it passes the checks of ShareFetch."""
+"""NextJobs on one node: the acknowledgements that its responses confirm,
+and the checks that it shares with ShareFetch."""
 
 import random
 from types import SimpleNamespace
@@ -109,7 +110,7 @@ class ConfirmationTests(NextJobsCase):
 
 class RefusalTests(NextJobsCase):
     def test_a_revoked_acl(self):
-        """If this failed, a busy worker would go on reading and accepting jobs."""
+        """If this failed, a busy worker would keep reading and accepting jobs."""
         for name in "t", "g":
             self.setUp()
             self.node.submit(RemoveRules((Filter(name=name),)))
@@ -158,10 +159,10 @@ class RefusalTests(NextJobsCase):
         self.assertFalse(self.is_offered())
 
     def test_a_job_that_has_started_before(self):
-        """If this failed, it would not be marked as redelivered."""
-        for more in {}, {"not_started": True, "interrupted": True}:
+        """If this failed, a job that has started before would not be marked as redelivered."""
+        for extra in {}, {"not_started": True, "interrupted": True}:
             self.setUp()
-            self.assert_ok(self.wait(self.request("ShareAcknowledge", 0, kind=2, **more)))
+            self.assert_ok(self.wait(self.request("ShareAcknowledge", 0, kind=2, **extra)))
             self.assertEqual(self.exchange(), [])
             self.assertEqual(values(self.wait(self.request()), "first_offset"), [0])
 

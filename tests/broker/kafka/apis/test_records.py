@@ -23,15 +23,15 @@ from tests.broker.kafka.auth.client import LoginClient
 TIER = "quick"
 
 
-def record(value=b"v", **more):
-    return build_batch([(None, value, (), 1)], **more)
+def record(value=b"v", **options):
+    return build_batch([(None, value, (), 1)], **options)
 
 
 class RecordTests(ApiTestCase):
     auth = "on"
 
-    def fetch(self, offset, topic="t", **more):
-        rows = [{"fetch_offset": offset, "partition_max_bytes": 1000, **more}]
+    def fetch(self, offset, topic="t", **overrides):
+        rows = [{"fetch_offset": offset, "partition_max_bytes": 1000, **overrides}]
         return self.send("Fetch", 12, topics=[{"topic": topic, "partitions": rows}])
 
     def test_invalid_produce_requests_store_nothing(self):
@@ -39,7 +39,7 @@ class RecordTests(ApiTestCase):
         plain = record()
         zstd = recompressed(memoryview(plain), read_header(plain), CODECS["zstd"], None, 1000)[0]
         transactional = record(producer_id=1, producer_epoch=0, base_sequence=0, attributes=TRANSACTIONAL)
-        for batch, more, code in (
+        for batch, extra, code in (
             (plain, {"acks": 2}, errors.INVALID_REQUIRED_ACKS),
             (plain, {"version": 13}, errors.UNKNOWN_TOPIC_ID),
             (None, {}, errors.CORRUPT_MESSAGE),
@@ -47,7 +47,7 @@ class RecordTests(ApiTestCase):
             (transactional, {}, errors.INVALID_TXN_STATE),
             (transactional, {"transactional_id": "without a coordinator"}, errors.NOT_ENOUGH_REPLICAS),
         ):
-            self.assert_errors(self.wait(self.send_batch(batch, **more)), code)
+            self.assert_errors(self.wait(self.send_batch(batch, **extra)), code)
         self.failureResultOf(self.send_batch(None, acks=0), CloseConnection)
         self.assertEqual(values(self.wait(self.send_batch(zstd, version=7)), "base_offset"), [0])
         self.assert_ok(self.wait(self.send_batch(plain, version=6)))
@@ -78,8 +78,8 @@ class RecordTests(ApiTestCase):
             )
         beyond = [self.fetch(2, "r"), self.fetch(2, "r", last_fetched_epoch=1)]
         self.depose(replica)
-        for each in (pending, *beyond):
-            self.assert_errors(self.wait(each), errors.NOT_LEADER_OR_FOLLOWER)
+        for deferred in (pending, *beyond):
+            self.assert_errors(self.wait(deferred), errors.NOT_LEADER_OR_FOLLOWER)
 
     def test_a_new_leader_reports_no_high_watermark(self):
         """If this failed, consumers would see the end of a partition go back after an election."""
@@ -108,7 +108,7 @@ class RecordTests(ApiTestCase):
         self.failureResultOf(pending, PublishFailed)
 
     def test_a_node_can_refuse_all_clients(self):
-        """If this failed, a node with outdated ACLs would go on serving, or never serve again."""
+        """If this failed, a node with outdated ACLs would keep serving, or never serve again."""
         client = LoginClient(self.node)
         self.node.server.refuse_clients("")
         self.assertFalse(client.closed)
@@ -166,7 +166,7 @@ class SchemaValidationTests(ApiTestCase):
         return self.wait(self.send_batch(record(schema_id.to_bytes(5) + b"x")))
 
     def test_only_the_subjects_live_schemas_are_accepted(self):
-        """If this failed, a topic would accept undecodable records, or refuse a new schema for good."""
+        """If this failed, a topic would accept undecodable records, or refuse a new schema permanently."""
         self.assert_errors(self.write(1), errors.NOT_ENOUGH_REPLICAS)
         self.assert_ok(self.write(1))
         self.assert_ok(self.wait(self.send_batch(record(None))))
@@ -224,10 +224,10 @@ class RestoreTests(ApiTestCase):
     def test_a_restored_batch_belongs_to_no_producer(self):
         """If this failed, a restore could open or end transactions."""
         self.node.create("copy", nebula_restoring="true")
-        for more in ({"producer_id": 0}, {"attributes": TRANSACTIONAL}, {"attributes": CONTROL}, {}):
-            batch = (~0).to_bytes(8, signed=True) + record(**more)[8:]
+        for extra in ({"producer_id": 0}, {"attributes": TRANSACTIONAL}, {"attributes": CONTROL}, {}):
+            batch = (~0).to_bytes(8, signed=True) + record(**extra)[8:]
             self.assert_errors(
-                self.wait(self.send_batch(batch, "copy")), errors.INVALID_RECORD if more else errors.NONE
+                self.wait(self.send_batch(batch, "copy")), errors.INVALID_RECORD if extra else errors.NONE
             )
 
     def test_only_a_restoring_topic_takes_a_clients_offsets(self):

@@ -38,13 +38,13 @@ class QueueTestCase(ApiTestCase):
     def configure(self, name, value):
         self.node.submit(EditConfigs("group", "g", ((name, "set", value),)))
 
-    def join(self, **more):
-        return self.ask("ShareGroupHeartbeat", group_id="g", member_id="m", subscribed_topic_names=["t"], **more)
+    def join(self, **options):
+        return self.ask("ShareGroupHeartbeat", group_id="g", member_id="m", subscribed_topic_names=["t"], **options)
 
-    def request(self, api="ShareFetch", offset=None, kind=AcknowledgeType.ACCEPT, **more):
+    def request(self, api="ShareFetch", offset=None, kind=AcknowledgeType.ACCEPT, **overrides):
         """The session's next request. It acknowledges `offset`, and a fetch acquires one job."""
         self.epoch += 1
-        batch = {"first_offset": offset, "last_offset": offset, "acknowledge_types": [kind], **more}
+        batch = {"first_offset": offset, "last_offset": offset, "acknowledge_types": [kind], **overrides}
         topics = [
             {"topic_id": self.topic_id(), "partitions": [{"acknowledgement_batches": [batch] * (offset is not None)}]}
         ]
@@ -54,12 +54,12 @@ class QueueTestCase(ApiTestCase):
     def acquire(self):
         return values(self.assert_ok(self.wait(self.request())), "first_offset")
 
-    def reset(self, offset, topic="t", **more):
-        topics = [{"topic_name": topic, "partitions": [{"start_offset": offset, **more}]}]
+    def reset(self, offset, topic="t", **overrides):
+        topics = [{"topic_name": topic, "partitions": [{"start_offset": offset, **overrides}]}]
         return self.ask("AlterShareGroupOffsets", group_id="g", topics=topics)
 
-    def describe(self, **more):
-        return self.ask("DescribeShareGroupOffsets", groups=[{"group_id": "g", **more}])
+    def describe(self, **overrides):
+        return self.ask("DescribeShareGroupOffsets", groups=[{"group_id": "g", **overrides}])
 
     def positions(self):
         return values(self.assert_ok(self.describe()), "start_offset", "lag")

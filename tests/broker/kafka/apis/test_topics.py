@@ -20,8 +20,8 @@ from tests.broker.kafka.api_case import N2, UNKNOWN_ID, ApiTestCase, values
 TIER = "quick"
 
 
-def new_topic(name, partitions=1, **more):
-    return {"name": name, "num_partitions": partitions, "replication_factor": 1, **more}
+def new_topic(name, partitions=1, **overrides):
+    return {"name": name, "num_partitions": partitions, "replication_factor": 1, **overrides}
 
 
 class TopicTests(ApiTestCase):
@@ -33,9 +33,11 @@ class TopicTests(ApiTestCase):
     def delete(self, *names):
         return self.ask("DeleteTopics", 5, topic_names=names)
 
-    def grow(self, count, name="t", nodes=None, **more):
-        assignments = nodes and [{"broker_ids": each} for each in nodes]
-        return self.ask("CreatePartitions", topics=[{"name": name, "count": count, "assignments": assignments}], **more)
+    def grow(self, count, name="t", nodes=None, **options):
+        assignments = nodes and [{"broker_ids": node} for node in nodes]
+        return self.ask(
+            "CreatePartitions", topics=[{"name": name, "count": count, "assignments": assignments}], **options
+        )
 
     def test_new_partitions_have_leaders_when_they_are_reported(self):
         """If this failed, a producer could not use a partition that was reported as created."""
@@ -196,13 +198,13 @@ class TopicTests(ApiTestCase):
 
 
 class PlacementTests(ApiTestCase):
-    def move(self, replicas, index=0, **more):
+    def move(self, replicas, index=0, **options):
         rows = [{"name": "t", "partitions": [{"partition_index": index, "replicas": replicas}]}]
-        return self.ask("AlterPartitionReassignments", topics=rows, **more)
+        return self.ask("AlterPartitionReassignments", topics=rows, **options)
 
-    def moving(self, **more):
+    def moving(self, **options):
         return values(
-            self.ask("ListPartitionReassignments", **more), "partition_index", "adding_replicas", "removing_replicas"
+            self.ask("ListPartitionReassignments", **options), "partition_index", "adding_replicas", "removing_replicas"
         )
 
     def elect(self, name, kind=topics.PREFERRED):

@@ -32,7 +32,7 @@ def use_fast_hashing(case: Any) -> None:
 
 
 class LoginClient:
-    """One connection, and what it says."""
+    """A client connection that authenticates."""
 
     def __init__(
         self,
@@ -48,12 +48,12 @@ class LoginClient:
         self.connection.log = self  # type: ignore[assignment]
         self.transport = StringTransport(peerAddress=IPv4Address("TCP", address, 40000))
         if tls:
-            shown = X509.from_cryptography(certificate) if certificate is not None else None
-            self.transport.getPeerCertificate = lambda: shown  # type: ignore[attr-defined]
+            certificate_shown = X509.from_cryptography(certificate) if certificate is not None else None
+            self.transport.getPeerCertificate = lambda: certificate_shown  # type: ignore[attr-defined]
         self.connection.makeConnection(self.transport)
 
     def warn(self, text: str, **fields: Any) -> None:
-        """What the node writes to its log."""
+        """Record a warning of the node's log."""
         self.logged.append(text.format(**fields))
 
     @property

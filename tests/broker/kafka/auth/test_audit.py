@@ -46,12 +46,12 @@ class AuditLogTests(SynchronousTestCase):
         for seconds, count in ((0, 8), (59, 1), (1, 8)):
             self.clock.advance(seconds)
             self.lines.clear()
-            for who in (
+            for caller in (
                 CLIENT,
                 SimpleNamespace(principal=BOB, host=CLIENT.host),
                 SimpleNamespace(principal=ALICE, host="/"),
             ):
-                self.audit.login(who, "PLAIN")
+                self.audit.login(caller, "PLAIN")
             self.audit.login(CLIENT, "PLAIN", "wrong password")
             for denied in (("READ", "a"), ("READ", "b"), ("WRITE", "a")):
                 self.audit.denied(CLIENT, *denied)
@@ -136,11 +136,13 @@ class AuditedChangeTests(AuditedTestCase):
 class OperationTests(AuditedTestCase):
     ROW = ("u", "SCRAM-SHA-256", ITERATIONS, "0a", "0b", "0c")
 
-    def order(self, name, value, node="1", **more):
-        return self.ask("IncrementalAlterConfigs", resources=[resource({ORDER + name: value}, BROKERS, node)], **more)
+    def order(self, name, value, node="1", **options):
+        return self.ask(
+            "IncrementalAlterConfigs", resources=[resource({ORDER + name: value}, BROKERS, node)], **options
+        )
 
-    def restore(self, row=ROW, **more):
-        return self.order("credentials", json.dumps(row), **more)
+    def restore(self, row=ROW, **options):
+        return self.order("credentials", json.dumps(row), **options)
 
     def report(self, path, kind=BROKERS, name="1"):
         row = {**resource({}, kind, name), "configuration_keys": [PREFIX + path]}
@@ -162,10 +164,10 @@ class OperationTests(AuditedTestCase):
 
     def test_invalid_orders_change_nothing(self):
         """If this failed, a dry run, an order for another node or a weak credential would take effect."""
-        for more in ({"validate_only": True}, {"node": "2"}):
-            self.assert_errors(self.restore(**more), errors.INVALID_REQUEST)
-        for at, value in enumerate(("", "PLAIN", ITERATIONS - 1, "no hex")):
-            self.assert_errors(self.restore([*self.ROW[:at], value, *self.ROW[at + 1 :]]), errors.INVALID_REQUEST)
+        for extra in ({"validate_only": True}, {"node": "2"}):
+            self.assert_errors(self.restore(**extra), errors.INVALID_REQUEST)
+        for index, value in enumerate(("", "PLAIN", ITERATIONS - 1, "no hex")):
+            self.assert_errors(self.restore([*self.ROW[:index], value, *self.ROW[index + 1 :]]), errors.INVALID_REQUEST)
         self.assert_errors(self.order("credentials2", json.dumps(self.ROW)), errors.INVALID_REQUEST)
         self.controller_responds(lambda: OLDER_NODES)
         self.assert_errors(self.restore(), errors.INVALID_REQUEST)

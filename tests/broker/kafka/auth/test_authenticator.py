@@ -1,4 +1,4 @@
-"""The first user, lockouts, the identity provider's keys, and what an authorizer may cache."""
+"""The first user, lockouts, the identity provider's keys, and the authorizer's cache."""
 
 import json
 import urllib.request
@@ -85,7 +85,10 @@ class AuthenticatorTests(ApiTestCase):
         may = self.node.broker.authorizer.may
         for self.node.cluster.is_stale, expected in ((False, [True, True]), (True, [False, True])):
             self.assertEqual(
-                [may(Caller(None, principal=who), Operation.READ, Resource.TOPIC, "t") for who in (ALICE, ADMIN)],
+                [
+                    may(Caller(None, principal=principal), Operation.READ, Resource.TOPIC, "t")
+                    for principal in (ALICE, ADMIN)
+                ],
                 expected,
             )
 
@@ -121,7 +124,8 @@ class PasswordTests(SynchronousTestCase):
             clock.advance(1)
 
     def test_programs_with_old_passwords_lock_out_no_other(self):
-        """If this failed, they would lock out every user of their machine, or guessing would be unlimited."""
+        """If this failed, programs with old passwords would lock out every user of their machine,
+        or guessing would be unlimited."""
         failures, guesses = authentication.Failures(Clock().seconds), 0
         for user in range(authentication.ALL):
             self.assertFalse(failures.too_many("here", "admin"))

@@ -1,4 +1,4 @@
-"""Names and passwords in all scripts, also with letters that SASLprep does not know: what may be set can be used."""
+"""Names and passwords in all scripts, also with letters unknown to SASLprep: any that can be set can be used."""
 
 from __future__ import annotations
 
@@ -31,23 +31,23 @@ class LetterTests(SynchronousTestCase):
         self.node = ManualBroker(login="on")
 
     def log_in(self, user: str, password: str) -> int:
-        """As the client does it. The error code."""
+        """Authenticate as the Python client does, and return the error code."""
         client = LoginClient(self.node)
         client.choose()
         tokens = connection._scram(Settings(user=user, password=password))
         token = next(tokens)
         while True:
-            answer = client.token(token)
-            if answer["error_code"]:
-                return int(answer["error_code"])
+            response = client.token(token)
+            if response["error_code"]:
+                return int(response["error_code"])
             try:
-                token = tokens.send(bytes(answer["auth_bytes"]))
+                token = tokens.send(bytes(response["auth_bytes"]))
             except StopIteration:
                 self.assertEqual(client.connection.principal, f"User:{user}")
                 return 0
 
     @in_tier("gate")
-    def test_what_may_be_set_can_be_used(self) -> None:
+    def test_any_accepted_password_can_be_used(self) -> None:
         """If this failed, a user would be made who can never log in."""
         for text in KNOWN + NEWER:
             self.assertFalse(is_ambiguous(text), text)

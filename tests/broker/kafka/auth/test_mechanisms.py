@@ -1,4 +1,4 @@
-"""Passwords over TLS, tokens of an identity provider, certificates, and who fails too often."""
+"""Passwords over TLS, tokens of an identity provider, certificates, and lockouts."""
 
 from __future__ import annotations
 
@@ -61,15 +61,15 @@ class PasswordTests(SynchronousTestCase):
         return int(client.token(token)["error_code"])
 
     def test_plain(self) -> None:
-        """Broken: clients that know only PLAIN cannot log in, or log in as somebody else."""
+        """If this fails, clients that know only PLAIN cannot log in, or log in as somebody else."""
         for token in (b"\0alice\0secret", b"alice\0alice\0secret", b"\0bob\0secret"):
             self.assertEqual(self.code(token), 0, token)
         for token in (b"\0alice\0wrong", b"\0eve\0secret", b"bob\0alice\0secret", b"\0alice\0", b"alice", b"\0\0\0\0"):
             self.assertEqual(self.code(token), errors.SASL_AUTHENTICATION_FAILED, token)
 
     def test_a_nonce_that_is_said_twice(self) -> None:
-        """Broken: kcat and other programs with a librdkafka before 2.6.1 cannot log in,
-        or the node takes a nonce that is not its own."""
+        """If this fails, kcat and other programs with a librdkafka before 2.6.1 cannot log in, or the node takes a
+        nonce that is not its own."""
         for sent, code in (
             ("{own}{whole}", 0),
             ("{whole}{own}", errors.SASL_AUTHENTICATION_FAILED),
@@ -82,11 +82,12 @@ class PasswordTests(SynchronousTestCase):
             self.assertEqual(client.token(scram.get_client_final().encode())["error_code"], code, sent)
 
     def test_only_over_tls(self) -> None:
-        """Broken: clients send passwords and tokens that everybody on the way can read."""
+        """If this fails, clients send passwords and tokens that everybody on the way can read."""
         self.assertEqual(LoginClient(self.node).choose("PLAIN"), errors.UNSUPPORTED_SASL_MECHANISM)
 
     def test_nothing_is_looked_at_meanwhile(self) -> None:
-        """Broken: what a client sends right behind its password is carried out before anybody has checked that."""
+        """If this fails, what a client sends right behind its password is carried out before anybody has checked
+        that."""
         for password, answers in (("secret", 2), ("wrong", 1), ("secret", 1)):
             self.node.submit(credential("alice", "secret"))  # so that it is not remembered
             client, held = LoginClient(self.node, tls=True), list[Callable[[], object]]()
@@ -102,14 +103,15 @@ class PasswordTests(SynchronousTestCase):
             self.assertEqual(len(client.send()), answers, password)
 
     def test_long_names(self) -> None:
-        """Broken: a stranger's one frame with a name of 60,000 letters keeps the node busy for half a second."""
+        """If this fails, an unauthenticated client's one frame with a name of 60,000 letters keeps the node busy for
+        half a second."""
         client = LoginClient(self.node)
         client.choose()
-        answer = client.token(b"n,,n=" + b"a" * 60_000 + b",r=x")
-        self.assertEqual(answer["error_code"], errors.SASL_AUTHENTICATION_FAILED)
+        response = client.token(b"n,,n=" + b"a" * 60_000 + b",r=x")
+        self.assertEqual(response["error_code"], errors.SASL_AUTHENTICATION_FAILED)
 
-    def test_who_fails_too_often(self) -> None:
-        """Broken: somebody tries passwords as fast as the network carries them;
+    def test_repeated_failures(self) -> None:
+        """If this fails, a user tries passwords as fast as the network carries them;
         or one old password locks out a whole machine."""
         for _ in range(authentication.EACH):
             self.code(b"\0alice\0wrong")
@@ -122,7 +124,7 @@ class PasswordTests(SynchronousTestCase):
         self.assertEqual(self.code(b"\0alice\0secret"), 0)
 
     def test_the_next_password_was_no_guess(self) -> None:
-        """Broken: who replaces a password, and uses it before each node has heard of it, is locked out for a minute."""
+        """If this failed, a user who uses a new password before every node has it would be locked out for a minute."""
         for _ in range(authentication.EACH):
             self.code(b"\0alice\0next")
         self.node.submit(credential("alice", "next"))
@@ -130,7 +132,7 @@ class PasswordTests(SynchronousTestCase):
 
     def set_with_one_salt(self, *passwords: str) -> None:
         with mock.patch("secrets.token_bytes", bytes):
-            commands = [credential("alice", password, each) for password in passwords for each in HASHES]
+            commands = [credential("alice", password, hash_name) for password in passwords for hash_name in HASHES]
         self.node.submit(*commands)
 
     def is_accepted(self, mechanism: str, password: str) -> bool:
@@ -139,12 +141,14 @@ class PasswordTests(SynchronousTestCase):
         return not LoginClient(self.node).log_in("alice", password, mechanism)["error_code"]
 
     def test_the_previous_password_is_no_guess(self) -> None:
-        """If this failed, it would be accepted, lock out clients with the new one, or allow further guesses."""
+        """If this failed, the previous password would be accepted, lock out clients with the new one,
+        or allow further guesses."""
         self.set_with_one_salt("oldest", "old", "new", "new")
         for mechanism in ("PLAIN", *HASHES):
             for _ in range(authentication.EACH):
                 self.assertEqual(
-                    [self.is_accepted(mechanism, each) for each in ("old", "new", "oldest")], [False, True, False]
+                    [self.is_accepted(mechanism, password) for password in ("old", "new", "oldest")],
+                    [False, True, False],
                 )
             self.assertFalse(self.is_accepted("PLAIN", "new"), mechanism)
             self.node.step_on(authentication.PERIOD_S)
@@ -152,7 +156,7 @@ class PasswordTests(SynchronousTestCase):
     def test_a_removed_user_has_no_previous_password(self) -> None:
         """If this failed, a node would keep the keys of removed users."""
         self.set_with_one_salt("old", "new")
-        self.node.submit(*(DropCredential("alice", each) for each in HASHES))
+        self.node.submit(*(DropCredential("alice", hash_name) for hash_name in HASHES))
         self.assertEqual(self.node.cluster.state.access.users.previous_keys, {})
 
     def test_removing_a_sha_512_password_ends_its_sessions(self) -> None:
@@ -160,9 +164,9 @@ class PasswordTests(SynchronousTestCase):
         plain, scram = clients = [LoginClient(self.node, tls=True) for _ in range(2)]
         plain.choose("PLAIN")
         responses = plain.token(b"\0bob\0secret"), scram.log_in("bob", "secret", "SCRAM-SHA-512")
-        self.assertEqual([each["error_code"] for each in responses], [errors.NONE] * 2)
+        self.assertEqual([response["error_code"] for response in responses], [errors.NONE] * 2)
         self.node.submit(DropCredential("bob", "SCRAM-SHA-512"))
-        self.assertEqual([each.ask(METADATA, 1, ALL_TOPICS) for each in clients], [{}, {}])
+        self.assertEqual([client.ask(METADATA, 1, ALL_TOPICS) for client in clients], [{}, {}])
 
 
 class TokenTests(SynchronousTestCase):
@@ -181,7 +185,7 @@ class TokenTests(SynchronousTestCase):
         }
 
     def test_each_way_to_forge(self) -> None:
-        """Broken: whoever writes a token is served."""
+        """If this fails, whoever writes a token is served."""
         now = time.time()
         good, other = {**CLAIMS, "exp": now + 600}, rsa.generate_private_key(65537, 2048)
         public = KEY.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
@@ -205,14 +209,14 @@ class TokenTests(SynchronousTestCase):
             },
         }  # fmt: skip
         node = ManualBroker(**self.settings)
-        for how, token in forged.items():
+        for forgery, token in forged.items():
             client = LoginClient(node, tls=True)
             client.choose("OAUTHBEARER")
-            answer = client.token(f"n,,\1auth=Bearer {token}\1\1".encode())
+            response = client.token(f"n,,\1auth=Bearer {token}\1\1".encode())
             self.assertEqual(
-                (answer["error_code"], bytes(answer["auth_bytes"])), (0, b'{"status": "invalid_token"}'), how
+                (response["error_code"], bytes(response["auth_bytes"])), (0, b'{"status": "invalid_token"}'), forgery
             )
-            self.assertEqual(client.token(b"\1")["error_code"], errors.SASL_AUTHENTICATION_FAILED, how)
+            self.assertEqual(client.token(b"\1")["error_code"], errors.SASL_AUTHENTICATION_FAILED, forgery)
         client = LoginClient(node, tls=True)
         client.choose("OAUTHBEARER")
         client.token(f"n,,\1auth=Bearer {signed}\1\1".encode())
@@ -228,20 +232,20 @@ class TokenTests(SynchronousTestCase):
             token = jwt.encode(good, KEY, algorithm, {"kid": "k1"})
             self.assertEqual(Verifier(keys, CLAIMS["iss"], CLAIMS["aud"]).verify(token).user, "alice")
 
-    def test_how_the_node_asks_a_provider(self) -> None:
+    def test_the_request_to_the_identity_provider(self) -> None:
         """If this failed, firewalls that refuse Python's own name would leave the node without keys."""
-        asked: list[Any] = []
-        self.patch(urllib.request, "urlopen", lambda request, **_more: asked.append(request))
+        requests: list[Any] = []
+        self.patch(urllib.request, "urlopen", lambda request, **_more: requests.append(request))
         Provider("https://id.example/keys", JobsAtOnce(), lambda: 0.0)
-        self.assertTrue(asked[0].get_header("User-agent").startswith("nebula/"))
+        self.assertTrue(requests[0].get_header("User-agent").startswith("nebula/"))
 
     def test_nothing_by_default(self) -> None:
-        """Broken: a node that knows no identity provider takes any token."""
+        """If this fails, a node that knows no identity provider takes any token."""
         client = LoginClient(ManualBroker(login="on"), tls=True)
         self.assertEqual(client.choose("OAUTHBEARER"), errors.UNSUPPORTED_SASL_MECHANISM)
 
     def test_half_a_configuration(self) -> None:
-        """Broken: a node starts without knowing whose tokens it may take."""
+        """If this fails, a node starts without knowing whose tokens it may take."""
         for name, value in (
             ("oauth_keys", ""),
             ("oauth_issuer", ""),
@@ -255,21 +259,23 @@ class TokenTests(SynchronousTestCase):
 
 
 def certificate(*subject: tuple[x509.ObjectIdentifier, str], dns: tuple[str, ...] = ()) -> x509.Certificate:
-    """One that ends in an hour."""
+    """Return a certificate that expires in an hour."""
     key, now = ec.generate_private_key(ec.SECP256R1()), datetime.now(UTC)
-    name = x509.Name([x509.NameAttribute(*each) for each in subject])
-    made = x509.CertificateBuilder().subject_name(name).issuer_name(name).public_key(key.public_key())
-    made = made.serial_number(1).not_valid_before(now).not_valid_after(now + timedelta(hours=1))
+    name = x509.Name([x509.NameAttribute(*attribute) for attribute in subject])
+    builder = x509.CertificateBuilder().subject_name(name).issuer_name(name).public_key(key.public_key())
+    builder = builder.serial_number(1).not_valid_before(now).not_valid_after(now + timedelta(hours=1))
     if dns:
-        made = made.add_extension(x509.SubjectAlternativeName([x509.DNSName(each) for each in dns]), False)
-    return made.sign(key, SHA256())
+        builder = builder.add_extension(
+            x509.SubjectAlternativeName([x509.DNSName(dns_name) for dns_name in dns]), False
+        )
+    return builder.sign(key, SHA256())
 
 
 class CertificateTests(SynchronousTestCase):
     """Clients that show a certificate."""
 
     def test_rules(self) -> None:
-        """Broken: a certificate for one user is taken for another's,
+        """If this fails, a certificate for one user is taken for another's,
         because a name has a comma or only begins alike."""
         cn, ou = x509.NameOID.COMMON_NAME, x509.NameOID.ORGANIZATIONAL_UNIT_NAME
         alice = certificate((cn, "alice"), (ou, "services"), dns=("alice.clients.example", "other.example"))
@@ -287,26 +293,30 @@ class CertificateTests(SynchronousTestCase):
             ("CN=app-{user}", certificate((cn, "my-app-admin")), None),
             ("CN=app-{user}", certificate((cn, "app-a/admin")), None),
         )
-        for rule, shown, user in cases:
+        for rule, certificate_shown, user in cases:
             if user is None:
-                self.assertRaises(CredentialsRejected, user_of, shown, parse_rules([rule]))
+                self.assertRaises(CredentialsRejected, user_of, certificate_shown, parse_rules([rule]))
             else:
-                self.assertEqual(user_of(shown, parse_rules([rule])).user, user)
+                self.assertEqual(user_of(certificate_shown, parse_rules([rule])).user, user)
         for bad in ("CN=alice", "CN={user},X=1", "{user}", "CN={user},OU={user}", ""):
             self.assertRaises(StartRefused, parse_rules, [bad])
 
     def test_served_without_a_login(self) -> None:
-        """Broken: a certificate is not enough, or one that names nobody is."""
+        """If this fails, a certificate is not enough, or one that names nobody is."""
         node = ManualBroker(login="on")
-        shown: dict[str, Any] = {"alice": certificate((x509.NameOID.COMMON_NAME, "alice")), "": certificate()}
-        for user, each in shown.items():
+        certificate_shown: dict[str, Any] = {
+            "alice": certificate((x509.NameOID.COMMON_NAME, "alice")),
+            "": certificate(),
+        }
+        for user, each in certificate_shown.items():
             client = LoginClient(node, tls=True, certificate=each)
-            answer = client.ask(METADATA, 1, ALL_TOPICS)
-            self.assertEqual(("topics" in answer, client.closed), (bool(user), not user))
+            response = client.ask(METADATA, 1, ALL_TOPICS)
+            self.assertEqual(("topics" in response, client.closed), (bool(user), not user))
             self.assertEqual(client.connection.principal, f"User:{user}" if user else "User:ANONYMOUS")
 
     def test_another_user_on_the_same_connection(self) -> None:
-        """Broken: a client that showed alice's certificate, and then logs in as bob, publishes with alice's rights."""
+        """If this fails, a client that showed alice's certificate, and then logs in as bob,
+        publishes with alice's rights."""
         node = ManualBroker(login="on")
         node.create("orders")
         rule = Rule("User:alice", "*", Operation.WRITE, Resource.TOPIC, Pattern.LITERAL, "orders", True)
@@ -324,6 +334,8 @@ class CertificateTests(SynchronousTestCase):
 
     def test_the_first_matching_rule_names_the_user_until_the_expiry(self) -> None:
         """If this failed, a certificate would give the wrong user's permissions, or give them after it has expired."""
-        shown = certificate((x509.NameOID.COMMON_NAME, "app-a"))
-        proved = user_of(shown, parse_rules(["DNS={user}", "CN=app-{user}", "CN={user}"]))
-        self.assertEqual((proved.user, proved.until_ms), ("a", shown.not_valid_after_utc.timestamp() * 1000))
+        certificate_shown = certificate((x509.NameOID.COMMON_NAME, "app-a"))
+        proved = user_of(certificate_shown, parse_rules(["DNS={user}", "CN=app-{user}", "CN={user}"]))
+        self.assertEqual(
+            (proved.user, proved.until_ms), ("a", certificate_shown.not_valid_after_utc.timestamp() * 1000)
+        )

@@ -1,4 +1,4 @@
-"""Password checks under overload: logins wait, and none is told that its password is wrong."""
+"""Password checks under overload: authentication waits, and no correct password is reported as wrong."""
 
 from base64 import b64encode
 from types import SimpleNamespace

@@ -108,8 +108,8 @@ class Deployment:
 
     def connect(self, kind: str, plain: bool = False) -> LoginClient:
         """Open an authenticated Kafka connection."""
-        shown = certificate((x509.NameOID.COMMON_NAME, "alice")) if kind == "certificate" else None
-        client = LoginClient(self.node, tls=True, certificate=shown)
+        certificate_shown = certificate((x509.NameOID.COMMON_NAME, "alice")) if kind == "certificate" else None
+        client = LoginClient(self.node, tls=True, certificate=certificate_shown)
         if kind == "bearer":
             client.choose("OAUTHBEARER")
             client.token(f"n,,\1auth=Bearer {self.bearer}\1\1".encode())

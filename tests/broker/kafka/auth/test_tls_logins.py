@@ -32,15 +32,20 @@ def certificate(name: str, path: str) -> None:
     """Write a certificate and its key (KEY, to be quick); the one named "ca" has signed all."""
     now = datetime.now(UTC)
 
-    def named(text: str) -> x509.Name:
+    def x509_name(text: str) -> x509.Name:
         return x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, text)])
 
-    made = x509.CertificateBuilder().subject_name(named(name)).issuer_name(named("ca")).public_key(KEY.public_key())
-    made = made.serial_number(x509.random_serial_number()).not_valid_before(now - timedelta(hours=1))
-    made = made.not_valid_after(now + timedelta(hours=1))
-    made = made.add_extension(x509.BasicConstraints(name == "ca", None), True)
+    builder = (
+        x509.CertificateBuilder()
+        .subject_name(x509_name(name))
+        .issuer_name(x509_name("ca"))
+        .public_key(KEY.public_key())
+    )
+    builder = builder.serial_number(x509.random_serial_number()).not_valid_before(now - timedelta(hours=1))
+    builder = builder.not_valid_after(now + timedelta(hours=1))
+    builder = builder.add_extension(x509.BasicConstraints(name == "ca", None), True)
     with open(path, "wb") as file:
-        file.write(made.sign(KEY, SHA256()).public_bytes(Encoding.PEM))
+        file.write(builder.sign(KEY, SHA256()).public_bytes(Encoding.PEM))
         file.write(KEY.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
 
 
@@ -65,7 +70,7 @@ def files() -> tuple[str, dict[str, str]]:
 
 
 def token(user: str = "alice", seconds: float = 600, key: ec.EllipticCurvePrivateKey = KEY) -> str:
-    """Somebody's, of the identity provider, or forged with another key."""
+    """Return a user's token from the identity provider, or one that is forged with another key."""
     now = time.time()
     claims = {"sub": user, "iss": ISSUER, "aud": AUDIENCE, "iat": now, "exp": now + seconds}
     return jwt.encode(claims, key, "ES256", {"kid": "k1"})
@@ -79,7 +84,7 @@ class TLSTests(SynchronousTestCase):
         self.node = shared("tls-logins", 1, settings, secured=True)
 
     def names(self, shown: str = "", **settings: Any) -> list[str]:
-        """What a client that logs in like this may see."""
+        """Return the names that a client sees after it has authenticated with these settings."""
         context = ssl.create_default_context(cafile=self.node.trusted)
         if shown:
             context.load_cert_chain(shown)
@@ -87,14 +92,14 @@ class TLSTests(SynchronousTestCase):
             return [user.name for user in client.users()]
 
     def test_password(self) -> None:
-        """Broken: clients that know only PLAIN cannot log in over TLS."""
+        """If this fails, clients that know only PLAIN cannot log in over TLS."""
         assert self.node.login is not None
         user, password = self.node.login
         self.assertEqual(self.names(user=user, password=password, mechanism="PLAIN"), ["admin"])
         self.assertRaises(AuthenticationFailed, self.names, user=user, password="no", mechanism="PLAIN")
 
     def test_token(self) -> None:
-        """Broken: an identity provider's users cannot log in, or anybody can."""
+        """If this fails, an identity provider's users cannot log in, or anybody can."""
         good = token()
         self.assertEqual(self.names(token=lambda: good), ["admin"])
         self.assertRaises(NotAuthorised, self.names, token=token("bob"))
@@ -102,5 +107,5 @@ class TLSTests(SynchronousTestCase):
         self.assertRaises(AuthenticationFailed, self.names, token=forged)
 
     def test_certificate(self) -> None:
-        """Broken: a client with a certificate has to log in as well."""
+        """If this fails, a client with a certificate has to log in as well."""
         self.assertEqual(self.names(self.alice), ["admin"])

@@ -1,4 +1,4 @@
-"""Delegation tokens: who may have one, who may log in with it, and when that ends."""
+"""Delegation tokens: creation, authentication and expiry."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ class Base(SynchronousTestCase):
         self.alice = self.client("alice")
 
     def client(self, user: str) -> LoginClient:
-        """Somebody who knows the password."""
+        """Return a client that has authenticated with the user's password."""
         client = LoginClient(self.node, tls=True)
         self.assertEqual(client.log_in(user)["error_code"], 0)
         return client
@@ -58,65 +58,66 @@ class Base(SynchronousTestCase):
     def log_in(
         self, token_id: str, password: bytes, client: LoginClient | None = None, first: str = ""
     ) -> dict[str, Any]:
-        """The answer to somebody who has a token. `first`: says another first message."""
+        """Authenticate with a token, and return the response. `first` replaces the client's first message."""
         client = client or LoginClient(self.node, tls=True)
         scram = ScramClient(["SCRAM-SHA-256"], token_id, b64encode(password).decode())
         client.choose()
-        said = first or scram.get_client_first() + SIGN
+        message = first or scram.get_client_first() + SIGN
         scram.get_client_first() if first else None
         scram.client_first_bare += SIGN
-        answer = client.token(said.encode())
-        if answer["error_code"]:
-            return answer
-        scram.set_server_first(bytes(answer["auth_bytes"]).decode())
+        response = client.token(message.encode())
+        if response["error_code"]:
+            return response
+        scram.set_server_first(bytes(response["auth_bytes"]).decode())
         return client.token(scram.get_client_final().encode())
 
 
 class LoginTests(Base):
-    """With a token."""
+    """Authentication with a delegation token."""
 
     def test_a_token_logs_in_as_its_owner(self) -> None:
-        """Broken: programs cannot work for a user without the user's password,
+        """If this fails, programs cannot work for a user without the user's password,
         or do so for longer than the token lasts."""
         token = self.make(max_lifetime_ms=600_000)
         self.assertEqual((token["error_code"], token["principal_name"]), (0, "alice"))
         client = LoginClient(self.node, tls=True)
-        answer = self.log_in(token["token_id"], token["hmac"], client)
-        self.assertEqual(answer["error_code"], 0)
-        self.assertLessEqual(answer["session_lifetime_ms"], 600_000)
+        response = self.log_in(token["token_id"], token["hmac"], client)
+        self.assertEqual(response["error_code"], 0)
+        self.assertLessEqual(response["session_lifetime_ms"], 600_000)
         self.assertEqual(client.connection.principal, "User:alice")
         self.assertIn("topics", client.ask(METADATA, 1, ALL_TOPICS))
         self.node.step_on(601)
         self.assertEqual(client.ask(METADATA, 1, ALL_TOPICS), {})
         self.assertNotEqual(self.log_in(token["token_id"], token["hmac"])["error_code"], 0)
 
-    def test_who_does_not_have_it(self) -> None:
-        """Broken: whoever knows a token's id, or has another token, logs in as its owner."""
-        mine, other = self.make(), self.make(self.client("eve"))
+    def test_authentication_without_the_tokens_secret(self) -> None:
+        """If this fails, whoever knows a token's id, or has another token, logs in as its owner."""
+        own_token, other = self.make(), self.make(self.client("eve"))
         for token_id, password in (
-            (mine["token_id"], b"wrong"),
-            (mine["token_id"], other["hmac"]),
+            (own_token["token_id"], b"wrong"),
+            (own_token["token_id"], other["hmac"]),
             ("alice", b"secret"),
         ):
             self.assertEqual(self.log_in(token_id, password)["error_code"], errors.SASL_AUTHENTICATION_FAILED)
         plain = LoginClient(self.node, tls=True)
-        self.assertNotEqual(plain.log_in(mine["token_id"], b64encode(mine["hmac"]).decode())["error_code"], 0)
+        self.assertNotEqual(plain.log_in(own_token["token_id"], b64encode(own_token["hmac"]).decode())["error_code"], 0)
 
     def test_two_names(self) -> None:
-        """Broken: a message that names two tokens is checked with one and logs in as the owner of the other."""
-        mine, other = self.make(self.client("eve")), self.make()
+        """If this fails, a message that names two tokens is checked with one and logs in as the owner of the other."""
+        own_token, other = self.make(self.client("eve")), self.make()
         for first in (
-            f"n,a=,n={mine['token_id']},n={other['token_id']},r=x{SIGN}",
-            f"n,,n={other['token_id']},r=x,n={mine['token_id']}{SIGN}",
-            f"n,n={mine['token_id']},n={other['token_id']},r=x{SIGN}",
-            f"n,a=x,n={mine['token_id']},r=x{SIGN}",
+            f"n,a=,n={own_token['token_id']},n={other['token_id']},r=x{SIGN}",
+            f"n,,n={other['token_id']},r=x,n={own_token['token_id']}{SIGN}",
+            f"n,n={own_token['token_id']},n={other['token_id']},r=x{SIGN}",
+            f"n,a=x,n={own_token['token_id']},r=x{SIGN}",
             SIGN,
             f"x{SIGN}",
         ):
-            self.assertNotEqual(self.log_in("x", mine["hmac"], first=first)["error_code"], 0, first)
+            self.assertNotEqual(self.log_in("x", own_token["hmac"], first=first)["error_code"], 0, first)
 
     def test_a_token_that_is_ended(self) -> None:
-        """Broken: a token that got into wrong hands cannot be taken away, or only from those who are not connected."""
+        """If this fails, a token that got into wrong hands cannot be taken away,
+        or only from those who are not connected."""
         for end in (
             lambda token: self.alice.ask(EXPIRE, 2, {"hmac": token["hmac"], "expiry_time_period_ms": -1}),
             lambda _token: self.node.submit(DropCredential("alice", "SCRAM-SHA-256")),
@@ -128,7 +129,7 @@ class LoginTests(Base):
             self.assertNotEqual(self.log_in(token["token_id"], token["hmac"])["error_code"], 0)
 
     def test_a_secret_is_replaced(self) -> None:
-        """Broken: tokens end with the first step of a new secret, or outlive the secret."""
+        """If this fails, tokens end with the first step of a new secret, or outlive the secret."""
         token, new = self.make(), Secret(b"fedcba9876543210fedcba9876543210")
         for secrets, good in (((new, SECRET), True), ((new,), False)):
             self.node.broker.tokens.secrets = partial(tuple[Secret, ...], secrets)
@@ -138,8 +139,8 @@ class LoginTests(Base):
 class CallTests(Base):
     """Create, renew, expire, describe."""
 
-    def test_who_may_have_one(self) -> None:
-        """Broken: a token gets further tokens and never ends, others on the way read it,
+    def test_permission_to_create_a_token(self) -> None:
+        """If this fails, a token gets further tokens and never ends, others on the way read it,
         or anybody has one for anybody."""
         token, client = self.make(), LoginClient(self.node, tls=True)
         self.log_in(token["token_id"], token["hmac"], client)
@@ -160,9 +161,9 @@ class CallTests(Base):
         self.node.broker.tokens.secrets = tuple
         self.assertEqual(self.make()["error_code"], errors.DELEGATION_TOKEN_AUTH_DISABLED)
 
-    def test_what_everybody_may_do_is_bounded(self) -> None:
-        """Broken: a user without any right fills the memory of all nodes with one request,
-        or has all rights judged anew."""
+    def test_unprivileged_requests_are_bounded(self) -> None:
+        """If this fails, a user without any right fills the memory of all nodes with one request,
+        or has all rights judged again."""
         version = self.node.cluster.state.access.version
         for renewers in (
             [{"principal_type": "User", "principal_name": "x" * 1000}],
@@ -173,7 +174,7 @@ class CallTests(Base):
         self.assertEqual(self.node.cluster.state.access.version, version)
 
     def test_renewed(self) -> None:
-        """Broken: a token ends though its renewer keeps it alive, or lives for ever, or others end it."""
+        """If this fails, a token ends though its renewer keeps it alive, or lives indefinitely, or others end it."""
         token = self.make(renewers=[{"principal_type": "User", "principal_name": "bob"}])
         self.assertEqual(token["max_timestamp_ms"] - token["issue_timestamp_ms"], MAX_TOKEN_LIFETIME_MS)
         self.assertEqual(token["expiry_timestamp_ms"] - token["issue_timestamp_ms"], TOKEN_EXPIRY_MS)
@@ -186,37 +187,37 @@ class CallTests(Base):
             (bob, EXPIRE, "expiry_time_period_ms", 30 * MAX_TOKEN_LIFETIME_MS, 0, MAX_TOKEN_LIFETIME_MS),
             (bob, EXPIRE, "expiry_time_period_ms", 9000, 0, 9000),
         ):
-            answer = client.ask(api, 2, {"hmac": token["hmac"], field: period})
-            self.assertEqual(answer["error_code"], code)
+            response = client.ask(api, 2, {"hmac": token["hmac"], field: period})
+            self.assertEqual(response["error_code"], code)
             if lasts is not None:
-                self.assertAlmostEqual(answer["expiry_timestamp_ms"] - now, lasts, delta=5000)
+                self.assertAlmostEqual(response["expiry_timestamp_ms"] - now, lasts, delta=5000)
         self.node.step_on(15)
         again = {"hmac": token["hmac"], "renew_period_ms": -1}
         self.assertEqual(bob.ask(RENEW, 2, again)["error_code"], errors.DELEGATION_TOKEN_EXPIRED)
         self.assertEqual(bob.ask(RENEW, 2, {**again, "hmac": b"x"})["error_code"], errors.DELEGATION_TOKEN_NOT_FOUND)
 
-    def test_who_sees_them(self) -> None:
-        """Broken: somebody who may look at tokens can log in with them; or owners cannot see theirs."""
-        mine, other = self.make(), self.make(self.client("eve"))
+    def test_the_visibility_of_tokens(self) -> None:
+        """If this fails, a user who may look at tokens can log in with them; or owners cannot see theirs."""
+        own_token, other = self.make(), self.make(self.client("eve"))
         rule = Rule("User:eve", "*", Operation.DESCRIBE_TOKENS, Resource.USER, Pattern.LITERAL, "User:alice", True)
         self.node.submit(AddRules((rule,)))
         eve, bob = self.client("eve"), self.client("bob")
         rows = {row["token_id"]: row["hmac"] for row in eve.ask(DESCRIBE, 3, {"owners": None})["tokens"]}
-        self.assertEqual(rows, {mine["token_id"]: b"", other["token_id"]: other["hmac"]})
+        self.assertEqual(rows, {own_token["token_id"]: b"", other["token_id"]: other["hmac"]})
         self.assertEqual(bob.ask(DESCRIBE, 3, {"owners": None})["tokens"], [])
-        wanted = [{"principal_type": "User", "principal_name": "alice"}]
+        owners = [{"principal_type": "User", "principal_name": "alice"}]
         self.assertEqual(
-            [row["token_id"] for row in eve.ask(DESCRIBE, 3, {"owners": wanted})["tokens"]], [mine["token_id"]]
+            [row["token_id"] for row in eve.ask(DESCRIBE, 3, {"owners": owners})["tokens"]], [own_token["token_id"]]
         )
 
 
 class RegisterTests(SynchronousTestCase):
-    """As the cluster's state keeps them."""
+    """Tokens in the cluster state."""
 
     @in_tier("gate")
     def test_limits_and_snapshots(self) -> None:
-        """Broken: one user fills the memory of all nodes, or a restart forgets tokens or brings back those
-        that were ended."""
+        """If this fails, one user fills the memory of all nodes,
+        or a restart forgets tokens or brings back those that were ended."""
         tokens = DelegationTokens()
         for number in range(MAX_TOKENS_PER_OWNER + 1):
             token = DelegationToken(f"{number:04}", "User:a", "User:a", ("User:b",), 5, 90, 10, "s")

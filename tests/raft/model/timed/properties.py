@@ -24,9 +24,9 @@ class Monitor:
 
     def check(self, group: TimedGroup) -> None:
         """:raises InvariantBroken: a condition has lasted too long."""
-        now, found = group.world.now, dict(_of_group(group))
-        self.since = {text: self.since.get(text, now) for text in found}
-        for text, limit_s in found.items():
+        now, conditions = group.world.now, dict(_of_group(group))
+        self.since = {text: self.since.get(text, now) for text in conditions}
+        for text, limit_s in conditions.items():
             if now - self.since[text] >= limit_s:
                 raise InvariantBroken(f"{text}, for {limit_s:g} s" if limit_s else text)
 
@@ -35,7 +35,9 @@ def has_recovered(group: TimedGroup) -> bool:
     """Whether all replicas are dormant voters of one leader, and have committed its whole log."""
     members = [group.replica(voter.node) for voter in group.goal]
     return not group.waiting and any(
-        leader.serving and set(leader.raft.voters) == set(group.goal) and all(_agrees(each, leader) for each in members)
+        leader.serving
+        and set(leader.raft.voters) == set(group.goal)
+        and all(_agrees(member, leader) for member in members)
         for leader in group.leaders
     )
 

@@ -38,7 +38,7 @@ class TimedScenario:
 
 
 # fmt: off
-TIMED_SCENARIOS = {each.name: each for each in (
+TIMED_SCENARIOS = {scenario.name: scenario for scenario in (
     TimedScenario(name="healthy steady groups",
                   events=("publish", "traffic", "configure", "compact", "wake n1", "wake n2", "late_resignation n2",
                           "change_slowly")),

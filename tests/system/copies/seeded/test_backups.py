@@ -17,5 +17,5 @@ class BackupTests(SynchronousTestCase):
         run_examples(Backups, 9)
 
     def test_targets(self) -> None:
-        """If this failed, the defaults of the backup or of the target would delete records without a word."""
+        """If this failed, the defaults of the backup or of the target would delete records silently."""
         run_examples(Targets, 4)

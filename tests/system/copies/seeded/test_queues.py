@@ -14,5 +14,5 @@ class QueueTests(SynchronousTestCase):
         machine = QueueCopies()
         self.addCleanup(machine.teardown)
         machine.begin()
-        for way, before in zip(WAYS, ["reset", "due", "due", "reset", "nothing", "nothing"], strict=True):
-            machine.move(way, before)
+        for method, before in zip(WAYS, ["reset", "due", "due", "reset", "nothing", "nothing"], strict=True):
+            machine.move(method, before)

@@ -18,5 +18,5 @@ FIRST = ("topics", "metadata", "produce", "reads", "groups")
 
 def tables() -> list[Any]:
     """The modules, in order."""
-    found = {module.name for module in iter_modules(__path__)} - {"base", *FIRST}
-    return [import_module(f"{__name__}.{name}") for name in (*FIRST, *sorted(found))]
+    modules = {module.name for module in iter_modules(__path__)} - {"base", *FIRST}
+    return [import_module(f"{__name__}.{name}") for name in (*FIRST, *sorted(modules))]

@@ -16,17 +16,17 @@ Case = tuple[str, int, int, Body | Callable[[Answers], Body]]
 """(name, API key, version, body); a function makes the body of what the same broker answered before."""
 
 
-def batch(*values: bytes, **more: int) -> bytearray:
+def batch(*values: bytes, **options: int) -> bytearray:
     now = int(time.time() * 1000)
-    return build_batch([(None, value, (), now) for value in values], **more)
+    return build_batch([(None, value, (), now) for value in values], **options)
 
 
 def bad(at: int, data: bytes, seal: bool = True) -> bytearray:
     return spoiled(batch(b"a", b"b"), at, data, seal)
 
 
-def topic(name: str, **more: Any) -> dict[str, Any]:
-    row = {"name": name, "num_partitions": 1, "replication_factor": 1, "assignments": [], "configs": [], **more}
+def topic(name: str, **overrides: Any) -> dict[str, Any]:
+    row = {"name": name, "num_partitions": 1, "replication_factor": 1, "assignments": [], "configs": [], **overrides}
     return {"topics": [row], "timeout_ms": 10_000, "validate_only": False}
 
 

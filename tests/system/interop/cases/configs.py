@@ -84,10 +84,10 @@ def incremental_cases() -> Iterator[Case]:
         edits("tuned", ("retention.ms", SET, "x"), validate=True),
     )
     yield "nothing to change", Api.IncrementalAlterConfigs, 1, edits("tuned")
-    least, most = ("min.compaction.lag.ms", SET, "9"), ("max.compaction.lag.ms", SET, "8")
-    yield "set lags that conflict", Api.IncrementalAlterConfigs, 1, edits("tuned", least, most)
+    least, max_lag = ("min.compaction.lag.ms", SET, "9"), ("max.compaction.lag.ms", SET, "8")
+    yield "set lags that conflict", Api.IncrementalAlterConfigs, 1, edits("tuned", least, max_lag)
     yield "set the least lag", Api.IncrementalAlterConfigs, 1, edits("tuned", least)
-    yield "set the most lag below it", Api.IncrementalAlterConfigs, 1, edits("tuned", most)
+    yield "set the most lag below it", Api.IncrementalAlterConfigs, 1, edits("tuned", max_lag)
     yield (
         "set the most lag to nothing",
         Api.IncrementalAlterConfigs,

@@ -1,4 +1,4 @@
-"""The consumer protocol of groups (KIP-848): heartbeats that are wrong, and what is said of such a group."""
+"""The consumer protocol of groups (KIP-848): invalid heartbeats, and descriptions of such a group."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ BRIEF: dict[str, Any] = {
 WHOLE = {**BRIEF, "rebalance_timeout_ms": 60_000, "subscribed_topic_names": ["consumed"], "topic_partitions": []}
 
 
-def beat(name: str, version: int = 1, **more: Any) -> Case:
-    return f"consumer: {name}", Api.ConsumerGroupHeartbeat, version, {**BRIEF, **more}
+def beat(name: str, version: int = 1, **overrides: Any) -> Case:
+    return f"consumer: {name}", Api.ConsumerGroupHeartbeat, version, {**BRIEF, **overrides}
 
 
 def committed(epoch: int, member: str = "m", group: str = "newer", name: str = "consumed") -> dict[str, Any]:
@@ -34,11 +34,11 @@ def committed(epoch: int, member: str = "m", group: str = "newer", name: str = "
 
 
 def owning(epoch: int) -> Callable[[Answers], dict[str, Any]]:
-    """A heartbeat that names all that the member was told."""
+    """Return a heartbeat that names all partitions assigned to the member."""
 
     def body(answers: Answers) -> dict[str, Any]:
-        told = answers["consumer: join"]["assignment"]["topic_partitions"]
-        return {**BRIEF, "member_epoch": epoch, "topic_partitions": told}
+        assigned = answers["consumer: join"]["assignment"]["topic_partitions"]
+        return {**BRIEF, "member_epoch": epoch, "topic_partitions": assigned}
 
     return body
 
@@ -46,7 +46,7 @@ def owning(epoch: int) -> Callable[[Answers], dict[str, Any]]:
 def cases() -> Iterator[Case]:
     yield "consumer: make", Api.CreateTopics, 5, topic("consumed")
     yield "consumer: coordinator", Api.FindCoordinator, 3, {"key": "newer", "key_type": 0}
-    for name, more in (
+    for name, extra in (
         ("no group", {"group_id": ""}),
         ("no member", {"member_id": ""}),
         ("no instance", {"instance_id": ""}),
@@ -57,7 +57,7 @@ def cases() -> Iterator[Case]:
         ("strange assignor", {"server_assignor": "sticky"}),
         ("strange pattern", {"subscribed_topic_regex": "a("}),
     ):
-        yield beat(name, **{**WHOLE, **more})
+        yield beat(name, **{**WHOLE, **extra})
     yield beat("an epoch below all", member_epoch=-3)
     yield beat("static without a name", member_epoch=-2)
     yield beat("no such group", member_epoch=4)
@@ -100,10 +100,10 @@ def cases() -> Iterator[Case]:
     alter = {"resource_type": 32, "resource_name": "tuned", "configs": configs}
     yield "consumer: set a config", Api.IncrementalAlterConfigs, 1, {"resources": [alter], "validate_only": False}
     keys = ["consumer.session.timeout.ms", "consumer.heartbeat.interval.ms"]
-    asked = {"resource_type": 32, "resource_name": "tuned", "configuration_keys": keys}
+    resource = {"resource_type": 32, "resource_name": "tuned", "configuration_keys": keys}
     yield (
         "consumer: describe configs",
         Api.DescribeConfigs,
         4,
-        {"resources": [asked], "include_synonyms": True, "include_documentation": False},
+        {"resources": [resource], "include_synonyms": True, "include_documentation": False},
     )

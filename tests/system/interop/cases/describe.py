@@ -18,8 +18,8 @@ COMPARED = {"topic_authorized_operations"}
 
 
 def partitions(limit: int, cursor: tuple[str, int] | None, *names: str) -> Body:
-    place = {"topic_name": cursor[0], "partition_index": cursor[1]} if cursor is not None else None
-    return {"topics": [{"name": name} for name in names], "response_partition_limit": limit, "cursor": place}
+    position = {"topic_name": cursor[0], "partition_index": cursor[1]} if cursor is not None else None
+    return {"topics": [{"name": name} for name in names], "response_partition_limit": limit, "cursor": position}
 
 
 def cases() -> Iterator[Case]:
@@ -67,9 +67,9 @@ def topics_and_producers() -> Iterator[Case]:
 
 
 def disks() -> Iterator[Case]:
-    asked = [{"topic": "three", "partitions": [0, 9]}, {"topic": "nobody", "partitions": [0]}]
+    topics = [{"topic": "three", "partitions": [0, 9]}, {"topic": "nobody", "partitions": [0]}]
     for version in range(1, 6):
-        yield f"disks v{version}", Api.DescribeLogDirs, version, {"topics": asked}
+        yield f"disks v{version}", Api.DescribeLogDirs, version, {"topics": topics}
         yield f"disks of none v{version}", Api.DescribeLogDirs, version, {"topics": []}
     rows = [{"name": "three", "partitions": [0, 9]}]
     yield "move to nowhere", Api.AlterReplicaLogDirs, 2, {"dirs": [{"path": "/nowhere", "topics": rows}]}

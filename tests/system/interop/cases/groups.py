@@ -49,13 +49,13 @@ def cases() -> Iterator[Case]:
         "topics": [{"name": "judged", "partitions": [{**part, "committed_metadata": None}]}],
     }  # fmt: skip
     yield "commit unknown topic", Api.OffsetCommit, 7, {**commit, "topics": [{"name": "nobody", "partitions": [part]}]}
-    asked = [{"name": "judged", "partition_indexes": [0, 1]}]
+    topics = [{"name": "judged", "partition_indexes": [0, 1]}]
     for version in (1, 5, 7):
-        yield f"fetch offsets v{version}", Api.OffsetFetch, version, {"group_id": "simple", "topics": asked}
-        yield f"fetch offsets of nobody v{version}", Api.OffsetFetch, version, {"group_id": "nobody", "topics": asked}
-    yield "fetch null metadata", Api.OffsetFetch, 7, {"group_id": "null", "topics": asked}
+        yield f"fetch offsets v{version}", Api.OffsetFetch, version, {"group_id": "simple", "topics": topics}
+        yield f"fetch offsets of nobody v{version}", Api.OffsetFetch, version, {"group_id": "nobody", "topics": topics}
+    yield "fetch null metadata", Api.OffsetFetch, 7, {"group_id": "null", "topics": topics}
     yield "fetch all offsets", Api.OffsetFetch, 7, {"group_id": "simple", "topics": None}
-    groups = [{"group_id": name, "topics": asked, "member_epoch": -1} for name in ("simple", "nobody")]
+    groups = [{"group_id": name, "topics": topics, "member_epoch": -1} for name in ("simple", "nobody")]
     yield "fetch offsets v8", Api.OffsetFetch, 8, {"groups": groups}
     for version in (4, 5, 6):
         yield f"describe groups v{version}", Api.DescribeGroups, version, {"groups": ["simple", "nobody"]}
@@ -64,4 +64,4 @@ def cases() -> Iterator[Case]:
     gone = {"group_id": "nobody", "topics": [{"name": "judged", "partitions": [{"partition_index": 0}]}]}
     yield "delete offsets of nobody", Api.OffsetDelete, 0, gone
     yield "delete offsets", Api.OffsetDelete, 0, {**gone, "group_id": "simple"}
-    yield "fetch deleted offsets", Api.OffsetFetch, 7, {"group_id": "simple", "topics": asked}
+    yield "fetch deleted offsets", Api.OffsetFetch, 7, {"group_id": "simple", "topics": topics}

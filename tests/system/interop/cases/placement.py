@@ -15,8 +15,8 @@ ACCEPTED: dict[str, str] = {
 
 def more(name: str, count: int, assignments: list[list[int]] | None = None, validate: bool = False) -> dict[str, Any]:
     rows = None if assignments is None else [{"broker_ids": ids} for ids in assignments]
-    wanted = [{"name": name, "count": count, "assignments": rows}]
-    return {"topics": wanted, "timeout_ms": 10_000, "validate_only": validate}
+    topics = [{"name": name, "count": count, "assignments": rows}]
+    return {"topics": topics, "timeout_ms": 10_000, "validate_only": validate}
 
 
 def moved(name: str, index: int, replicas: list[int] | None, free: bool = True) -> dict[str, Any]:
@@ -101,8 +101,8 @@ def reassignment_cases() -> Iterator[Case]:
         moved("placed", 0, [1, 99], free=False),
     )
     yield "list all reassignments", Api.ListPartitionReassignments, 0, {"timeout_ms": 10_000, "topics": None}
-    some = [{"name": "placed", "partition_indexes": [0, 99]}, {"name": "nobody", "partition_indexes": [0]}]
-    yield "list some reassignments", Api.ListPartitionReassignments, 0, {"timeout_ms": 10_000, "topics": some}
+    topics = [{"name": "placed", "partition_indexes": [0, 99]}, {"name": "nobody", "partition_indexes": [0]}]
+    yield "list some reassignments", Api.ListPartitionReassignments, 0, {"timeout_ms": 10_000, "topics": topics}
     yield "list no reassignments", Api.ListPartitionReassignments, 0, {"timeout_ms": 10_000, "topics": []}
     for version in (0, 1, 2):
         yield f"quorum of nobody v{version}", Api.DescribeQuorum, version, quorum("nobody")

@@ -1,4 +1,4 @@
-"""Publishing: what is taken, what is refused, and idempotent producers."""
+"""Produce requests: accepted and refused batches, and idempotent producers."""
 
 from __future__ import annotations
 

@@ -21,8 +21,8 @@ def cases() -> Iterator[Case]:
     yield "fetch newer epoch", Api.Fetch, 11, fetch(0, epoch=1000)
     yield "fetch of a session", Api.Fetch, 11, {**fetch(0), "session_id": 12345, "session_epoch": 1}
     for version in (1, 5, 7):
-        for at in (-1, -2, 1 << 60):
-            yield f"offset {at} v{version}", Api.ListOffsets, version, offsets(at)
+        for timestamp in (-1, -2, 1 << 60):
+            yield f"offset {timestamp} v{version}", Api.ListOffsets, version, offsets(timestamp)
     yield "offset -3", Api.ListOffsets, 7, {**offsets(-3), "isolation_level": 0}
     yield "offset unknown", Api.ListOffsets, 7, offsets(-1, name="nobody")
     yield "offset unknown partition", Api.ListOffsets, 7, offsets(-1, partition=9)

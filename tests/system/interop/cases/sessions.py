@@ -24,18 +24,19 @@ def part(offset: int) -> Body:
 
 
 def fetch(epoch: int, *rows: Any, begun: str = "", forget: tuple[Any, ...] = ()) -> Make:
-    """Of the session that the case `begun` began; rows are (topic or answers -> id, partition)."""
+    """Fetch in the session that the case `begun` created. Each row has a topic, or a function that returns its ID,
+    and a partition."""
 
     def body(answers: Answers) -> Body:
-        def named(what: Any) -> Body:
-            found = what(answers) if callable(what) else what
-            return {"topic_id": found} if isinstance(found, bytes) else {"topic": found}
+        def topic_fields(what: Any) -> Body:
+            topic = what(answers) if callable(what) else what
+            return {"topic_id": topic} if isinstance(topic, bytes) else {"topic": topic}
 
         return {
             "max_wait_ms": 0, "min_bytes": 0, "max_bytes": 1 << 20, "rack_id": "", "session_epoch": epoch,
             "session_id": answers[begun]["session_id"] if begun else 0,
-            "topics": [{**named(what), "partitions": [asked]} for what, asked in rows],
-            "forgotten_topics_data": [{**named(what), "partitions": [0]} for what in forget],
+            "topics": [{**topic_fields(topic), "partitions": [partition_row]} for topic, partition_row in rows],
+            "forgotten_topics_data": [{**topic_fields(topic), "partitions": [0]} for topic in forget],
         }  # fmt: skip
 
     return body

@@ -1,5 +1,5 @@
-"""Share groups (KIP-932): members, and where a group is.
-`session` has what one connection asks: it ends with that, here and in Kafka."""
+"""Share groups (KIP-932): members and offsets. `session` has the requests of one connection,
+with which a share session ends."""
 
 from __future__ import annotations
 
@@ -24,21 +24,21 @@ Kafka lets those of an ended session go after its answer, on a busy machine a se
 NOTHING = dict.fromkeys(("max_wait_ms", "min_bytes", "max_bytes", "max_records"), 0)
 
 
-def beat(name: str, **more: Any) -> Case:
-    return f"share: {name}", Api.ShareGroupHeartbeat, 1, {**BRIEF, **more}
+def beat(name: str, **overrides: Any) -> Case:
+    return f"share: {name}", Api.ShareGroupHeartbeat, 1, {**BRIEF, **overrides}
 
 
 def cases() -> Iterator[Case]:
     yield "share: make", Api.CreateTopics, 5, topic("shared")
     yield "share: coordinator", Api.FindCoordinator, 3, {"key": "queue", "key_type": 0}
-    for name, more in (
+    for name, extra in (
         ("no group", {"group_id": ""}),
         ("no member", {"member_id": ""}),
         ("no rack", {"rack_id": ""}),
         ("no subscription", {"subscribed_topic_names": None}),
         ("empty subscription", {"subscribed_topic_names": []}),
     ):
-        yield beat(name, **{**WHOLE, **more})
+        yield beat(name, **{**WHOLE, **extra})
     yield beat("an epoch below all", member_epoch=-2)
     yield beat("no such group", member_epoch=4)
     yield beat("join", **WHOLE)
@@ -76,7 +76,9 @@ def cases() -> Iterator[Case]:
     yield "share: delete", Api.DeleteGroups, 2, {"groups_names": ["queue"]}
 
 
-def request(topic_id: bytes, epoch: int, *answers: tuple[int, int, list[int]], member: str = "m", **more: Any) -> Any:
+def request(
+    topic_id: bytes, epoch: int, *answers: tuple[int, int, list[int]], member: str = "m", **overrides: Any
+) -> Any:
     """ShareFetch or ShareAcknowledge for a topic's first partition."""
     rows = [{"first_offset": first, "last_offset": last, "acknowledge_types": kinds} for first, last, kinds in answers]
     part = {"partition_index": 0, "acknowledgement_batches": rows}
@@ -84,12 +86,12 @@ def request(topic_id: bytes, epoch: int, *answers: tuple[int, int, list[int]], m
         "group_id": "queue", "member_id": member, "share_session_epoch": epoch, "max_wait_ms": 500, "min_bytes": 1,
         "max_bytes": 1 << 20, "max_records": 500, "batch_size": 500, "share_acquire_mode": 0, "is_renew_ack": False,
         "topics": [{"topic_id": topic_id, "partitions": [part]}] if answers or epoch == 0 else [],
-        "forgotten_topics_data": [], **more,
+        "forgotten_topics_data": [], **overrides,
     }  # fmt: skip
 
 
 def session(topic_id: bytes) -> Iterator[Case]:
-    """What two members ask on one connection. The topic has 20 records in one batch."""
+    """The requests of two members on one connection. The topic has 20 records in one batch."""
     epoch = count(1)
     yield "answers at the beginning", Api.ShareFetch, 2, request(topic_id, 0, (0, 0, [1]))
     yield "fetch", Api.ShareFetch, 2, request(topic_id, 0, **PATIENT)

@@ -1,5 +1,5 @@
-"""The streams protocol of groups (KIP-1071): heartbeats that are wrong, topologies that do not fit,
-and what is said of such a group."""
+"""The streams protocol of groups (KIP-1071): invalid heartbeats, mismatched topologies,
+and descriptions of such a group."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ def internal(name: str, partitions: int = 0) -> dict[str, Any]:
     return {"name": name, "partitions": partitions, "replication_factor": 1, "topic_configs": configs}
 
 
-def part(number: str, *sources: str, **more: Any) -> dict[str, Any]:
+def part(number: str, *sources: str, **overrides: Any) -> dict[str, Any]:
     """A subtopology."""
     return {
         "subtopology_id": number, "source_topics": list(sources), "source_topic_regex": [],
         "state_changelog_topics": [], "repartition_sink_topics": [], "repartition_source_topics": [],
-        "copartition_groups": [], **more,
+        "copartition_groups": [], **overrides,
     }  # fmt: skip
 
 
@@ -48,7 +48,7 @@ COUNTS = (
 JOINED = [{"source_topics": [0, 1], "source_topic_regex": [], "repartition_source_topics": []}]
 
 
-def joining(*parts: dict[str, Any], epoch: int = 0, **more: Any) -> dict[str, Any]:
+def joining(*parts: dict[str, Any], epoch: int = 0, **overrides: Any) -> dict[str, Any]:
     tasks = {"active_tasks": [], "standby_tasks": [], "warmup_tasks": []}
     topology = {"epoch": epoch, "subtopologies": list(parts)}
     return {
@@ -58,12 +58,12 @@ def joining(*parts: dict[str, Any], epoch: int = 0, **more: Any) -> dict[str, An
         "process_id": "p",
         "client_tags": [],
         "topology": topology,
-        **more,
+        **overrides,
     }
 
 
-def beat(name: str, **more: Any) -> Case:
-    return f"streams: {name}", Api.StreamsGroupHeartbeat, 0, {**BRIEF, **more}
+def beat(name: str, **overrides: Any) -> Case:
+    return f"streams: {name}", Api.StreamsGroupHeartbeat, 0, {**BRIEF, **overrides}
 
 
 def owning(subtopology: str, partition: int) -> dict[str, Any]:
@@ -74,9 +74,9 @@ def owning(subtopology: str, partition: int) -> dict[str, Any]:
     }
 
 
-def at_epoch(of: str, change: int = 0, **more: Any) -> Callable[[Answers], dict[str, Any]]:
+def at_epoch(of: str, change: int = 0, **options: Any) -> Callable[[Answers], dict[str, Any]]:
     """A heartbeat with the epoch that an earlier answer had, or another one."""
-    return lambda answers: {**BRIEF, **more, "member_epoch": answers[f"streams: {of}"]["member_epoch"] + change}
+    return lambda answers: {**BRIEF, **options, "member_epoch": answers[f"streams: {of}"]["member_epoch"] + change}
 
 
 def tuned(group: str, **configs: int) -> Case:
@@ -96,8 +96,8 @@ def tuned(group: str, **configs: int) -> Case:
 
 def refused() -> Iterator[Case]:
     """Heartbeats that no group needs to see."""
-    whole = joining(*COUNTS)
-    for name, more in (
+    complete = joining(*COUNTS)
+    for name, extra in (
         ("no group", {"group_id": ""}),
         ("no member", {"member_id": ""}),
         ("no rack", {"rack_id": ""}),
@@ -108,7 +108,7 @@ def refused() -> Iterator[Case]:
         ("some roles", {"standby_tasks": None}),
         ("warm-up", {"warmup_tasks": [{"subtopology_id": "0", "partitions": [0]}]}),
     ):
-        yield beat(name, **{**whole, **more})
+        yield beat(name, **{**complete, **extra})
     yield beat("an epoch below all", member_epoch=-3)
     yield beat("static without a name", member_epoch=-2)
     yield beat("no such group", member_epoch=4)
@@ -196,7 +196,7 @@ def version_1() -> Iterator[Case]:
 
 
 def spoken_of() -> Iterator[Case]:
-    """What other calls say of a group with members."""
+    """Requests of other APIs about a group with members."""
     for epoch in (1, -1):
         yield (
             f"streams: commit with epoch {epoch}",
@@ -248,12 +248,12 @@ def spoken_of() -> Iterator[Case]:
         "rebalance_timeout_ms": 60_000,
         "subscribed_topic_names": ["streamed-in"],
     }
-    more = {"subscribed_topic_regex": None, "server_assignor": None, "topic_partitions": []}
+    extra = {"subscribed_topic_regex": None, "server_assignor": None, "topic_partitions": []}
     yield (
         "streams: a consumer",
         Api.ConsumerGroupHeartbeat,
         1,
-        {"group_id": "streamed", "member_id": "c", "member_epoch": 0, **new, **more},
+        {"group_id": "streamed", "member_id": "c", "member_epoch": 0, **new, **extra},
     )
     keys = [
         "streams.session.timeout.ms",

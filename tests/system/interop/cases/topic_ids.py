@@ -40,17 +40,17 @@ def commit(topic_id: bytes) -> Body:
 
 
 def committed(topic_id: bytes) -> Body:
-    asked = [{"topic_id": topic_id, "partition_indexes": [0, 9]}, {"topic_id": NO_TOPIC, "partition_indexes": [0]}]
-    return {"groups": [{"group_id": "simple", "topics": asked}]}
+    topics = [{"topic_id": topic_id, "partition_indexes": [0, 9]}, {"topic_id": NO_TOPIC, "partition_indexes": [0]}]
+    return {"groups": [{"group_id": "simple", "topics": topics}]}
 
 
 def cases() -> Iterator[Case]:
     yield "ids: a topic", Api.CreateTopics, 7, topic("ids")
     for version in (10, 11, 12, 13):
         yield f"metadata of a topic v{version}", Api.Metadata, version, {"topics": [{"name": "ids"}]}
-    more = {"include_topic_authorized_operations": True, "include_cluster_authorized_operations": True}
+    extra = {"include_topic_authorized_operations": True, "include_cluster_authorized_operations": True}
     for version in (8, 10, 12):
-        yield f"operations v{version}", Api.Metadata, version, {"topics": [{"name": "ids"}], **more}
+        yield f"operations v{version}", Api.Metadata, version, {"topics": [{"name": "ids"}], **extra}
     yield "ids: the topic's id", Api.Metadata, 12, {"topics": [{"name": "ids"}]}
     for version in (10, 12, 13):
         yield (
@@ -102,9 +102,9 @@ def cases() -> Iterator[Case]:
 
 def special_times() -> Iterator[Case]:
     first = {-3: 7, -4: 8, -5: 9, -6: 11, -7: 99}
-    for at, since in first.items():
+    for timestamp, since in first.items():
         for version in (6, 7, 8, 9, 10, 11):
-            yield f"offset {at} v{version} (from {since})", Api.ListOffsets, version, offsets(at, "ids")
+            yield f"offset {timestamp} v{version} (from {since})", Api.ListOffsets, version, offsets(timestamp, "ids")
     twice = offsets(-1, "ids")
     twice["topics"][0]["partitions"] *= 2
     yield "offset twice", Api.ListOffsets, 7, twice

@@ -37,10 +37,10 @@ def cases() -> Iterator[Case]:
     yield "create twice at once", Api.CreateTopics, 5, {**twice, "topics": twice["topics"] * 2}
     yield "validate only", Api.CreateTopics, 5, {**topic("other"), "validate_only": True}
     assigned = [{"partition_index": 0, "broker_ids": [99]}]
-    more = {"num_partitions": -1, "replication_factor": -1}
-    yield "create on an unknown broker", Api.CreateTopics, 5, topic("other", assignments=assigned, **more)
+    extra = {"num_partitions": -1, "replication_factor": -1}
+    yield "create on an unknown broker", Api.CreateTopics, 5, topic("other", assignments=assigned, **extra)
     assigned = [{"partition_index": 1, "broker_ids": [1]}]
-    yield "create with a gap", Api.CreateTopics, 5, topic("other", assignments=assigned, **more)
+    yield "create with a gap", Api.CreateTopics, 5, topic("other", assignments=assigned, **extra)
     yield "delete unknown", Api.DeleteTopics, 4, {"topic_names": ["nobody"], "timeout_ms": 5000}
     yield (
         "delete by unknown id",

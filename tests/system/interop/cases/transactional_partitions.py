@@ -1,5 +1,4 @@
-"""A partition with transactions: what readers of committed and of all records are told,
-and which markers an operator may write."""
+"""A partition with transactions: the responses at both isolation levels, and the markers that an operator may write."""
 
 from __future__ import annotations
 
@@ -30,11 +29,11 @@ def begun(name: str) -> Body:
 
 def ended(name: str, committed: bool) -> Callable[[Answers], Body]:
     def body(answers: Answers) -> Body:
-        who = answers[f"readers: {name} begins"]
+        producer = answers[f"readers: {name} begins"]
         return {
             "transactional_id": f"{TOPIC}-{name}",
-            "producer_id": who["producer_id"],
-            "producer_epoch": who["producer_epoch"],
+            "producer_id": producer["producer_id"],
+            "producer_epoch": producer["producer_epoch"],
             "committed": committed,
         }
 
@@ -45,11 +44,11 @@ def written(name: str, sequence: int) -> Callable[[Answers], Body]:
     """Two records. The partition joins the transaction by itself (KIP-890)."""
 
     def body(answers: Answers) -> Body:
-        who = answers[f"readers: {name} begins"]
+        producer = answers[f"readers: {name} begins"]
         records = build_batch(
             [(None, value, (), NOW_MS) for value in (b"x", b"y")],
-            producer_id=who["producer_id"],
-            producer_epoch=who["producer_epoch"],
+            producer_id=producer["producer_id"],
+            producer_epoch=producer["producer_epoch"],
             base_sequence=sequence,
             attributes=TRANSACTIONAL,
         )
@@ -62,10 +61,10 @@ def marked(name: str = OPEN, topic_name: str = TOPIC, partition: int = 0) -> Cal
     """An operator aborts a transaction, in the epoch in which its producer began."""
 
     def body(answers: Answers) -> Body:
-        who = answers[f"readers: {name} begins"]
+        producer = answers[f"readers: {name} begins"]
         marker = {
-            "producer_id": who["producer_id"],
-            "producer_epoch": who["producer_epoch"],
+            "producer_id": producer["producer_id"],
+            "producer_epoch": producer["producer_epoch"],
             "transaction_result": False,
             "topics": [{"name": topic_name, "partition_indexes": [partition]}],
             "coordinator_epoch": 0,
@@ -76,19 +75,19 @@ def marked(name: str = OPEN, topic_name: str = TOPIC, partition: int = 0) -> Cal
 
 
 def read(when: str) -> Iterator[Case]:
-    """All that readers ask."""
+    """All requests of consumers."""
     for isolation in (0, 1):
-        for at in (-1, -2, 0, 1 << 60):
+        for timestamp in (-1, -2, 0, 1 << 60):
             yield (
-                f"readers: {when}, level {isolation}, time {at}",
+                f"readers: {when}, level {isolation}, time {timestamp}",
                 Api.ListOffsets,
                 7,
-                {**offsets(at, TOPIC), "isolation_level": isolation},
+                {**offsets(timestamp, TOPIC), "isolation_level": isolation},
             )
         for offset in range(0, 7, 2):
             for version in (4, 11):
-                asked = {**fetch(offset, TOPIC), "isolation_level": isolation}
-                yield f"readers: {when}, level {isolation}, offset {offset} v{version}", Api.Fetch, version, asked
+                request = {**fetch(offset, TOPIC), "isolation_level": isolation}
+                yield f"readers: {when}, level {isolation}, offset {offset} v{version}", Api.Fetch, version, request
     yield (
         f"readers: {when}, producers",
         Api.DescribeProducers,

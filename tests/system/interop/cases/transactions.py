@@ -1,5 +1,5 @@
-"""Producers with transactional ids, in both dialects:
-what ends a transaction, who is fenced, and what readers see meanwhile."""
+"""Transactional producers in both protocol versions: the end of a transaction, fencing,
+and what consumers see meanwhile."""
 
 from __future__ import annotations
 
@@ -15,22 +15,22 @@ TOPIC, GROUP = "transacted", "transacted"
 PLACES = [{"name": TOPIC, "partitions": [0]}]
 
 
-def begun(name: str, **more: Any) -> Body:
+def begun(name: str, **overrides: Any) -> Body:
     body = {"transactional_id": name, "transaction_timeout_ms": 60_000, "producer_id": -1, "producer_epoch": -1}
-    return {**body, **more}
+    return {**body, **overrides}
 
 
-def by(name: str, later: int = 0, prefix: str = "", **more: Any) -> Callable[[Answers], Body]:
+def by(name: str, later: int = 0, prefix: str = "", **overrides: Any) -> Callable[[Answers], Body]:
     """A request of the producer that took the id `name` over; `later`: by how much its epoch has changed since."""
 
     def body(answers: Answers) -> Body:
         known = answers[f"{name} begins"]
-        who = {
+        identity = {
             "transactional_id": name,
             "producer_id": known["producer_id"],
             "producer_epoch": known["producer_epoch"] + later,
         }
-        return {prefix + key: value for key, value in {**who, **more}.items()}
+        return {prefix + key: value for key, value in {**identity, **overrides}.items()}
 
     return body
 
@@ -39,11 +39,11 @@ def written(name: str, sequence: int, later: int = 0, attributes: int = TRANSACT
     """A publish of that producer."""
 
     def body(answers: Answers) -> Body:
-        who = by(name, later)(answers)
+        producer = by(name, later)(answers)
         records = batch(
             b"x",
-            producer_id=who["producer_id"],
-            producer_epoch=who["producer_epoch"],
+            producer_id=producer["producer_id"],
+            producer_epoch=producer["producer_epoch"],
             base_sequence=sequence,
             attributes=attributes,
         )
@@ -52,14 +52,14 @@ def written(name: str, sequence: int, later: int = 0, attributes: int = TRANSACT
     return body
 
 
-def committed(name: str, **more: Any) -> Callable[[Answers], Body]:
+def committed(name: str, **options: Any) -> Callable[[Answers], Body]:
     part = {"partition_index": 0, "committed_offset": 3, "committed_leader_epoch": -1, "committed_metadata": ""}
     topics = [{"name": TOPIC, "partitions": [part]}]
-    return by(name, group_id=GROUP, generation_id=-1, member_id="", group_instance_id=None, topics=topics, **more)
+    return by(name, group_id=GROUP, generation_id=-1, member_id="", group_instance_id=None, topics=topics, **options)
 
 
 def read() -> Iterator[tuple[int, int, Body]]:
-    """What readers of committed records and of stable offsets are told."""
+    """The requests for committed records and stable offsets."""
     yield 2, 5, {**offsets(-1, TOPIC), "isolation_level": 1}
     for stable in (True, False):
         topics = [{"name": TOPIC, "partition_indexes": [0]}]
@@ -84,93 +84,97 @@ def _refusals() -> Iterator[Case]:
             begun("refused", transaction_timeout_ms=900_001),
         )
         yield f"no timeout v{version}", Api.InitProducerId, version, begun("refused", transaction_timeout_ms=0)
-    who = {"transactional_id": "nobody", "producer_id": 5, "producer_epoch": 0}
+    identity = {"transactional_id": "nobody", "producer_id": 5, "producer_epoch": 0}
     for version in (1, 3, 5):
-        yield f"end of an unknown id v{version}", Api.EndTxn, version, {**who, "committed": True}
+        yield f"end of an unknown id v{version}", Api.EndTxn, version, {**identity, "committed": True}
     yield (
         "partitions of an unknown id",
         Api.AddPartitionsToTxn,
         3,
-        {f"v3_and_below_{k}": v for k, v in {**who, "topics": PLACES}.items()},
+        {f"v3_and_below_{k}": v for k, v in {**identity, "topics": PLACES}.items()},
     )
-    yield "offsets of an unknown id", Api.AddOffsetsToTxn, 3, {**who, "group_id": GROUP}
+    yield "offsets of an unknown id", Api.AddOffsetsToTxn, 3, {**identity, "group_id": GROUP}
     yield "describe an unknown id", Api.DescribeTransactions, 0, {"transactional_ids": ["nobody"]}
 
 
 def _older() -> Iterator[Case]:
-    """As librdkafka speaks."""
-    me = "older"
-    yield f"{me} begins", Api.InitProducerId, 4, begun(me)
-    yield "commit nothing", Api.EndTxn, 3, by(me, committed=True)
-    yield "abort nothing", Api.EndTxn, 3, by(me, committed=False)
+    """The requests of librdkafka."""
+    name = "older"
+    yield f"{name} begins", Api.InitProducerId, 4, begun(name)
+    yield "commit nothing", Api.EndTxn, 3, by(name, committed=True)
+    yield "abort nothing", Api.EndTxn, 3, by(name, committed=False)
     for version in (9, 11):
-        yield f"a partition that was not added v{version}", Api.Produce, version, written(me, 0)
+        yield f"a partition that was not added v{version}", Api.Produce, version, written(name, 0)
     strange = [*PLACES, {"name": "never-made", "partitions": [0]}]
-    yield "add an unknown topic", Api.AddPartitionsToTxn, 3, by(me, prefix="v3_and_below_", topics=strange)
+    yield "add an unknown topic", Api.AddPartitionsToTxn, 3, by(name, prefix="v3_and_below_", topics=strange)
     for version in (0, 3):
-        yield f"add v{version}", Api.AddPartitionsToTxn, version, by(me, prefix="v3_and_below_", topics=PLACES)
+        yield f"add v{version}", Api.AddPartitionsToTxn, version, by(name, prefix="v3_and_below_", topics=PLACES)
         yield (
             f"add with an old epoch v{version}",
             Api.AddPartitionsToTxn,
             version,
-            by(me, -1, "v3_and_below_", topics=PLACES),
+            by(name, -1, "v3_and_below_", topics=PLACES),
         )
-    yield "publish in it", Api.Produce, 11, written(me, 0)
-    yield "publish in it again", Api.Produce, 11, written(me, 0)
-    yield "publish outside of it", Api.Produce, 11, written(me, 1, attributes=0)
-    yield "add offsets", Api.AddOffsetsToTxn, 3, by(me, group_id=GROUP)
-    yield "commit offsets in it", Api.TxnOffsetCommit, 3, committed(me)
+    yield "publish in it", Api.Produce, 11, written(name, 0)
+    yield "publish in it again", Api.Produce, 11, written(name, 0)
+    yield "publish outside of it", Api.Produce, 11, written(name, 1, attributes=0)
+    yield "add offsets", Api.AddOffsetsToTxn, 3, by(name, group_id=GROUP)
+    yield "commit offsets in it", Api.TxnOffsetCommit, 3, committed(name)
     for number, (api, version, body) in enumerate(read()):
         yield f"while it is open {number}", api, version, body
-    yield "commit", Api.EndTxn, 3, by(me, committed=True)
-    yield "commit again", Api.EndTxn, 3, by(me, committed=True)
-    yield "abort what is committed", Api.EndTxn, 3, by(me, committed=False)
+    yield "commit", Api.EndTxn, 3, by(name, committed=True)
+    yield "commit again", Api.EndTxn, 3, by(name, committed=True)
+    yield "abort what is committed", Api.EndTxn, 3, by(name, committed=False)
     for number, (api, version, body) in enumerate(read()):
         yield f"when it is committed {number}", api, version, body
-    yield "open another", Api.AddPartitionsToTxn, 3, by(me, prefix="v3_and_below_", topics=PLACES)
-    yield "take the id over", Api.InitProducerId, 4, begun(me)
+    yield "open another", Api.AddPartitionsToTxn, 3, by(name, prefix="v3_and_below_", topics=PLACES)
+    yield "take the id over", Api.InitProducerId, 4, begun(name)
     for version in (1, 3):
-        yield f"end after that v{version}", Api.EndTxn, version, by(me, committed=True)
-    yield "publish after that", Api.Produce, 11, written(me, 1)
+        yield f"end after that v{version}", Api.EndTxn, version, by(name, committed=True)
+    yield "publish after that", Api.Produce, 11, written(name, 1)
     for version in (3, 4):
         yield (
             f"go on after that v{version}",
             Api.InitProducerId,
             version,
-            lambda answers: begun(**_named(by(me)(answers))),
+            lambda answers: begun(**_named(by(name)(answers))),
         )
 
 
-def _named(who: Body) -> Body:
-    return {"name": who["transactional_id"], "producer_id": who["producer_id"], "producer_epoch": who["producer_epoch"]}
+def _named(producer: Body) -> Body:
+    return {
+        "name": producer["transactional_id"],
+        "producer_id": producer["producer_id"],
+        "producer_epoch": producer["producer_epoch"],
+    }
 
 
 def _newer() -> Iterator[Case]:
-    """As Java speaks where `transaction.version` is 2."""
-    me = "newer"
-    yield f"{me} begins", Api.InitProducerId, 5, begun(me)
-    yield "v5: commit nothing", Api.EndTxn, 5, by(me, committed=True)
-    yield "v5: abort nothing", Api.EndTxn, 5, by(me, committed=False)
-    yield "v5: publish", Api.Produce, 12, written(me, 0, 1)
-    yield "v5: commit offsets", Api.TxnOffsetCommit, 5, committed(me, later=1)
-    yield "v5: commit", Api.EndTxn, 5, by(me, 1, committed=True)
-    yield "v5: commit again", Api.EndTxn, 5, by(me, 1, committed=True)
-    yield "v5: abort what is committed", Api.EndTxn, 5, by(me, 1, committed=False)
-    yield "v5: two epochs ago", Api.EndTxn, 5, by(me, 0, committed=True)
-    yield "v5: publish with the old epoch", Api.Produce, 12, written(me, 1, 1)
-    yield "v5: publish not from 0", Api.Produce, 12, written(me, 1, 2)
-    yield "v5: publish from 0", Api.Produce, 12, written(me, 0, 2)
-    yield "v5: abort", Api.EndTxn, 5, by(me, 2, committed=False)
-    yield "v5: go on after an error", Api.InitProducerId, 5, lambda answers: begun(**_named(by(me, 3)(answers)))
-    yield "v5: go on again", Api.InitProducerId, 5, lambda answers: begun(**_named(by(me, 3)(answers)))
+    """The requests of Java's clients where `transaction.version` is 2."""
+    name = "newer"
+    yield f"{name} begins", Api.InitProducerId, 5, begun(name)
+    yield "v5: commit nothing", Api.EndTxn, 5, by(name, committed=True)
+    yield "v5: abort nothing", Api.EndTxn, 5, by(name, committed=False)
+    yield "v5: publish", Api.Produce, 12, written(name, 0, 1)
+    yield "v5: commit offsets", Api.TxnOffsetCommit, 5, committed(name, later=1)
+    yield "v5: commit", Api.EndTxn, 5, by(name, 1, committed=True)
+    yield "v5: commit again", Api.EndTxn, 5, by(name, 1, committed=True)
+    yield "v5: abort what is committed", Api.EndTxn, 5, by(name, 1, committed=False)
+    yield "v5: two epochs ago", Api.EndTxn, 5, by(name, 0, committed=True)
+    yield "v5: publish with the old epoch", Api.Produce, 12, written(name, 1, 1)
+    yield "v5: publish not from 0", Api.Produce, 12, written(name, 1, 2)
+    yield "v5: publish from 0", Api.Produce, 12, written(name, 0, 2)
+    yield "v5: abort", Api.EndTxn, 5, by(name, 2, committed=False)
+    yield "v5: go on after an error", Api.InitProducerId, 5, lambda answers: begun(**_named(by(name, 3)(answers)))
+    yield "v5: go on again", Api.InitProducerId, 5, lambda answers: begun(**_named(by(name, 3)(answers)))
 
 
 def _by_topic_id() -> Iterator[Case]:
     """TxnOffsetCommit 6 (KIP-1319), and version 5 for the error codes that differ."""
-    me, group = "by id", "transacted by id"
+    name, group = "by id", "transacted by id"
     part = {"partition_index": 0, "committed_offset": 4, "committed_leader_epoch": -1, "committed_metadata": ""}
 
-    def commit(member: str = "", later: int = 0, *, known: bool = True, **more: Any) -> Callable[[Answers], Body]:
+    def commit(member: str = "", later: int = 0, *, known: bool = True, **overrides: Any) -> Callable[[Answers], Body]:
         def body(answers: Answers) -> Body:
             topic_id = answers["v6: the topic's id"]["topics"][0]["topic_id"]
             topics = [{"name": "never-made", "topic_id": b"\1" * 16, "partitions": [part]}]
@@ -179,8 +183,8 @@ def _by_topic_id() -> Iterator[Case]:
                     {"name": TOPIC, "topic_id": topic_id, "partitions": [part, {**part, "partition_index": 9}]}
                 )
             epoch = answers["v6: a member joins"]["member_epoch"] + later if member else -1
-            who = {"group_id": group, "generation_id": epoch, "member_id": member, "group_instance_id": None}
-            return by(me, **{**who, **more}, topics=topics)(answers)
+            identity = {"group_id": group, "generation_id": epoch, "member_id": member, "group_instance_id": None}
+            return by(name, **{**identity, **overrides}, topics=topics)(answers)
 
         return body
 
@@ -192,7 +196,7 @@ def _by_topic_id() -> Iterator[Case]:
     }  # fmt: skip
     yield "v6: the topic's id", Api.Metadata, 12, {"topics": [{"name": TOPIC}], "allow_auto_topic_creation": False}
     yield "v6: a member joins", Api.ConsumerGroupHeartbeat, 1, joining
-    yield f"{me} begins", Api.InitProducerId, 5, begun(me)
+    yield f"{name} begins", Api.InitProducerId, 5, begun(name)
     yield "v6: only an unknown id", Api.TxnOffsetCommit, 6, commit(known=False)
     for version in (5, 6):
         yield f"v{version}: offsets without a member", Api.TxnOffsetCommit, version, commit()
@@ -206,4 +210,4 @@ def _by_topic_id() -> Iterator[Case]:
             version,
             commit("m", group_id="never joined"),
         )
-    yield "v6: commit", Api.EndTxn, 5, by(me, committed=True)
+    yield "v6: commit", Api.EndTxn, 5, by(name, committed=True)

@@ -145,11 +145,11 @@ def test_batch_job_ends_at_a_timeout(nebula, corrected):
 def test_scan_interrupted_by_a_timeout(nebula, corrected):
     """A scan gives up when one poll is empty. https://github.com/YelpArchive/kafka-utils/pull/107"""
     publish_orders(nebula)
-    found = []
+    values = []
     with suppress(() if corrected else ClientError):
         for record in nebula.client().consume("orders", until_end=True, timeout=None if corrected else 3):
-            found.append(record.text())
-    assert found == ORDERS
+            values.append(record.text())
+    assert values == ORDERS
 
 
 @twins

@@ -40,8 +40,8 @@ def copy_in_transactions(nebula, size, rewind):
                     continue
                 producer.begin_transaction()
                 try:
-                    for each in batch:
-                        producer.produce("out", each.value())
+                    for record in batch:
+                        producer.produce("out", record.value())
                     offsets = [TopicPartition("orders", 0, message.offset() + 1)]
                     producer.send_offsets_to_transaction(offsets, consumer.consumer_group_metadata(), 30)
                     producer.commit_transaction(30)

@@ -34,7 +34,7 @@ def packages() -> Path:
 
 @cache
 def _calls() -> SimpleQueue[tuple[Future[Any], Callable[[], Any]]]:
-    """What the browser's thread is to do. It lives until the process ends."""
+    """Return the queue of calls for the browser's thread, which lives until the process ends."""
     calls: SimpleQueue[tuple[Future[Any], Callable[[], Any]]] = SimpleQueue()
 
     def work() -> None:
@@ -57,9 +57,9 @@ def beside(call: Callable[..., Any]) -> Callable[..., Any]:
     """
 
     @wraps(call)
-    def there(*arguments: Any, **named: Any) -> Any:
+    def there(*arguments: Any, **kwargs: Any) -> Any:
         outcome: Future[Any] = Future()
-        _calls().put((outcome, lambda: call(*arguments, **named)))
+        _calls().put((outcome, lambda: call(*arguments, **kwargs)))
         return outcome.result()
 
     return there
@@ -68,8 +68,8 @@ def beside(call: Callable[..., Any]) -> Callable[..., Any]:
 class BrowserTestCase(SynchronousTestCase):
     """Tests that look at pages. They, their `setUp` and what they clean up run in the browser's thread."""
 
-    def __init_subclass__(cls, **more: Any) -> None:
-        super().__init_subclass__(**more)
+    def __init_subclass__(cls, **options: Any) -> None:
+        super().__init_subclass__(**options)
         for name, method in list(vars(cls).items()):
             if name == "setUp" or name.startswith("test"):
                 setattr(cls, name, beside(method))
@@ -101,14 +101,16 @@ def fake() -> str:
 
 
 class ConsoleTab:
-    """A page, and what went wrong in it."""
+    """A browser page and its errors."""
 
-    def __init__(self, address: str, width: int = 1280, height: int = 860, theme: Any = "light", **more: Any) -> None:
+    def __init__(
+        self, address: str, width: int = 1280, height: int = 860, theme: Any = "light", **options: Any
+    ) -> None:
         self.wrong: list[str] = []
-        self.page: Page = browser().new_page(viewport={"width": width, "height": height}, color_scheme=theme, **more)
+        self.page: Page = browser().new_page(viewport={"width": width, "height": height}, color_scheme=theme, **options)
         self.page.set_default_timeout(PATIENT_S * 1000)
         self.page.on("pageerror", lambda error: self.wrong.append(str(error)))
-        self.page.on("console", lambda said: self.wrong.append(said.text) if said.type == "error" else None)
+        self.page.on("console", lambda message: self.wrong.append(message.text) if message.type == "error" else None)
         self.page.goto(address)
 
     def __enter__(self) -> ConsoleTab:
@@ -122,11 +124,16 @@ class ConsoleTab:
         self.page.evaluate("place => { location.hash = place }", place)
 
     def violations(self) -> list[str]:
-        """What axe-core finds, in words. It is run beside the page's policy, which lets no other script in."""
+        """Return axe-core's findings as text. It runs outside the page's content security policy,
+        which blocks other scripts."""
         if not self.page.evaluate("typeof axe === 'object'"):
             self.page.evaluate((packages() / "axe-core" / "axe.min.js").read_text())
-        found = self.page.evaluate("axe.run(document, {resultTypes: ['violations']})")["violations"]
-        return [f"{one['id']}: {node['target']} {node['failureSummary']}" for one in found for node in one["nodes"]]
+        violations = self.page.evaluate("axe.run(document, {resultTypes: ['violations']})")["violations"]
+        return [
+            f"{violation['id']}: {node['target']} {node['failureSummary']}"
+            for violation in violations
+            for node in violation["nodes"]
+        ]
 
     def check_view(self, name: str) -> None:
         """Check that the view is accessible in both themes and fits a phone.

@@ -31,7 +31,7 @@ SCHEDULES: Answer = {
 
 
 class Api(Resource):
-    """Everything below /api of one scene."""
+    """The /api resource of one scene."""
 
     isLeaf = True
 
@@ -42,7 +42,7 @@ class Api(Resource):
         """This scene is for a user who may not see the cluster."""
 
     def answer(self, path: str) -> Answer:
-        """What a GET of `path` gives."""
+        """Return the response to a GET of `path`."""
         answer = self._answer(path)
         return answer if "error" in answer else {"at": time.time(), "last_event": self.world.place(), **answer}
 
@@ -142,24 +142,26 @@ class Api(Resource):
         if path.startswith("/api/records"):
             query = dict(parse_qsl(urlsplit(path).query))
             return b"".join(json.dumps(line).encode() + b"\n" for line in self.world.records(query))
-        answer = self.answer(path)
-        request.setResponseCode(404 if "error" in answer else 200)
-        return json.dumps(answer).encode()
+        response = self.answer(path)
+        request.setResponseCode(404 if "error" in response else 200)
+        return json.dumps(response).encode()
 
     def stream(self, request: Request, paths: list[str]) -> int:
-        """The whole answers, once a second, and what happened."""
+        """Stream the complete responses once a second, and the events."""
         request.setHeader("content-type", "text/event-stream")
-        told = 0
+        count = 0
 
         def tell() -> None:
-            nonlocal told
-            for event in self.world.events[told:]:
+            nonlocal count
+            for event in self.world.events[count:]:
                 request.write(f"id: n2.{event['id']}\ndata: {json.dumps(event)}\n\n".encode())
-            told = len(self.world.events)
+            count = len(self.world.events)
             for path in paths:
-                answer = self.answer(path)
+                response = self.answer(path)
                 body = (
-                    {"path": path, "error": answer["error"]} if "error" in answer else {"path": path, "patch": answer}
+                    {"path": path, "error": response["error"]}
+                    if "error" in response
+                    else {"path": path, "patch": response}
                 )
                 request.write(f"event: answer\ndata: {json.dumps(body)}\n\n".encode())
 
@@ -204,7 +206,8 @@ class Control(Resource):
         self._api, self._scene = api, scene
 
     def render_POST(self, request: Request) -> bytes:
-        """`down?n1=silent` has n1 not be heard; `reset` begins anew; `actions` tells what was done."""
+        """`down?n1=silent` makes n1 silent, `reset` restores the initial state,
+        and `actions` lists the actions so far."""
         if request.path.endswith(b"reset"):
             self._api.world = World(self._scene)
         elif request.path.endswith(b"down"):

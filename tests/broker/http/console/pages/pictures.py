@@ -40,9 +40,9 @@ It does so on an empty page, for the console's own lets nothing be fetched."""
 def main() -> None:
     """Take each picture light and dark."""
     with ConsoleTab("about:blank") as press:
-        for name, (scene, place, width, height, text) in SHOTS.items():
+        for name, (scene, url_hash, width, height, text) in SHOTS.items():
             for theme in ("light", "dark"):
-                with ConsoleTab(f"{fake()}/{scene}/{place}", width, height, theme, reduced_motion="reduce") as tab:
+                with ConsoleTab(f"{fake()}/{scene}/{url_hash}", width, height, theme, reduced_motion="reduce") as tab:
                     tab.page.locator("main").get_by_text(text).first.wait_for()
                     tab.page.wait_for_function("document.fonts.ready")
                     tab.page.wait_for_timeout(1200)  # for the canvas and the plot, which tell nobody when they are done

@@ -1,5 +1,4 @@
-"""Made-up users and rights for the console's tests: what a node would answer,
-by the types of `nebula.broker.http.console.responses`."""
+"""Fake users and ACLs for the console's tests, in the types of `nebula.broker.http.console.responses`."""
 
 from __future__ import annotations
 
@@ -33,25 +32,27 @@ def rule(user: str, allow: bool, do: str, kind: str, name: str, prefix: bool, us
 
 
 def answer(path: str, query: dict[str, str], is_open: bool) -> Answer:
-    """What /api/rights, /api/users and /api/may say."""
+    """Return the response of /api/rights, /api/users or /api/may."""
     if path == "users":
         return {"open": is_open, "other_quotas": OTHERS, **listed(USERS, query, "user")}
-    rows = [rule(*each) for each in RULES]
+    rows = [rule(*fields) for fields in RULES]
     if path == "rights":
         wanted = [row for row in rows if not (row["used"] and query.get("unused"))]
         return {"open": is_open, "used_since": BEGAN, **listed(wanted, query, "right")}
-    found: Any = next((row for row in rows if all(row[key] == query.get(key) for key in ("user", "do", "name"))), None)
-    asked = " ".join(query.get(key, "") for key in ("user", "do", "kind", "name"))
-    why = f"The deciding ACL: {found['right']}." if found else "No ACL allows it."
-    may = bool(found and found["allow"])
-    if found:
-        found = {key: value for key, value in found.items() if key != "used"}
-    text = f"{query.get('user')} may {'' if may else 'not '}{asked.partition(' ')[2]}."
+    rule_row: Any = next(
+        (row for row in rows if all(row[key] == query.get(key) for key in ("user", "do", "name"))), None
+    )
+    question = " ".join(query.get(key, "") for key in ("user", "do", "kind", "name"))
+    reason = f"The deciding ACL: {rule_row['right']}." if rule_row else "No ACL allows it."
+    may = bool(rule_row and rule_row["allow"])
+    if rule_row:
+        rule_row = {key: value for key, value in rule_row.items() if key != "used"}
+    text = f"{query.get('user')} may {'' if may else 'not '}{question.partition(' ')[2]}."
     return {
         "at": time.time(),
         "allowed": may,
         "text": text,
-        "why": why,
-        "rule": found,
-        "command": f"nebula acl check {asked}",
+        "why": reason,
+        "rule": rule_row,
+        "command": f"nebula acl check {question}",
     }

@@ -1,4 +1,4 @@
-"""The console with real nodes: what it shows while they are frozen and killed is what they say themselves."""
+"""The console with real nodes: while they are frozen and killed, it shows the state that they report."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class ClusterTests(BrowserTestCase):
         return next(name for name in self.cluster.names if name != leader)
 
     def test_from_a_form_to_a_record(self) -> None:
-        """Broken: the pages and the nodes' API do not fit together,
+        """If this fails, the pages and the nodes' API do not fit together,
         or a record takes over the browser of whoever finds it."""
         tab = self.look("n1", f"#/topics/{TOPIC}")
         tab.page.get_by_role("button", name="Publish").first.click()
@@ -59,18 +59,18 @@ class ClusterTests(BrowserTestCase):
     def steps(self, tab: ConsoleTab, lost: str) -> bool:
         """Has the newest row about a lost node its steps, in numbers that every browser can read?"""
 
-        def told(path: str) -> Any:
+        def get(path: str) -> Any:
             return json.loads(
                 tab.page.request.get(f"{tab.page.url.partition('#')[0]}api/{path}").text(),
                 parse_constant=self.fail,
             )
 
-        row = next((row for row in told("cluster")["lately"] if row["text"].startswith(f"{lost} lost")), None)
-        steps = told(f"timeline?ts={row['ts']}&node={lost}").get("steps", ()) if row is not None else ()
+        row = next((row for row in get("cluster")["lately"] if row["text"].startswith(f"{lost} lost")), None)
+        steps = get(f"timeline?ts={row['ts']}&node={lost}").get("steps", ()) if row is not None else ()
         return any(re.search("the process of .* has exited|Last contact with", step["text"]) for step in steps)
 
     def test_a_frozen_node_and_a_killed_leader(self) -> None:
-        """Broken: while a node fails, the page shows a leader that the nodes do not have,
+        """If this fails, while a node fails, the page shows a leader that the nodes do not have,
         or old numbers as new ones."""
         old = self.cluster.leader_of(TOPIC, 0)
         tab = self.look(self.others(old), f"#/raft?open={TOPIC}-0")

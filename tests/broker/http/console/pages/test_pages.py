@@ -52,15 +52,15 @@ MAX_BYTES = 400_000
 
 def tell(scene: str, path: str) -> Any:
     """Change a scene."""
-    with urllib.request.urlopen(f"{fake()}/{scene}/fake/{path}", data=b"") as answer:
-        return json.load(answer)
+    with urllib.request.urlopen(f"{fake()}/{scene}/fake/{path}", data=b"") as response:
+        return json.load(response)
 
 
 class PageTests(BrowserTestCase):
-    """What people see and press."""
+    """The pages' contents and controls."""
 
-    def look(self, scene: str, place: str = "", **more: Any) -> ConsoleTab:
-        tab = ConsoleTab(f"{fake()}/{scene}/{place}", **more)
+    def look(self, scene: str, place: str = "", **options: Any) -> ConsoleTab:
+        tab = ConsoleTab(f"{fake()}/{scene}/{place}", **options)
         self.addCleanup(tab.page.close)
         return tab
 
@@ -69,19 +69,19 @@ class PageTests(BrowserTestCase):
         tab.page.locator("main, dialog").get_by_text(text).first.wait_for()
 
     def test_for_everybody(self) -> None:
-        """Broken: a page shows nothing, or people with a screen reader, weak eyes or a phone cannot use it."""
+        """If this failed, a page would be empty, or unusable with a screen reader, low vision or a phone."""
         for theme, width, scene in (("light", 1280, "three"), ("dark", 400, "three")):
             tab = self.look(scene, theme=theme, width=width)
-            for place, text in PLACES.items():
-                tab.go(place)
+            for url_hash, text in PLACES.items():
+                tab.go(url_hash)
                 self.see(tab, text)
-                self.assertEqual(tab.violations() if width == 1280 or len(place) < 10 else [], [], place)
+                self.assertEqual(tab.violations() if width == 1280 or len(url_hash) < 10 else [], [], url_hash)
                 beyond = tab.page.evaluate("document.documentElement.scrollWidth - innerWidth")
-                self.assertLessEqual(beyond, 0, f"{place} is wider than the screen of {width} pixels")
+                self.assertLessEqual(beyond, 0, f"{url_hash} is wider than the screen of {width} pixels")
             self.assertEqual(tab.wrong, [])
 
     def test_keyboard(self) -> None:
-        """Broken: whoever has no mouse, or does not want one, cannot get to a record."""
+        """If this fails, whoever has no mouse, or does not want one, cannot get to a record."""
         tab = self.look("three")
         self.see(tab, "What may I stop?")
         press = tab.page.keyboard.press
@@ -111,7 +111,7 @@ class PageTests(BrowserTestCase):
         tab.page.locator(".seen").get_by_text("paused").wait_for()
 
     def test_hostile_record(self) -> None:
-        """Broken: a record takes over the browser of whoever looks at it, and with it the cluster."""
+        """If this fails, a record takes over the browser of whoever looks at it, and with it the cluster."""
         tab = self.look("three", "#/topics/orders?value=onerror")
         self.see(tab, NASTY)
         tab.page.get_by_text(NASTY).first.click()
@@ -122,7 +122,7 @@ class PageTests(BrowserTestCase):
             tab.page.add_script_tag(content="document.title = 'taken'")
 
     def test_changes(self) -> None:
-        """Broken: the console does something else than its form says, or does it without being told to."""
+        """If this failed, the console would do something other than its form says, or act without confirmation."""
         tell("three", "reset")
         tab = self.look("three", "#/groups/search-index")
         page = tab.page
@@ -142,7 +142,7 @@ class PageTests(BrowserTestCase):
         self.assertEqual(tell("three", "actions"), [reset, record])
 
     def test_rights(self) -> None:
-        """Broken: the button beside a right takes away another one, or nobody sees that a cluster is open."""
+        """If this fails, the button beside a right takes away another one, or nobody sees that a cluster is open."""
         tell("three", "reset")
         tab = self.look("three", "#/rights?unused=1")
         page = tab.page
@@ -166,8 +166,8 @@ class PageTests(BrowserTestCase):
             "anyone who can reach this port sees everything"
         ).wait_for()
 
-    def test_who_may_not_see_the_cluster(self) -> None:
-        """Broken: a user who may read a topic sees nothing of it in the console."""
+    def test_a_user_who_may_not_describe_the_cluster(self) -> None:
+        """If this fails, a user who may read a topic sees nothing of it in the console."""
         tab = self.look("alice", "#/nodes/n3")
         self.see(tab, "alice is not authorized to describe the cluster")
         tab.page.get_by_role("link", name="orders").first.click()
@@ -176,7 +176,7 @@ class PageTests(BrowserTestCase):
         self.assertEqual((tab.page.get_by_role("button", name="Publish").count(), tab.violations()), (0, []))
 
     def test_chaos(self) -> None:
-        """Broken: the demo's page breaks another node than the one that was pressed,
+        """If this fails, the demo's page breaks another node than the one that was pressed,
         or does not say what became of the records."""
         tab = self.look("chaos", "#/chaos")
         self.see(tab, "4,711")
@@ -194,14 +194,15 @@ class PageTests(BrowserTestCase):
         self.assertEqual(tab.page.get_by_role("link", name="Chaos").count(), 0)
 
     def test_a_name_typed_at_once(self) -> None:
-        """Broken: letters are lost while somebody types a topic's name, and a topic of another name is made."""
+        """If this fails, letters are lost while somebody types a topic's name, and a topic of another name is made."""
         page = self.look("three", "#/topics?create=1").page
         field = page.get_by_label("Name", exact=True).element_handle()
         field.type("meine-bestellungen")
         self.assertEqual(field.evaluate("field => [field.isConnected, field.value]"), [True, "meine-bestellungen"])
 
-    def test_where_one_is(self) -> None:
-        """Broken: tabs and members look alike, a wrong address looks right, or a key is looked for among names only."""
+    def test_navigation(self) -> None:
+        """If this fails, tabs and members look alike, a wrong address looks right,
+        or a key is looked for among names only."""
         tab = self.look("dying", "#/nowhere")
         for text in ("There is no page “nowhere”", "no active consumers"):
             self.see(tab, text)
@@ -214,7 +215,7 @@ class PageTests(BrowserTestCase):
         self.see(tab, "1 found")
 
     def test_a_time_line(self) -> None:
-        """Broken: a fail-over cannot be opened, or not by those who use the keyboard or a screen reader."""
+        """If this fails, a fail-over cannot be opened, or not by those who use the keyboard or a screen reader."""
         tab = self.look("dying")
         self.see(tab, "n1 lost")
         tab.page.wait_for_load_state("networkidle")  # a page that is still being drawn may miss a key
@@ -225,7 +226,7 @@ class PageTests(BrowserTestCase):
         tab.page.locator("dialog").wait_for(state="detached")
 
     def test_a_node_falls_silent(self) -> None:
-        """Broken: the page goes on to show what a node said before it fell silent, as if it were so now."""
+        """If this failed, the page would show a silent node's last report as if it were current."""
         tell("three", "reset")
         tab = self.look("three", "#/raft?open=orders-3")
         self.see(tab, "n1 leads")
@@ -239,15 +240,15 @@ class PageTests(BrowserTestCase):
         self.assertEqual(row.locator(".cell.off").count(), 1)
         tell("three", "reset")
 
-    def test_how_far_one_can_look_back(self) -> None:
-        """Broken: most of the slider leads to a time that no node remembers,
+    def test_the_range_of_the_history_slider(self) -> None:
+        """If this fails, most of the slider leads to a time that no node remembers,
         and whoever pulls it sees nothing but question marks."""
         tab = self.look("dying", "#/raft")
         slider = tab.page.get_by_label("Look back, in seconds")
         eventually("the nodes say what they remember", lambda: -900 < int(slider.get_attribute("min") or 0) <= -600)
 
-    def test_what_changed_in_the_past(self) -> None:
-        """Broken: the past shows a partition without a leader,
+    def test_changes_in_the_history(self) -> None:
+        """If this fails, the past shows a partition without a leader,
         because a node that was started again did not know the leader yet."""
         event = {"kind": "raft", "type": "leaderless", "group": "a-b-0", "from": None, "to": None, "term": 2}
         elected = {"type": "elected", "to": "n2", "term": 3}
@@ -265,21 +266,21 @@ class PageTests(BrowserTestCase):
         ]
         past = {"map": {"nodes": ["n1", "n2"], "topics": {"a-b": {"leaders": "1", "states": "+"}}}, "events": events}
         past["gaps"] = [{"node": "n2", "from": 5, "until": 9}]
-        made = self.look("three").page.evaluate(
+        result = self.look("three").page.evaluate(
             """async (past) => {
                 const { changes } = await import("./console/rewind.js");
                 return changes(past).map(({ event, leader }) => [past.events.indexOf(event), leader]);
             }""",
             past,
         )
-        self.assertEqual(made, [[1, "!"], [3, "2"], [9, "!"]])
+        self.assertEqual(result, [[1, "!"], [3, "2"], [9, "!"]])
 
     def test_a_drain(self) -> None:
-        """Broken: nobody sees how far a drain is."""
+        """If this fails, nobody sees how far a drain is."""
         self.see(self.look("three", "#/nodes/n3"), "12 replicas still to move away")
 
     def test_letters_that_stay(self) -> None:
-        """Broken: once n3 has left the cluster, n4 has its letter and its colour, and looks like it."""
+        """If this fails, once n3 has left the cluster, n4 has its letter and its colour, and looks like it."""
         page = self.look("three").page
         learn = """async (nodes) => {
             const { learn, letterOf, placeOf } = await import("./console/ui.js");
@@ -289,9 +290,9 @@ class PageTests(BrowserTestCase):
         nodes = [{"node": f"n{number}", "id": number, "state": "up"} for number in (1, 2, 4)]
         self.assertEqual(page.evaluate(learn, nodes), ["D", 3])
 
-    def test_what_matters_comes_first(self) -> None:
-        """Broken: Raft precedes Topics, a routine rebalance is as prominent as the loss of a node,
-        or the overview does not say which node a square stands for."""
+    def test_important_items_come_first(self) -> None:
+        """If this fails, Raft precedes Topics, a routine rebalance is as prominent as the loss of a node, or the
+        overview does not say which node a square stands for."""
         page = self.look("dying").page
         self.assertEqual(page.locator(".map .legend .who").first.text_content(), "An1")
         self.assertEqual(
@@ -301,10 +302,11 @@ class PageTests(BrowserTestCase):
         events = page.locator(".events li")
         weights = events.locator("button").evaluate_all("all => all.map(one => getComputedStyle(one).fontWeight)")
         self.assertEqual(weights, ["600", "400", "400"])
-        self.assertEqual([each.locator(".sign.warn").count() for each in events.all()], [1, 0, 0])
+        self.assertEqual([event.locator(".sign.warn").count() for event in events.all()], [1, 0, 0])
 
     def test_rebalances(self) -> None:
-        """Broken: a rebalance's cause and duration run together, or a superseded one is in progress for ever."""
+        """If this fails, a rebalance's cause and duration run together,
+        or a superseded one is in progress indefinitely."""
         tab = self.look("three", "#/groups/billing")
         self.see(tab, "Superseded by another rebalance")
         rows = tab.page.locator(".events li")
@@ -315,7 +317,8 @@ class PageTests(BrowserTestCase):
         self.assertEqual(rows.last.locator(".sign.warn").count(), 0)
 
     def test_a_phone_while_a_node_is_down(self) -> None:
-        """Broken: long states break the topics' names or cut off a table, or selecting a partition shows nothing."""
+        """If this fails, long states break the topics' names or cut off a table,
+        or selecting a partition shows nothing."""
         tab = self.look("dying", "#/topics", width=390, height=800)
         name = tab.page.get_by_role("link", name="payments")
         self.assertEqual(name.evaluate("link => link.getClientRects().length"), 1)
@@ -328,7 +331,8 @@ class PageTests(BrowserTestCase):
         eventually("the replicas are in view", lambda: 0 < replica.bounding_box()["y"] < 800)
 
     def test_many_partitions(self) -> None:
-        """Broken: with 5,000 partitions the page becomes slow, because it draws or fetches more than anybody sees."""
+        """If this fails, with 5,000 partitions the page becomes slow,
+        because it draws or fetches more than anybody sees."""
         tab = self.look("many")
         received: dict[str, int] = {}  # by address, for the page asks again as long as it is open
 
@@ -337,15 +341,15 @@ class PageTests(BrowserTestCase):
 
         tab.page.on("requestfinished", note)
         tab.page.reload()
-        for place, text in (
+        for url_hash, text in (
             ("#/", "Partition leaders"),
             ("#/raft", "stream-000-0"),
             ("#/topics", "stream-000"),
             ("#/groups", "reader-00"),
         ):
-            tab.go(place)
+            tab.go(url_hash)
             self.see(tab, text)
-            self.assertLess(tab.page.evaluate("document.querySelectorAll('*').length"), MAX_ELEMENTS, place)
+            self.assertLess(tab.page.evaluate("document.querySelectorAll('*').length"), MAX_ELEMENTS, url_hash)
         self.assertLess(sum(received.values()), MAX_BYTES)
         self.assertEqual(tab.wrong, [])
 
@@ -354,18 +358,18 @@ class SourceTests(SynchronousTestCase):
     """The pages' source, and the answers that these tests make up."""
 
     def test_types(self) -> None:
-        """Broken: a misspelt field shows as nothing on a page that few look at."""
+        """If this fails, a misspelt field shows as nothing on a page that few look at."""
         need("node")
         command = ["node", str(packages() / ".bin" / "tsc"), *TYPES.split(), "--lib", "es2023,dom,dom.iterable"]
-        done = subprocess.run(
+        result = subprocess.run(
             [*command, "nebula/broker/http/console/static/app.js"], cwd=ROOT, capture_output=True, text=True
         )
-        self.assertEqual(done.stdout, "")
+        self.assertEqual(result.stdout, "")
 
     def test_the_made_up_answers_are_real_ones(self) -> None:
-        """Broken: these tests pass, and with real nodes a page shows nothing: the answers have other names."""
+        """If this fails, these tests pass, and with real nodes a page shows nothing: the answers have other names."""
         api = Api("dying")
         for path in ANSWERS.keys() - {"events"}:
             name = "orders" if "topics" in path else "billing"
-            answer = api.answer(f"/api/{path.replace('NAME', name)}{'?node=n2' if path == 'stop' else ''}")
-            self.assertEqual(unlike(path, json.loads(json.dumps(answer))), [])
+            response = api.answer(f"/api/{path.replace('NAME', name)}{'?node=n2' if path == 'stop' else ''}")
+            self.assertEqual(unlike(path, json.loads(json.dumps(response))), [])

@@ -50,7 +50,8 @@ class WorkflowTests(BrowserTestCase):
         return b"\0" + broker().request(f"/subjects/{subject}/versions", {"schema": schema})["id"].to_bytes(4)
 
     def test_schedules(self) -> None:
-        """Broken: an operator cannot see which scheduled records are pending or late, why, or what they contain."""
+        """If this fails, an operator cannot see which scheduled records are pending or late, why,
+        or what they contain."""
         self.client.create_topic("reminders", 1)
         self.addCleanup(self.client.delete_topic, "__schedules.reminders")
         self.client.publish("reminders", "ada", "Please pay", at=timedelta(days=14), schedule_id="invoice-7")
@@ -84,7 +85,7 @@ class WorkflowTests(BrowserTestCase):
         self.assertEqual(self.page.evaluate(drawn, leaders)[0], "__schedules.reminders")
 
     def test_numbers(self) -> None:
-        """Broken: an opened record shows other digits or another order than it has,
+        """If this fails, an opened record shows other digits or another order than it has,
         or a number cannot be searched for."""
         text = '{"id": 1234567890123456789, "price": 10.10, "7": 1e400, "id2": 1, "id2": "a\\"}"}'
         self.client.create_topic("ids", 1)
@@ -102,8 +103,8 @@ class WorkflowTests(BrowserTestCase):
             self.see("1 found")
 
     def test_publish_again(self) -> None:
-        """Broken: a record that is published again without an edit differs from the original in a byte or
-        in its partition."""
+        """If this fails, a record that is published again without an edit differs from the original in a byte or in its
+        partition."""
         self.client.create_topic("again", 3)
         avro = self.register("again-value", AVRO % "") + b"\x54"
         records = [
@@ -123,14 +124,17 @@ class WorkflowTests(BrowserTestCase):
             self.see(f"Published to again-2 at offset {offset + 1}")
             self.page.keyboard.press("Escape")
             self.dialog.wait_for(state="detached")
-        stored = [(each.key, each.value, tuple(each.headers)) for each in self.client.consume("again", until_end=True)]
+        stored = [
+            (record.key, record.value, tuple(record.headers)) for record in self.client.consume("again", until_end=True)
+        ]
         self.assertEqual(stored, [record for record in records for _ in range(2)])
         self.client.publish("again", None, "x" * 70_000, partition=0)
         self.tab.go("#/topics/again?open=0%2F0")
         self.see("cannot publish it again")
 
     def test_schemas(self) -> None:
-        """Broken: a decoded record does not lead to its schema, or the difference between two versions is wrong."""
+        """If this fails, a decoded record does not lead to its schema,
+        or the difference between two versions is wrong."""
         self.client.create_topic("payments", 1)
         self.client.publish("payments", "k1", self.register("payments-value", AVRO % "") + b"\x54")
         self.register("payments-value", AVRO % CURRENCY)
@@ -155,7 +159,8 @@ class WorkflowTests(BrowserTestCase):
         self.see("Subject 'missing' not found")
 
     def test_dead_letters_by_error(self) -> None:
-        """Broken: the letters of a failing handler are not on their group's page, or cannot be found or sent back."""
+        """If this fails, the letters of a failing handler are not on their group's page,
+        or cannot be found or sent back."""
 
         def call(job):
             raise (
@@ -219,7 +224,8 @@ class WorkflowTests(BrowserTestCase):
         self.press("Done")
 
     def test_an_outage(self) -> None:
-        """Broken: an operator cannot get from the overview to the error, pause the queue, and run the retries."""
+        """If this fails, an operator cannot get from the overview to the error, pause the queue,
+        and run the retries."""
         done = self.start_failing_worker(is_up := threading.Event())
         self.see("has 38 jobs waiting for a retry and 2 dead letters")
         self.tab.check_view("outage-overview")
@@ -264,7 +270,7 @@ class WorkflowTests(BrowserTestCase):
         self.assertEqual(sorted(done), [1, 2, *range(4, 40)])
 
     def test_queue(self) -> None:
-        """Broken: a queue with delayed jobs looks stuck, or its dead letters cannot be sent back."""
+        """If this fails, a queue with delayed jobs looks stuck, or its dead letters cannot be sent back."""
         broker().stuck_queue("mails").close()
         self.tab.go("#/groups/mails")
         self.see("the next is due in 60 min")
@@ -287,7 +293,7 @@ class WorkflowTests(BrowserTestCase):
         self.page.get_by_role("row", name="share.delivery.count.limit 9 override").wait_for()
 
     def test_a_queue_without_workers(self) -> None:
-        """Broken: a queue whose jobs wait for a worker is labelled "Empty", and has no problem."""
+        """If this fails, a queue whose jobs wait for a worker is labelled "Empty", and has no problem."""
         self.client.create_topic("texts", 1)
         self.client.publish("texts", None, "first")
         with self.client.consume("texts", group="texts", protocol="share", timeout=60) as jobs:
@@ -304,7 +310,8 @@ class WorkflowTests(BrowserTestCase):
         self.page.locator(".note.warn").get_by_text(problem).wait_for()
 
     def test_the_error_of_a_dead_letter(self) -> None:
-        """Broken: the error is squeezed into a narrow column or missing on a phone, or a traceback loses its lines."""
+        """If this fails, the error is squeezed into a narrow column or missing on a phone,
+        or a traceback loses its lines."""
         error = "RuntimeError: the payment provider has refused the charge, because the card has expired"
         traceback = f'Traceback (most recent call last):\n  File "billing.py", line 4, in charge\n{error}'
         headers = [("dead.topic", "charges"), ("dead.error", error), ("dead.traceback", traceback)]
@@ -326,7 +333,7 @@ class WorkflowTests(BrowserTestCase):
         self.assertEqual(self.page.locator(".failure p").inner_text(), "no file a?b")
 
     def test_reset_one_partition(self) -> None:
-        """Broken: nobody can skip one bad record from the console, or doing so moves other partitions."""
+        """If this fails, nobody can skip one bad record from the console, or doing so moves other partitions."""
         self.client.create_topic("orders", 2)
         for partition in (0, 1, 1):
             self.client.publish("orders", None, "order", partition=partition)
@@ -341,7 +348,8 @@ class WorkflowTests(BrowserTestCase):
         self.assertEqual([row["committed"] for row in broker().request("/api/groups/billing")["partitions"]], [0, 1])
 
     def test_configs(self) -> None:
-        """Broken: retention is hard to find among the configs, or lowering it deletes records without a warning."""
+        """If this fails, retention is hard to find among the configs,
+        or lowering it deletes records without a warning."""
         self.client.publish("logs", None, "line")
         self.tab.go("#/topics/logs/settings")
         self.assertEqual(self.page.locator("td .name").first.inner_text(), "retention.ms")
@@ -355,7 +363,8 @@ class WorkflowTests(BrowserTestCase):
         self.tab.check_view("retention")
 
     def test_transaction(self) -> None:
-        """Broken: a transaction that has blocked consumers for minutes looks healthy, or a phone cannot abort it."""
+        """If this fails, a transaction that has blocked consumers for minutes looks healthy,
+        or a phone cannot abort it."""
         self.client.create_topic("bills", 1)
         producer = broker().client(transactional_id="bills-1", transaction_timeout=900)
         six_minutes_later = """() => {
@@ -375,7 +384,8 @@ class WorkflowTests(BrowserTestCase):
         self.assertEqual(self.client.open_transactions(), [])
 
     def test_focus_and_phone(self) -> None:
-        """Broken: keyboard users start each page at its top, or the filters push the records off a phone's screen."""
+        """If this fails, keyboard users start each page at its top,
+        or the filters push the records off a phone's screen."""
         self.client.publish("news", None, "hello")
         self.see("Nodes")
         self.page.keyboard.press("Tab")

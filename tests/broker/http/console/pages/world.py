@@ -1,5 +1,4 @@
-"""Made-up clusters for the console's tests and pictures:
-what a node would answer, by the types of `console.responses`."""
+"""Fake clusters for the console's tests and screenshots, in the types of `console.responses`."""
 
 from __future__ import annotations
 
@@ -37,7 +36,7 @@ class World:
         self.topics = {f"stream-{i:03d}": 25 for i in range(200)} if many else {} if scene == "empty" else dict(SHOP)
         if scene == "chaos":
             self.topics |= {"chaos.count": 1, "chaos.counted": 1}
-        self.places = {topic: place for place, topic in enumerate(sorted(self.topics))}
+        self.places = {topic: rank for rank, topic in enumerate(sorted(self.topics))}
         self.groups = (
             {f"reader-{i:02d}": f"stream-{i:03d}" for i in range(60)} if many else dict(GROUPS) if self.topics else {}
         )
@@ -53,8 +52,8 @@ class World:
 
     def replicas(self, topic: str, partition: int) -> list[str]:
         """The preferred leader first."""
-        at = (self.places[topic] + partition) % len(self.nodes)
-        return [self.nodes[(at + i) % len(self.nodes)] for i in range(3)]
+        first = (self.places[topic] + partition) % len(self.nodes)
+        return [self.nodes[(first + i) % len(self.nodes)] for i in range(3)]
 
     def leader(self, topic: str, partition: int) -> str | None:
         return self._leader(topic, partition, tuple(self.down))
@@ -74,16 +73,17 @@ class World:
 
     @cache  # noqa: B019
     def partitions(self) -> list[tuple[str, int]]:
-        return [(topic, at) for topic in sorted(self.topics) for at in range(self.topics[topic])]
+        return [(topic, index) for topic in sorted(self.topics) for index in range(self.topics[topic])]
 
     def map(self) -> Answer:
         signs = {"ok": "+", "behind": ".", "silent": "-", "leaderless": "!"}
         topics = {
             topic: {
                 "leaders": "".join(
-                    PLACES[self.nodes.index(who)] if (who := self.leader(topic, at)) else "!" for at in range(count)
+                    PLACES[self.nodes.index(leader_name)] if (leader_name := self.leader(topic, index)) else "!"
+                    for index in range(count)
                 ),
-                "states": "".join(signs[self.state(topic, at)] for at in range(count)),
+                "states": "".join(signs[self.state(topic, index)] for index in range(count)),
             }
             for topic, count in sorted(self.topics.items())
         }
@@ -110,9 +110,9 @@ class World:
     @cache  # noqa: B019
     def _rows(self, topic: str | None, partition: str | None, _down: tuple[str, ...]) -> list[Answer]:
         return [
-            self.raft_row(name, at)
-            for name, at in self.partitions()
-            if (not topic or name == topic) and (partition is None or at == int(partition))
+            self.raft_row(name, index)
+            for name, index in self.partitions()
+            if (not topic or name == topic) and (partition is None or index == int(partition))
         ]
 
     def raft_row(self, topic: str, at: int) -> Answer:
@@ -120,19 +120,19 @@ class World:
         replicas = []
         for node in self.replicas(topic, at):
             role = "leader" if node == leader else "follower"
-            told = {"role": role, "follows": leader, "term": 5, "end": end, "commit": end}
+            row = {"role": role, "follows": leader, "term": 5, "end": end, "commit": end}
             if node in self.down:
                 silent = {
                     "heard": False,
                     "age_s": 12.1,
                     "match": None,
-                    "last": {**told, "end": end - 734, "commit": end - 734},
+                    "last": {**row, "end": end - 734, "commit": end - 734},
                 }
-                replicas.append({"node": node, **dict.fromkeys(told), **silent})
+                replicas.append({"node": node, **dict.fromkeys(row), **silent})
             else:
                 behind = 120 if self.state(topic, at) == "behind" and role == "follower" else 0
-                heard = {"heard": True, "age_s": 0.4, "match": end - behind, "last": None}
-                replicas.append({"node": node, **told, **heard, "end": end - behind})
+                progress = {"heard": True, "age_s": 0.4, "match": end - behind, "last": None}
+                replicas.append({"node": node, **row, **progress, "end": end - behind})
         leaders = [{"node": leader, "term": 5}] if leader else []
         return {
             "name": f"{topic}-{at}",
@@ -147,7 +147,7 @@ class World:
             "start": 0,
             "leaders": leaders,
             "replicas": replicas,
-            "in_sync": sorted(each["node"] for each in replicas if each["heard"]),
+            "in_sync": sorted(replica["node"] for replica in replicas if replica["heard"]),
         }
 
     def end(self, topic: str, partition: int) -> int:
@@ -164,8 +164,8 @@ class World:
 
     def node(self, name: str) -> Answer:
         up, now = name not in self.down, time.time()
-        leads = sum(self.leader(*one) == name for one in self.partitions())
-        place = self.nodes.index(name)
+        leads = sum(self.leader(*tp) == name for tp in self.partitions())
+        index = self.nodes.index(name)
         told = {
             "since": self.began - 86_000,
             "version": "0.1.0",
@@ -176,35 +176,35 @@ class World:
             "ready": True,
             "leads": leads,
             "replicas": len(self.partitions()),
-            "disk_used": 0.41 + 0.03 * place,
+            "disk_used": 0.41 + 0.03 * index,
             "disk_free_bytes": 48_000_000_000,
             "disk_full": False,
             "log_bytes": 73_400_320,
-            "sync_ms": 3.1 + place,
+            "sync_ms": 3.1 + index,
             "stall_ms": 4.0,
             "long_turns": 0,
             "longest_turn": None,
-            "clients": 7 + place,
+            "clients": 7 + index,
             "published_per_s": self.wave(leads * 180.0, now),
             "read_per_s": self.wave(leads * 190.0, now),
             "may_stop": not self.down,
         }
         if not up:
             told = dict.fromkeys(told)
-        state, todo = self.down.get(name, "up"), None if up else f"Start {name}."
+        state, advice = self.down.get(name, "up"), None if up else f"Start {name}."
         return {
             "node": name,
-            "id": place + 1,
+            "id": index + 1,
             "state": state,
             "age_s": 0.4 if up else 12.1,
-            "todo": todo,
+            "todo": advice,
             "drained": False,
             **told,
         }
 
     def verdict(self) -> Answer:
         lost = [name for name in self.nodes if name in self.down]
-        leaderless = sum(self.leader(*one) is None for one in self.partitions())
+        leaderless = sum(self.leader(*tp) is None for tp in self.partitions())
         if leaderless:
             text = (
                 f"{leaderless} of {len(self.partitions())} partitions have no leader: "
@@ -230,7 +230,7 @@ class World:
         now, busy = time.time(), 13_900.0 if self.topics else 0.0
         nodes = [self.node(name) for name in self.nodes]
         past = [now - 10 * (359 - i) for i in range(360)]
-        states = [self.state(*one) for one in self.partitions()]
+        states = [self.state(*tp) for tp in self.partitions()]
         lately = [
             {
                 "ts": now - 5200,
@@ -282,9 +282,11 @@ class World:
             },
             "history": {
                 "step_s": 10,
-                "published_per_s": [self.wave(busy, at) for at in past],
-                "read_per_s": [None if 90 < i < 110 else self.wave(busy * 1.04, at + 40) for i, at in enumerate(past)],
-                "ack_ms": [self.wave(11.2, at * 3) if busy else None for at in past],
+                "published_per_s": [self.wave(busy, time_s) for time_s in past],
+                "read_per_s": [
+                    None if 90 < i < 110 else self.wave(busy * 1.04, time_s + 40) for i, time_s in enumerate(past)
+                ],
+                "ack_ms": [self.wave(11.2, time_s * 3) if busy else None for time_s in past],
             },
             "groups_incomplete": None,
             "worst_lag": {"group": next(iter(self.groups)), "records": 1441, "seconds": 75.0} if self.groups else None,
@@ -341,9 +343,9 @@ class World:
     def stop(self, nodes: list[str]) -> Answer:
         gone = {*nodes, *self.down}
         lost = [
-            f"{topic}-{at}"
-            for topic, at in self.partitions()
-            if sum(one in gone for one in self.replicas(topic, at)) > 1
+            f"{topic}-{index}"
+            for topic, index in self.partitions()
+            if sum(host in gone for host in self.replicas(topic, index)) > 1
         ]
         text = f"No: {len(lost)} partitions would lose quorum." if lost else "Yes: every partition keeps its quorum."
         first = f"Start {next(iter(self.down))}." if lost and self.down else None
@@ -353,7 +355,7 @@ class World:
 
     def topic_row(self, name: str) -> Answer:
         count = self.topics[name]
-        states = {self.state(name, at) for at in range(count)}
+        states = {self.state(name, index) for index in range(count)}
         readers = [group for group, topic in self.groups.items() if topic == name]
         return {
             "topic": name,
@@ -361,7 +363,7 @@ class World:
             "replicas": 3,
             "internal": False,
             "state": next((state for state in ("leaderless", "silent", "behind") if state in states), "ok"),
-            "records": sum(self.end(name, at) for at in range(count)),
+            "records": sum(self.end(name, index) for index in range(count)),
             "bytes": 21_400_000 * count,
             "published_per_s": self.wave(180.0 * count, time.time()),
             "published_bytes_per_s": 18_000.0 * count,
@@ -375,17 +377,17 @@ class World:
         row = self.topic_row(name)
         partitions = [
             {
-                "partition": at,
-                "state": self.state(name, at),
-                "leader": self.leader(name, at),
-                "replicas": self.replicas(name, at),
+                "partition": index,
+                "state": self.state(name, index),
+                "leader": self.leader(name, index),
+                "replicas": self.replicas(name, index),
                 "start": 0,
-                "end": self.end(name, at),
-                "records": self.end(name, at),
+                "end": self.end(name, index),
+                "records": self.end(name, index),
                 "bytes": 21_400_000,
                 "published_per_s": 180.0,
             }
-            for at in range(self.topics[name])
+            for index in range(self.topics[name])
         ]
         configs = [
             {
@@ -428,22 +430,22 @@ class World:
         }
 
     def group_row(self, name: str) -> Answer:
-        place = list(self.groups).index(name)
-        lag = [1441, 0, 12, 220_400][place % 4]
-        trouble = "cli-84 has sent no heartbeat for 31 s, and its session expires in 14 s" if place == 0 else None
+        index = list(self.groups).index(name)
+        lag = [1441, 0, 12, 220_400][index % 4]
+        trouble = "cli-84 has sent no heartbeat for 31 s, and its session expires in 14 s" if index == 0 else None
         return {
             "group": name,
-            "protocol": "consumer" if place == 1 else "classic",
+            "protocol": "consumer" if index == 1 else "classic",
             "generation": 12,
-            "state": "Empty" if place % 4 == 3 else "Stable",
-            "members": 0 if place % 4 == 3 else 2,
+            "state": "Empty" if index % 4 == 3 else "Stable",
+            "members": 0 if index % 4 == 3 else 2,
             "partitions": self.topics[self.groups[name]],
             "topics": [self.groups[name]],
             "coordinator": "n2",
             "lag": lag,
             "seconds": lag / 19 if lag else 0.0,
-            "trend": ["falling", "steady", "steady", "rising"][place % 4],
-            "caught_up_in_s": 240.0 if place % 4 == 0 else None,
+            "trend": ["falling", "steady", "steady", "rising"][index % 4],
+            "caught_up_in_s": 240.0 if index % 4 == 0 else None,
             "trouble": trouble,
             "held_up": False,
             "dead_letters": 0,
@@ -484,14 +486,14 @@ class World:
         partitions = [
             {
                 "topic": topic,
-                "partition": at,
-                "committed": self.end(topic, at) - 7 * at,
-                "end": self.end(topic, at),
-                "lag": 7 * at,
-                "seconds": at * 1.1,
-                "member": members[at >= count // 2]["member"] if row["members"] else None,
+                "partition": index,
+                "committed": self.end(topic, index) - 7 * index,
+                "end": self.end(topic, index),
+                "lag": 7 * index,
+                "seconds": index * 1.1,
+                "member": members[index >= count // 2]["member"] if row["members"] else None,
             }
-            for at in range(count)
+            for index in range(count)
         ]
         rebalances = [
             {
@@ -599,30 +601,30 @@ class World:
     def records(self, query: dict[str, str]) -> list[Answer]:
         """The lines of a search."""
         if query["topic"] == "chaos.count":
-            told = {"acknowledged": 4711, "lost": 0, "doubled": 0, "silence_ms": 212}
-            text = {"kind": "json", "text": json.dumps(told), "bytes": 60, "cut": False}
+            figures = {"acknowledged": 4711, "lost": 0, "doubled": 0, "silence_ms": 212}
+            text = {"kind": "json", "text": json.dumps(figures), "bytes": 60, "cut": False}
             return [{"record": {**self.record("chaos.count", 0), "value": text}}]
         limit, lines = int(query.get("limit", 100)), list[Answer]()
         for number in range(400):
             record = self.record(query["topic"], number)
-            said = json.dumps(record["value"]["text"]) if record["value"] else ""
-            wanted = query.get("value", "").partition("=")[2] or query.get("value", "")
-            if wanted in said and query.get("key", "") in record["key"]["text"] and len(lines) < limit:
+            source = json.dumps(record["value"]["text"]) if record["value"] else ""
+            search_text = query.get("value", "").partition("=")[2] or query.get("value", "")
+            if search_text in source and query.get("key", "") in record["key"]["text"] and len(lines) < limit:
                 lines.append({"record": record})
-        why = "limit" if len(lines) == limit else "end"
+        reason = "limit" if len(lines) == limit else "end"
         searched = {
             "records": 1_200_000,
             "bytes": 212_000_000,
             "of_records": 8_000_000,
             "found": len(lines),
             "done": True,
-            "why": why,
+            "why": reason,
         }
         return [*lines, {"searched": searched}]
 
 
 def reader(user: str | None, is_open: bool) -> Answer:
-    """What /api/me says."""
+    """Return the response of /api/me."""
     rights = {"writes": True, "values": True, "chaos": False, "user": user, "open": is_open}
     return {
         **rights,
@@ -635,17 +637,17 @@ def reader(user: str | None, is_open: bool) -> Answer:
 
 def listed(rows: list[Answer], query: dict[str, str], name: str) -> Answer:
     """Rows as a list's parameters ask."""
-    found = [row for row in rows if query.get("q", "") in row[name]]
+    rule_row = [row for row in rows if query.get("q", "") in row[name]]
     by = query.get("sort", "")
     if by:
-        known = [row for row in found if row[by.lstrip("-")] is not None]
+        known = [row for row in rule_row if row[by.lstrip("-")] is not None]
         known.sort(key=lambda row: row[by.lstrip("-")], reverse=by.startswith("-"))
-        found = known + [row for row in found if row[by.lstrip("-")] is None]
+        rule_row = known + [row for row in rule_row if row[by.lstrip("-")] is None]
     page, size = int(query.get("page", 1)), int(query.get("rows", 30))
     return {
         "at": time.time(),
         "total": len(rows),
-        "found": len(found),
+        "found": len(rule_row),
         "page": page,
-        "rows": found[(page - 1) * size : page * size],
+        "rows": rule_row[(page - 1) * size : page * size],
     }
