@@ -21,7 +21,7 @@ GROUPS = 15
 
 
 class Case(NamedTuple):
-    """A group, and Java's answer."""
+    """A group, and Java's response."""
 
     assignor: str
     topics: dict[str, int]

@@ -46,7 +46,7 @@ class Deployments:
     """Two workers for each group protocol, which are replaced at random while records are published."""
 
     def __init__(self, cluster, rng):
-        self._cluster, self._dice, self._directory = cluster, rng, Path(cluster.directory)
+        self._cluster, self._rng, self._directory = cluster, rng, Path(cluster.directory)
         self._client = NebulaClient(cluster.bootstrap, delivery_timeout=CALM_S)
         self._stop, self._threads = Event(), ThreadPoolExecutor(2)
         self._workers = {protocol: [] for protocol in PROTOCOLS}
@@ -75,10 +75,10 @@ class Deployments:
             self._published += KEYS
 
     def _deploy(self, world):
-        while not self._stop.wait(self._dice.uniform(4, 12)):
-            protocol = self._dice.choice(PROTOCOLS)
+        while not self._stop.wait(self._rng.uniform(4, 12)):
+            protocol = self._rng.choice(PROTOCOLS)
             worker = self._workers[protocol].pop(0)
-            self._signals[worker] = signal_number = self._dice.choice((signal.SIGTERM, signal.SIGTERM, signal.SIGKILL))
+            self._signals[worker] = signal_number = self._rng.choice((signal.SIGTERM, signal.SIGTERM, signal.SIGKILL))
             world.timeline.note(
                 f"{signal_number.name} for process {worker.pid} of g-{protocol} ({self._logs[worker].name})"
             )

@@ -26,13 +26,13 @@ class Outage:
     """The jobs' attempts, and the waits of another queue's jobs."""
 
     def __init__(self):
-        self.began, self.failures, self.done, self.waits = time.monotonic(), 0, Counter(), []
-        self.attempted_at = self.began
+        self.started_at, self.failures, self.done, self.waits = time.monotonic(), 0, Counter(), []
+        self.attempted_at = self.started_at
 
     @property
     def elapsed_s(self):
         """The time since the outage began, on the broker's clock."""
-        return time.monotonic() - self.began
+        return time.monotonic() - self.started_at
 
     async def handle(self, job):
         self.attempted_at = time.monotonic()
@@ -61,7 +61,7 @@ async def play(broker, jobs):
             waiting = sum(schedule.pending - schedule.due for schedule in await client.schedules() if schedule.pending)
             if waiting + len(outage.done) >= jobs:
                 print(f"at {outage.elapsed_s:.0f} s: {outage.failures} failures, {len(outage.done)} done", flush=True)
-                outage.began -= STEP_S
+                outage.started_at -= STEP_S
                 client._clock_ahead_ms += STEP_S * 1000
                 await asyncio.to_thread(broker.advance, seconds=STEP_S)
     await asyncio.gather(worker, other)

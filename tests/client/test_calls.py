@@ -70,10 +70,10 @@ class AddressTests(SynchronousTestCase):
             self.assertEqual(twisted(form)._core.cluster.seeds, [ONE, TWO])
 
 
-class SlipTests(SynchronousTestCase):
+class MistakeTests(SynchronousTestCase):
     """The errors for incorrect calls."""
 
-    def said(self, kind: type[Exception], call: Any, *args: Any, **options: Any) -> str:
+    def error_text(self, kind: type[Exception], call: Any, *args: Any, **options: Any) -> str:
         return str(self.assertRaises(kind, call, *args, **options))
 
     def test_a_value_left_out(self) -> None:
@@ -81,17 +81,17 @@ class SlipTests(SynchronousTestCase):
         with NebulaClient(NOBODY) as client:
             faces: list[Any] = [client.publish, client.publish_later, twisted().publish]
             for publish in faces:
-                text = self.said(TypeError, publish, "greetings", "Hello, world")
+                text = self.error_text(TypeError, publish, "greetings", "Hello, world")
                 self.assertIn("missing 1 required positional argument: 'value'", text)
                 self.assertIn("(topic, key, value)", text)
 
     def test_names_of_other_clients(self) -> None:
         """If this failed, a user who comes from another Kafka client would have to search for the names of settings."""
         for make in (NebulaClient, twisted):
-            self.assertIn("first argument", self.said(TypeError, make, bootstrap_servers=NOBODY))
-            self.assertIn("use linger, which is in seconds", self.said(TypeError, make, linger_ms=5))
-            self.assertIn("did you mean 'client_id'?", self.said(TypeError, make, clientid="me"))
-            self.assertIn("the valid arguments are client_id,", self.said(TypeError, make, xyz=1))
+            self.assertIn("first argument", self.error_text(TypeError, make, bootstrap_servers=NOBODY))
+            self.assertIn("use linger, which is in seconds", self.error_text(TypeError, make, linger_ms=5))
+            self.assertIn("did you mean 'client_id'?", self.error_text(TypeError, make, clientid="me"))
+            self.assertIn("the valid arguments are client_id,", self.error_text(TypeError, make, xyz=1))
             for name, message in (
                 ("linger.ms", "use linger, which is in seconds"),
                 ("ssl.ca.location", "pass ssl_context"),
@@ -99,7 +99,7 @@ class SlipTests(SynchronousTestCase):
                 ("retries", "until delivery_timeout expires"),
                 ("enable.auto.commit", "use auto_commit; it is an argument of consume"),
             ):
-                self.assertIn(message, self.said(TypeError, make, **{name: 1}))
+                self.assertIn(message, self.error_text(TypeError, make, **{name: 1}))
         with NebulaClient(NOBODY) as client:
             for name, message in (
                 ("group_id", 'consume(topic, group="mailers")'),
@@ -108,43 +108,45 @@ class SlipTests(SynchronousTestCase):
                 ("partitions", "did you mean 'partition'?"),
                 ("xyz", "the valid arguments are partition, offset, until, until_end"),
             ):
-                self.assertIn(message, self.said(TypeError, client.consume, "a", **{name: 1}))
+                self.assertIn(message, self.error_text(TypeError, client.consume, "a", **{name: 1}))
             for name, message in (
                 ("timestamp", "use timestamp_ms"),
                 ("header", "did you mean 'headers'?"),
                 ("callback", "publish_later returns a future"),
                 ("xyz", "the valid arguments are topic, key, value, partition"),
             ):
-                self.assertIn(message, self.said(TypeError, client.publish, "a", "k", "v", **{name: 1}))
-            self.assertIn("use replicas", self.said(TypeError, client.create_topic, "a", replication_factor=1))
-            self.assertIn("call publish(topic, key, value)", self.said(TypeError, client.publish))
+                self.assertIn(message, self.error_text(TypeError, client.publish, "a", "k", "v", **{name: 1}))
+            self.assertIn("use replicas", self.error_text(TypeError, client.create_topic, "a", replication_factor=1))
+            self.assertIn("call publish(topic, key, value)", self.error_text(TypeError, client.publish))
 
     def test_methods_of_other_clients(self) -> None:
         """If this failed, a user who types the name of another client's method would learn only that there is no such
         method."""
         with NebulaClient(NOBODY) as client:
             for each in (client, aio.Client(NOBODY), twisted()):
-                self.assertIn("; use publish,", self.said(AttributeError, lambda each=each: each.send))
-                self.assertIn("; use consume(topic,", self.said(AttributeError, lambda each=each: each.subscribe))
+                self.assertIn("; use publish,", self.error_text(AttributeError, lambda each=each: each.send))
+                self.assertIn("; use consume(topic,", self.error_text(AttributeError, lambda each=each: each.subscribe))
                 self.assertFalse(hasattr(each, "xyz"))
 
     def test_arguments_of_the_wrong_type(self) -> None:
         """If this failed, the name of a file in the place of a TLS context would be noticed at the first connection,
         in another thread."""
         for make in (NebulaClient, aio.Client):
-            self.assertIn("it should be an ssl.SSLContext", self.said(InvalidArgument, make, ssl_context="ca.pem"))
-        self.assertIn("it should be a function", self.said(InvalidArgument, twisted, tls="ca.pem"))
+            self.assertIn(
+                "it should be an ssl.SSLContext", self.error_text(InvalidArgument, make, ssl_context="ca.pem")
+            )
+        self.assertIn("it should be a function", self.error_text(InvalidArgument, twisted, tls="ca.pem"))
         for make in (NebulaClient, aio.Client, twisted):
-            self.assertIn("without a user", self.said(InvalidArgument, make, password="secret"))
+            self.assertIn("without a user", self.error_text(InvalidArgument, make, password="secret"))
             for wrong in (7001, b"127.0.0.1:7001", {"bootstrap.servers": NOBODY}):
-                self.assertIn(f"of type {type(wrong).__name__}", self.said(InvalidArgument, make, wrong))
+                self.assertIn(f"of type {type(wrong).__name__}", self.error_text(InvalidArgument, make, wrong))
         with NebulaClient(NOBODY) as client:
             for topic, extra, message in (
                 (["t"], {}, "topic is ['t'], of type list"),
                 ("t", {"partition": -1}, "partition is -1"),
             ):
-                self.assertIn(message, self.said(InvalidRecord, client.publish, topic, "k", "v", **extra))
-            self.assertIn("records is of type NoneType", self.said(InvalidRecord, client.publish_many, "t", None))
+                self.assertIn(message, self.error_text(InvalidRecord, client.publish, topic, "k", "v", **extra))
+            self.assertIn("records is of type NoneType", self.error_text(InvalidRecord, client.publish_many, "t", None))
 
     def test_no_node_responds(self) -> None:
         """If this fails, of three addresses that refuse, the error names one, and users look at the wrong node."""
@@ -154,7 +156,7 @@ class SlipTests(SynchronousTestCase):
         ):
             seeds = [f"127.0.0.1:{port}" for port in range(1, count + 1)]
             with NebulaClient(seeds, first_contact=0.1) as client:
-                self.assertIn(f"nothing is listening on {expected}", self.said(ConnectionRefused, client.topics))
+                self.assertIn(f"nothing is listening on {expected}", self.error_text(ConnectionRefused, client.topics))
 
     def test_a_short_timeout(self) -> None:
         """If this failed, a web handler would not learn why its publish failed, and would answer 500 in an outage."""
@@ -169,7 +171,7 @@ class SlipTests(SynchronousTestCase):
         """If this failed, a user who mixes up the clients would get Python's own words,
         and only after a record was published."""
 
-        async def slips(blocking: Any, awaited: Any) -> None:
+        async def check_mistakes(blocking: Any, awaited: Any) -> None:
             with self.assertRaisesRegex(
                 TypeError, "publish returns its result without `await`; .* nebula.client.aio.Client"
             ):
@@ -180,7 +182,7 @@ class SlipTests(SynchronousTestCase):
                 list(awaited.consume("a"))
 
         with NebulaClient(NOBODY) as client:
-            asyncio.run(slips(client, aio.Client(NOBODY)))
+            asyncio.run(check_mistakes(client, aio.Client(NOBODY)))
 
     def test_a_short_traceback(self) -> None:
         """If this failed, a newcomer would look for their own line among fifty of the library's."""

@@ -33,10 +33,10 @@ class NodesTests(SynchronousTestCase):
         self.assertEqual([(node.id, node.running) for node in listed], [(1, True), (2, True), (3, False)])
 
 
-class StrangerTests(SynchronousTestCase):
+class OtherProtocolTests(SynchronousTestCase):
     """Other programs that may answer on a port."""
 
-    def told(self, data: bytes) -> str:
+    def failure_for(self, data: bytes) -> str:
         world = World()
 
         def answer(link: FakeLink, _request: wire.Request) -> bool:
@@ -48,16 +48,16 @@ class StrangerTests(SynchronousTestCase):
 
     def test_tls(self) -> None:
         """If this failed, plain text to a TLS port would be reported as a broken connection."""
-        self.assertEqual(self.told(b"\x15\x03\x03\x00\x02\x02\x16"), "TLSExpected")
+        self.assertEqual(self.failure_for(b"\x15\x03\x03\x00\x02\x02\x16"), "TLSExpected")
 
     def test_http(self) -> None:
         """If this failed, the HTTP port would be reported as a broken connection."""
-        self.assertEqual(self.told(b"HTTP/1.1 400 Bad Request\r\n\r\n"), "HTTPPort")
+        self.assertEqual(self.failure_for(b"HTTP/1.1 400 Bad Request\r\n\r\n"), "HTTPPort")
 
     def test_something_else(self) -> None:
         """If this failed, an ssh or database port would be reported as a broken connection."""
         for data in (b"SSH-2.0-OpenSSH_9.2\r\n", b"\x00\x00\x00\x04\x7f\xff\xff\xff", b"\x00\x00\x00\x00"):
-            self.assertEqual(self.told(data), "NotKafka")
+            self.assertEqual(self.failure_for(data), "NotKafka")
 
     def test_closes_without_a_response(self) -> None:
         """If this failed, the Raft port would be reported as a broken connection."""

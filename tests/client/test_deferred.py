@@ -157,7 +157,7 @@ class ClientTests(SynchronousTestCase):
         self.failureResultOf(deferred, ConnectionRefused)
 
     def test_connection_lost(self) -> None:
-        """If this failed, what waits for an answer would wait indefinitely when the node dies."""
+        """If this failed, what waits for a response would wait indefinitely when the node dies."""
         self.memory.result(self.client.topics(), self)
         self.memory.deaf = True
         deferred = self.client.topics(timeout=0.5)

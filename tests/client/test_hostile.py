@@ -64,7 +64,7 @@ class Flood:
         return True
 
 
-def says(make: Callable[[bytes], bytes], hello: bool = False) -> Mischief:
+def respond_with(make: Callable[[bytes], bytes], hello: bool = False) -> Mischief:
     """Answers with `make(the right answer)`; the hello too, or as it should be."""
 
     def mischief(connection: socket.socket, request: wire.Request, answer: bytes) -> bool:
@@ -123,7 +123,7 @@ class WrongAnswerTests(Base, SynchronousTestCase):
 
         def error_text(case: tuple[str, bool]) -> str:
             kind, hello = case
-            client = self.connect(self.serve(says(WRONG[kind], hello)), **QUICK)
+            client = self.connect(self.serve(respond_with(WRONG[kind], hello)), **QUICK)
             with self.assertRaises(ClientError, msg=kind) as caught:
                 client.topics()
             client.close(0.1)
@@ -263,7 +263,7 @@ class ThreadTests(Base, SynchronousTestCase):
         self.assertEqual(client._core.producer.held, 0)
 
     def test_closed_with_publishes_in_flight(self) -> None:
-        """If this failed, threads and futures that wait for an answer would hang when the client is closed."""
+        """If this failed, threads and futures that wait for a response would hang when the client is closed."""
         client = self.connect(self.serve(no_answer))
         futures = [client.publish_later("stars", None, "v", partition=0) for _ in range(50)]
         failures: list[BaseException] = []
@@ -320,7 +320,7 @@ class DeferredTests(Base, TestCase):
         """If this failed, a broken node would leave a Deferred that never fires,
         or fail it with an error of the codec."""
         failures = {
-            kind: self.assertFailure(self.client(self.serve(says(make)), **QUICK).topics(), ClientError)
+            kind: self.assertFailure(self.client(self.serve(respond_with(make)), **QUICK).topics(), ClientError)
             for kind, make in WRONG.items()
         }
         for kind, failure in failures.items():

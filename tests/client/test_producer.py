@@ -236,7 +236,7 @@ class PublishTests(SynchronousTestCase):
             self.assertEqual(world.logs["stars", 0].values(), [b"v"] * 101)
 
     def test_acks_zero(self) -> None:
-        """If this failed, acks=0 would wait for an answer that never comes."""
+        """If this failed, acks=0 would wait for a response that never comes."""
         world = World(acks=0)
         world.topic("stars", 1)
         world.on_request = lambda _link, request: request.api_key == PRODUCE
@@ -253,7 +253,7 @@ class PublishTests(SynchronousTestCase):
         self.assertEqual([request.api_key for _node, request in world.requests][-24:], [PRODUCE, METADATA] * 12)
 
 
-class TroubleTests(SynchronousTestCase):
+class FaultTests(SynchronousTestCase):
     """Nodes die, answers are lost, brokers refuse."""
 
     def lossy(self, seed: int) -> None:

@@ -119,7 +119,7 @@ class AgainTests(SynchronousTestCase):
     """Errors that pass, and those that do not."""
 
     def answer(self, world: World, api_key: int, code: int, times: int, change: Any) -> list[int]:
-        """Answer a call so many times with an error; `change(body, code)` puts it into what would be the answer."""
+        """Answer a call so many times with an error; `change(body, code)` puts it into what would be the response."""
         left = [times]
 
         def refuse(link: FakeLink, request: wire.Request) -> bool:

@@ -434,7 +434,7 @@ class RegistryTests(SchemaCases, TestCase):
         self.confluent = import_module("tests.client.confluent_serializers")  # the quick tier lacks the package
         self.broker = self.enterContext(Broker())
         self.client = self.broker.client(registry_url=self.broker.registry_url, timeout=120, request_timeout=120)
-        self.theirs = self.enterContext(
+        self.confluent_registry = self.enterContext(
             self.confluent.SchemaRegistryClient({"url": self.broker.registry_url, "timeout": 120})
         )
 
@@ -444,31 +444,37 @@ class RegistryTests(SchemaCases, TestCase):
         self.client.publish("orders", "k", encode(ORDER))
         (record,) = self.client.consume("orders", until_end=True)
         self.assertEqual(self.client.decode(record, Order), ORDER)
-        plain = self.confluent.AvroDeserializer(self.theirs)(record.value, self.confluent.CONTEXT)
+        plain = self.confluent.AvroDeserializer(self.confluent_registry)(record.value, self.confluent.CONTEXT)
         self.assertEqual(
             (plain["total"], plain["at"], plain["id"], plain["day"]), (ORDER.total, ORDER.at, ORDER.id, ORDER.day)
         )
         self.assertEqual(
-            self.confluent.AvroSerializer(self.theirs, json.dumps(AVRO))(plain, self.confluent.CONTEXT), record.value
+            self.confluent.AvroSerializer(self.confluent_registry, json.dumps(AVRO))(plain, self.confluent.CONTEXT),
+            record.value,
         )
 
     def test_the_id_in_a_header(self) -> None:
         """If this failed, records of serializers that name their schema by a GUID in a header could not be read."""
         context = self.confluent.SerializationContext("orders", self.confluent.MessageField.KEY, [])
         key = self.confluent.AvroSerializer(
-            self.theirs, '"long"', conf={"schema.id.serializer": self.confluent.header_schema_id_serializer}
+            self.confluent_registry, '"long"', conf={"schema.id.serializer": self.confluent.header_schema_id_serializer}
         )(7, context)
         self.assertEqual(self.client.decode(Message("orders", 0, 0, 0, key, None, tuple(context.headers)), key=True), 7)
 
     def test_json_schema(self) -> None:
         """If this failed, JSON Schema records could not pass between this client and confluent-kafka."""
         data = self.client.serializer("orders-value", Payment)(PAYMENT)
-        plain = self.confluent.JSONDeserializer(None, schema_registry_client=self.theirs)(data, self.confluent.CONTEXT)
+        plain = self.confluent.JSONDeserializer(None, schema_registry_client=self.confluent_registry)(
+            data, self.confluent.CONTEXT
+        )
         self.assertEqual(plain, {"paidAt": "2026-01-02T03:00:00Z", "netTotal": "10.10", "orderStatus": "paid"})
-        schema = self.theirs.get_latest_version("orders-value").schema.schema_str
+        schema = self.confluent_registry.get_latest_version("orders-value").schema.schema_str
         self.assertEqual(
             self.client.decode(
-                record_of(self.confluent.JSONSerializer(schema, self.theirs)(plain, self.confluent.CONTEXT)), Payment
+                record_of(
+                    self.confluent.JSONSerializer(schema, self.confluent_registry)(plain, self.confluent.CONTEXT)
+                ),
+                Payment,
             ),
             PAYMENT,
         )
@@ -494,7 +500,9 @@ class RegistryTests(SchemaCases, TestCase):
         value = {"to": {"city": "Oslo", "zip": "0150"}}
         data = self.client.serializer("orders-value", second)(second(**value))
         self.assertEqual(
-            self.confluent.JSONDeserializer(None, schema_registry_client=self.theirs)(data, self.confluent.CONTEXT),
+            self.confluent.JSONDeserializer(None, schema_registry_client=self.confluent_registry)(
+                data, self.confluent.CONTEXT
+            ),
             value,
         )
 
@@ -504,7 +512,7 @@ class RegistryTests(SchemaCases, TestCase):
         bill, money = generated()
         message = bill(total=money(cents=1 << 60))
         ours = self.client.serializer("orders-value", bill)(message)
-        reference = self.confluent.ProtobufSerializer(bill, self.theirs)(message, self.confluent.CONTEXT)
+        reference = self.confluent.ProtobufSerializer(bill, self.confluent_registry)(message, self.confluent.CONTEXT)
         self.assertEqual(ours, reference)
         self.assertEqual(
             self.client.serializer("orders-value", message="Bill")({"total": {"cents": 1 << 60}}), reference
@@ -534,7 +542,7 @@ class RegistryTests(SchemaCases, TestCase):
                 {"properties": {"total": {"$ref": "money.json"}}},
             ),
         ):
-            self.theirs.register_schema(name, self.confluent.Schema(json.dumps(part), kind.upper()))
+            self.confluent_registry.register_schema(name, self.confluent.Schema(json.dumps(part), kind.upper()))
             encode = self.client.serializer(kind, outer, references=[{"name": name, "subject": name, "version": 1}])
             self.assertEqual(self.client.decode(record_of(encode({"total": {"cents": 5}}))), {"total": {"cents": 5}})
             self.assertIn("value.total.cents", str(self.assertRaises(InvalidRecord, encode, {"total": {"cents": "5"}})))
@@ -561,7 +569,7 @@ class RegistryTests(SchemaCases, TestCase):
             {"kind": "xml"},
         ):
             self.assertRaises(InvalidArgument, serializer, "unused", **extra)
-        self.assertEqual(self.theirs.get_subjects(), ["a/b c"])
+        self.assertEqual(self.confluent_registry.get_subjects(), ["a/b c"])
         for data in (b"\0\0\0\1\0x", first(1)[:5], b"neither"):
             self.assertIn("offset 9", str(self.assertRaises(UndecodableRecord, self.client.decode, record_of(data))))
 

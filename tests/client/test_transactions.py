@@ -457,7 +457,7 @@ class ProtocolTests(SynchronousTestCase):
     """The differences between the two protocols."""
 
     def test_an_abort_while_a_partition_is_being_added(self) -> None:
-        """If this failed, the next transaction would be aborted for an answer that was meant for the one before."""
+        """If this failed, the next transaction would be aborted for a response that was meant for the one before."""
         world, server = world_with()
         transactions = world.core.producer.transactions
         assert transactions is not None

@@ -28,7 +28,7 @@ class Worker(Thread):
     def __init__(self, bootstrap: str, number: int) -> None:
         super().__init__(daemon=True)
         self._servers, self._number = bootstrap, number
-        self.over = Event()
+        self.stopping = Event()
         self.repeated = 0
         self.error: BaseException | None = None
 
@@ -41,7 +41,7 @@ class Worker(Thread):
     def _work(self) -> None:
         with NebulaClient(self._servers, transactional_id=f"worker-{self._number}", **PATIENT) as client:
             records = client.consume("orders", group="workers")
-            while not self.over.is_set():
+            while not self.stopping.is_set():
                 batch = records.poll(timeout=0.3, max_records=RECORDS_PER_TRANSACTION)
                 try:
                     with client.transaction(records):
@@ -65,7 +65,7 @@ class ClientTransactionTests(ThreeNodes):
             for worker in workers:
                 worker.start()
                 self.addCleanup(worker.join, START_S)
-                self.addCleanup(worker.over.set)
+                self.addCleanup(worker.stopping.set)
             counts, reader = Counter[bytes | None](), judge.consume("bills")
 
             def read(wanted: int) -> bool:
@@ -83,7 +83,7 @@ class ClientTransactionTests(ThreeNodes):
                 self.cluster.restart(victim)
             eventually("all results", lambda: read(RECORDS), 2 * START_S)
             for worker in workers:
-                worker.over.set()
+                worker.stopping.set()
                 worker.join(START_S)
             read(RECORDS + 1)
         self.assertEqual(counts, Counter(str(n).encode() for n in range(RECORDS)))

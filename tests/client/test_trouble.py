@@ -21,7 +21,7 @@ PASSING = (3, 5, 6, 7, 19, 20)
 REFUSED = 87
 
 
-class Weather:
+class RandomFaults:
     """Random faults: requests are lost before or after their execution, delayed, ignored or refused,
     and leaders move."""
 
@@ -59,7 +59,7 @@ class Weather:
         return {"responses": [{"name": topic["name"], "partition_responses": rows}]}
 
 
-class TroubleTests(SynchronousTestCase):
+class RandomFaultTests(SynchronousTestCase):
     """Many worlds, each from one number."""
 
     def world(self, seed: int) -> World:
@@ -75,7 +75,7 @@ class TroubleTests(SynchronousTestCase):
             retry_max=draw.choice([0.05, 1.0]),
         )
         world.topic("stars", PARTITIONS)
-        world.on_request = Weather(world, draw.choice([0.1, 0.3, 0.6]))
+        world.on_request = RandomFaults(world, draw.choice([0.1, 0.3, 0.6]))
         return world
 
     def check(self, seed: int) -> None:

@@ -98,13 +98,13 @@ class TypeTests(SynchronousTestCase):
         self.assertGreater(len(programs), 12)
         for name, text in programs.items():
             (self.folder / name).write_text(text + UNTYPED_TASKS * ("@app.task" in text))
-        self.wrong = {
+        self.expected_errors = {
             ("forms.py", number) for number, line in enumerate(FORMS.splitlines(), 1) if line.endswith("# wrong")
         }
 
     def check(self, reports: list[tuple[str, int, str]]) -> None:
-        self.assertEqual([report for report in reports if report[:2] not in self.wrong], [])
-        self.assertEqual({report[:2] for report in reports}, self.wrong)
+        self.assertEqual([report for report in reports if report[:2] not in self.expected_errors], [])
+        self.assertEqual({report[:2] for report in reports}, self.expected_errors)
 
     def test_pyright(self) -> None:
         """If this failed, Pylance would underline a correct program of the manual, or miss a wrong call."""

@@ -132,7 +132,7 @@ class ConsumerStory(SynchronousTestCase):
         self.group = ConsumerGroup("g", self.settings, self.host)
 
     def ask(self, member_id: str, epoch: int, **options: Any) -> list[MembershipResult]:
-        """The answers to a heartbeat; none while it waits."""
+        """The responses to a heartbeat; none while it waits."""
         answers: list[MembershipResult] = []
         asked(self.group.heartbeat, ConsumerHeartbeat(member_id, epoch, **options), self.host.time, answers.append)
         return answers

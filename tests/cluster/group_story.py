@@ -66,7 +66,7 @@ class Story(SynchronousTestCase):
         return Group("g", GroupSettings(initial_delay_s=delay, **limits), World(self))
 
     def joined_with(self, ask: JoinRequest) -> list[JoinResult]:
-        """The answers to a request; none while it waits."""
+        """The responses to a request; none while it waits."""
         answers: list[JoinResult] = []
         asked(self.group.join, ask, self.now, answers.append)
         return answers

@@ -9,7 +9,7 @@ from nebula.cluster.groups import GroupError
 
 
 def code(outcome: object) -> int:
-    """Kafka's error code of a refusal; 0 for an answer."""
+    """Kafka's error code of a refusal; 0 for a response."""
     return outcome.kafka_code if isinstance(outcome, GroupError) else 0
 
 

@@ -166,7 +166,7 @@ class WorkTests(SynchronousTestCase):
         self.assertLess(growth(prepare, 20), 1.1)
 
 
-class SentenceTests(SynchronousTestCase):
+class DescriptionTests(SynchronousTestCase):
     """The descriptions of rules."""
 
     def test_a_rule_that_denies(self) -> None:

@@ -30,27 +30,27 @@ class Reader:
         self.epoch = 0
         self.reads: frozenset[TopicIdPartition] = frozenset()
         self.wanted: frozenset[TopicIdPartition] = frozenset()
-        self.said: frozenset[TopicIdPartition] | None = None
+        self.reported: frozenset[TopicIdPartition] | None = None
         """What its last heartbeat named as owned; None if the next one has to say everything."""
 
     def ask(self) -> ConsumerHeartbeat:
         extra: dict[str, Any] = {}
-        if self.said is None:
+        if self.reported is None:
             self.reads = self.wanted  # what it was told before is done, or given up, before it says everything again
             extra = {"topics": self.topics, "rebalance_ms": self.patience_s * 1000}
-        owned = self.reads if self.reads != self.said else None
-        self.said = self.reads
+        owned = self.reads if self.reads != self.reported else None
+        self.reported = self.reads
         return ConsumerHeartbeat(self.member_id, self.epoch, owned=owned, **extra)
 
-    def hear(self, answer: MembershipResult) -> None:
+    def receive(self, answer: MembershipResult) -> None:
         if code(answer):
-            self.said = None
+            self.reported = None
             if code(answer) in AGAIN:
                 self.epoch, self.reads, self.wanted = 0, frozenset(), frozenset()
             return
         self.epoch = answer.epoch
         if answer.assigned is not None and frozenset(answer.assigned) != self.wanted:
-            self.wanted, self.said = frozenset(answer.assigned), frozenset((TopicIdPartition(b"", -1),))
+            self.wanted, self.reported = frozenset(answer.assigned), frozenset((TopicIdPartition(b"", -1),))
 
 
 class World:
@@ -138,11 +138,11 @@ class World:
         reader = reader or self.rng.choice(self.readers)
         answers = self.send(reader.ask())
         if answers and self.rng.random() < 0.95:
-            reader.hear(answers[0])
+            reader.receive(answers[0])
         else:
-            reader.said = None  # it tries again, and says everything
+            reader.reported = None  # it tries again, and says everything
 
-    def calm(self) -> None:
+    def run_without_faults(self) -> None:
         """Run without faults until all partitions are read."""
         for _ in range(40):
             self.host.time += 2
@@ -151,7 +151,7 @@ class World:
                 answers = self.send(reader.ask())
                 while self.host.in_flight:
                     self.host.commit()
-                reader.hear(answers[0])
+                reader.receive(answers[0])
                 reader.reads = reader.wanted
                 self.check()
 
@@ -167,7 +167,7 @@ class RandomTests(SynchronousTestCase):
             try:
                 world.run(250)
                 world.join()
-                world.calm()
+                world.run_without_faults()
                 read = {tp.topic_id.strip().decode() for reader in world.readers for tp in reader.reads}
                 subscribed = frozenset().union(*(reader.topics for reader in world.readers))
                 self.assertEqual(read, subscribed)

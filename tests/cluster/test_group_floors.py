@@ -51,7 +51,7 @@ class MemberTests(Story):
         self.assertEqual(consumed_floors([self.group], 10**12), {("t", 0): Floor(4, 4)})
 
 
-class HandfulTests(Story):
+class ChunkTests(Story):
     """The number of groups that are read in one reactor turn."""
 
     def test_by_offsets_not_by_groups(self) -> None:

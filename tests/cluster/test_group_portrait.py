@@ -14,7 +14,7 @@ TIER = "quick"
 class PortraitTests(Story):
     """Two members, of which one falls silent."""
 
-    def told(self) -> dict[str, Any]:
+    def describe(self) -> dict[str, Any]:
         return describe_group(self.group, self.rebalances.newest("g", 5), self.now, 1_000_000.0 + self.now)
 
     def test_a_silent_member(self) -> None:
@@ -25,7 +25,7 @@ class PortraitTests(Story):
         self.group.members[only.member_id].line = line
         self.now += 31
         line.open = False
-        row = self.told()["members"][0]
+        row = self.describe()["members"][0]
         self.assertEqual(
             (row["heard_s"], row["connected"], row["given_up_in_s"], row["joining"]), (31.0, False, 14.0, False)
         )
@@ -37,7 +37,7 @@ class PortraitTests(Story):
         self.now += 5
         self.join(session=45_000)
         self.now += 10
-        told = self.told()
+        told = self.describe()
         self.assertEqual((told["waits_for"], told["waits_s"]), ([first.member_id], 30.0))
         self.assertEqual([row["joining"] for row in told["members"]], [False, True])
         latest = told["rebalances"][0]
@@ -47,9 +47,9 @@ class PortraitTests(Story):
         """If this fails, a leader that died between joining and assigning stops its group, and is not named."""
         (only,) = self.join(session=45_000)
         self.now += 2
-        told = self.told()
+        told = self.describe()
         self.assertEqual((told["waits_for"], told["waits_s"]), ([only.member_id], 43.0))
         self.sync(only, {only.member_id: b"all"})
-        told = self.told()
+        told = self.describe()
         self.assertEqual((told["waits_for"], told["waits_s"]), ([], None))
         self.assertEqual((told["rebalances"][0]["seconds"], told["rebalances"][0]["members_after"]), (2.0, 1))

@@ -22,7 +22,7 @@ from tests.support.tiers import in_tier
 TIER = "quick"
 
 
-class LifeTests(Story):
+class LifeCycleTests(Story):
     """A group's life cycle, from the first join to the last leave."""
 
     def test_one_member(self) -> None:

@@ -102,7 +102,7 @@ class PartitionTests(SynchronousTestCase):
         self.assertEqual(self.aborted(0, self.end), [(2, last - 2)])
 
     def test_the_list_has_all_that_overlap(self) -> None:
-        """If this failed, one aborted transaction among many would be missing in an answer."""
+        """If this failed, one aborted transaction among many would be missing in a response."""
         rng, known = random.Random(3), []
         numbers = dict.fromkeys(range(6), 0)
         for _ in range(2_000):

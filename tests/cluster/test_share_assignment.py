@@ -61,9 +61,9 @@ class SimpleTests(SynchronousTestCase):
 
 class InitializationTests(SynchronousTestCase):
     def setUp(self):
-        self.host, self.asked, self.answers = Coordinator(), [], []
+        self.host, self.requests, self.answers = Coordinator(), [], []
         self.host.topics = {"t": 2, "u": 1}
-        self.host.initialize_states = lambda _group, rows, then: self.asked.append((rows, then))
+        self.host.initialize_states = lambda _group, rows, then: self.requests.append((rows, then))
         self.group = ShareGroup("g", ShareGroupSettings(), self.host)
 
     def join(self, topics="t", **options):
@@ -73,7 +73,7 @@ class InitializationTests(SynchronousTestCase):
 
     def store(self, *codes):
         """Complete the pending initialization with these error codes, and return its partitions and start offsets."""
-        rows, callback = self.asked.pop()
+        rows, callback = self.requests.pop()
         callback(codes)
         return [(row.tp.partition, row.start) for row in rows]
 
@@ -132,4 +132,4 @@ class InitializationTests(SynchronousTestCase):
             group.take_record(name, group.records.decode_value(name.kind, value), self.host.time)
         self.assertEqual(group.reads(group.members["m"]), {"t": [0, 1]})
         self.join()
-        self.assertEqual(self.asked, [])
+        self.assertEqual(self.requests, [])

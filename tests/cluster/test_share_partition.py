@@ -304,7 +304,7 @@ class TestAtRandom(SynchronousTestCase):
     def test_model(self, seeds=30) -> None:
         """Spans would be split or joined wrongly, and a record would be lost or given out twice."""
         for seed in range(seeds):
-            _RandomRun(random.Random(seed)).go(120)
+            _RandomRun(random.Random(seed)).run_steps(120)
 
     def test_number_of_spans_is_bounded_with_few_seeds(self) -> None:
         """If this failed, the state would grow with each job or transaction marker that passes an unfinished job,
@@ -347,7 +347,7 @@ class _RandomRun:
         self.rows: list[tuple[int, int, str, float]] = [(0, 0, "", 0.0)] * 200
         self.gone = 0
 
-    def go(self, steps: int) -> None:
+    def run_steps(self, steps: int) -> None:
         for _ in range(steps):
             first = self.rng.randrange(self.partition.start, min(199, self.partition.end + 3) + 1)
             end = min(200, first + self.rng.randrange(1, 12))

@@ -164,7 +164,7 @@ class TaskTests(StreamsStory):
         self.assertEqual([self.beat(name, 1).assigned for name in "ab"], [active(0, 2), active(1, 3)])
 
     def test_lost_tasks(self) -> None:
-        """If this fails, an answer that did not arrive leaves tasks that nobody runs."""
+        """If this fails, a response that did not arrive leaves tasks that nobody runs."""
         self.join("a")
         self.assertEqual(str(self.beat("x", 2)), "Member x is not a member of group g.")
         self.assertEqual(self.beat("a", 2).assigned, None)

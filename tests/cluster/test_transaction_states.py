@@ -79,7 +79,7 @@ class NewerDialectTests(OneId):
         self.add()
 
     def test_a_retry_of_an_end(self) -> None:
-        """If this failed, a client whose answer was lost would not know whether its transaction counts,
+        """If this failed, a client whose response was lost would not know whether its transaction counts,
         or would be fenced."""
         self.assertEqual(self.end(True), 0)
         self.assertEqual(self.producer, (self.first.producer_id, self.first.epoch + 1))
@@ -211,7 +211,7 @@ class TakeoverTests(OneId):
         self.assertEqual((self.begin(self.old), self.producer.epoch), (0, self.old.epoch + 1))
 
     def test_the_last_epoch(self) -> None:
-        """If this failed, epochs would run out, or a client that lost the answer with its new id would be fenced."""
+        """If this failed, epochs would run out, or a client that lost the response with its new id would be fenced."""
         self.row = Transaction(producer_id=3, epoch=LAST_EPOCH, timeout_ms=1)
         old = self.producer
         self.assertEqual((self.begin(old), self.producer), (0, (8, 0)))

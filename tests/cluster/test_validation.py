@@ -103,8 +103,8 @@ class RefusalTests(SynchronousTestCase):
                 check(batch((b"k", ahead)))
 
     def test_not_more_than_an_answer_holds(self) -> None:
-        """If this failed, a small compressed batch of a million bad records would make an answer of a
-        hundred megabytes."""
+        """If this failed, a small compressed batch of a million bad records would make a response of a hundred
+        megabytes."""
         self.patch(validation, "MAX_RECORD_ERRORS", 3)
         self.assertEqual(self.refused(batch(*[(None, 0)] * 9), cleanup_policy="compact")[1], [0, 1, 2])
 

@@ -55,13 +55,13 @@ class RegistryTests(SynchronousTestCase):
         self.assertEqual({code: where for code, where in used.items() if code not in REGISTRY}, {})
 
     def test_every_kafka_code(self) -> None:
-        """If this failed, an answer that brokers give would reach callers as a bare number:
+        """If this failed, a response that brokers give would reach callers as a bare number:
         name it in errors/table.py."""
         known = {name: value for name, value in vars(numbers).items() if name.isupper() and name not in HANDLED}
         self.assertEqual({name for name, value in known.items() if value not in BY_KAFKA}, set())
 
     def test_one_meaning_for_a_kafka_code(self) -> None:
-        """If this failed, which exception an answer becomes would hang on the order of the table."""
+        """If this failed, which exception a response becomes would hang on the order of the table."""
         mapped = [number for entry in REGISTRY.values() for number in entry.kafka]
         self.assertEqual(len(mapped), len(set(mapped)))
 
@@ -111,7 +111,7 @@ class ExceptionTests(SynchronousTestCase):
         self.assertFalse(from_kafka(numbers.MESSAGE_TOO_LARGE).retriable)
 
     def test_retriable_as_in_kafka(self) -> None:
-        """If this failed, a client would give up on an answer after which Kafka's own clients try again,
+        """If this failed, a client would give up on a response after which Kafka's own clients try again,
         or the other way round."""
         ours = {code.value for code in ErrorCode if from_kafka(code.value).retriable}
         reference = {code.value for code in ErrorCode if code.retriable}

@@ -51,7 +51,7 @@ def make_node() -> GossipCluster:
 
 
 def acquaint(node: GossipCluster, address: HostPort, name: str) -> Datagram:
-    """Ping `node` as `name`, and return its answer. The answer has the cookie that proves `address` from now on."""
+    """Ping `node` as `name`, and return its response. The response has the cookie that proves `address` from now on."""
     node.outgoing()
     ping = encode(Datagram(kind=DatagramKind.PING, cluster="c", sender=name, cookie=7)).ljust(QUESTION_SIZE, b"\0")
     node.receive(ping, address, 0.0)
@@ -110,7 +110,7 @@ class Strangers(SynchronousTestCase):
     """Senders that have not proved their address."""
 
     def test_short_question_no_answer(self) -> None:
-        """If this fails, a question shorter than its answer is answered."""
+        """If this fails, a question shorter than its response is answered."""
         node = make_node()
         question = encode(Datagram(kind=DatagramKind.PING, cluster="", sender="x"))
         node.receive(question, STRANGER, 0.0)
@@ -141,7 +141,7 @@ class Strangers(SynchronousTestCase):
         self.assertEqual(set(node.members()), {"n1", "n2"})
 
     def test_answer_nobody_asked_for(self) -> None:
-        """If this fails, an answer to no question counts, if its nonce is guessed."""
+        """If this fails, a response to no question counts, if its nonce is guessed."""
         node = make_node()
         node.tick(0.1)
         claim = Claim(Member("n2", "i2", *PEER), Status.ALIVE, 1)
@@ -197,7 +197,7 @@ class Proved(SynchronousTestCase):
             node.receive(ping, STRANGER, 0.0)
         self.assertEqual(len(node.outgoing()), 40)
 
-    def tell(self, node, kind, *claims, **changes):
+    def deliver(self, node, kind, *claims, **changes):
         """Deliver a datagram of n2, which has proved its address, and return the members' statuses."""
         message = Datagram(kind=kind, cluster="c", sender="n2", echo=acquaint(node, PEER, "n2").cookie, claims=claims)
         node.receive(encode(replace(message, **changes)), PEER, 0.0)
@@ -214,13 +214,15 @@ class Proved(SynchronousTestCase):
             ({"sender": "n1"}, "n1"),
             ({"target": "n9"}, "n1"),
         ):
-            self.assertEqual(" ".join(self.tell(make_node(), DatagramKind.PING, *both, **changes)), expected, changes)
+            self.assertEqual(
+                " ".join(self.deliver(make_node(), DatagramKind.PING, *both, **changes)), expected, changes
+            )
 
     def test_a_new_node_listens_to_one_cluster(self):
         """If this failed, a node without a cluster would merge the members of two."""
         node = GossipCluster(Member("n1", "i1", "127.0.0.1", 1), "", [], random.Random(1), 0.0)
         for name in ("c", "other"):
-            self.tell(node, DatagramKind.GOSSIP, Claim(Member(name, "i", *PEER), Status.ALIVE, 1), cluster=name)
+            self.deliver(node, DatagramKind.GOSSIP, Claim(Member(name, "i", *PEER), Status.ALIVE, 1), cluster=name)
         self.assertEqual(list(node.members()), ["n1", "c"])
         node.set_cluster("other")
         self.assertEqual(list(node.members()), ["n1"])
@@ -229,9 +231,9 @@ class Proved(SynchronousTestCase):
         """If this failed, the end of a network partition would declare running members dead."""
         alive = Claim(Member("n3", "i", *PEER), Status.ALIVE, 1)
         dead = replace(alive, status=Status.DEAD)
-        self.assertNotIn("n3", self.tell(make_node(), DatagramKind.STATE, dead))
+        self.assertNotIn("n3", self.deliver(make_node(), DatagramKind.STATE, dead))
         for kind, expected in ((DatagramKind.STATE, "suspect"), (DatagramKind.GOSSIP, "dead")):
-            self.assertEqual(self.tell(make_node(), kind, alive, dead)["n3"], expected)
+            self.assertEqual(self.deliver(make_node(), kind, alive, dead)["n3"], expected)
 
     def test_which_claims_are_refuted(self):
         """If this failed, a wrong claim about this node would stand, or a correct one would be refuted indefinitely."""
@@ -243,20 +245,22 @@ class Proved(SynchronousTestCase):
             (Status.DEAD, MAX_NUMBER, 1, 10),
         ):
             node = make_node()
-            self.tell(node, DatagramKind.GOSSIP, Claim(replace(node.members()["n1"].member, port=port), status, number))
+            self.deliver(
+                node, DatagramKind.GOSSIP, Claim(replace(node.members()["n1"].member, port=port), status, number)
+            )
             self.assertEqual(node.members()["n1"].number, expected)
 
     def test_only_the_probed_member_acknowledges(self):
         """If this failed, a dead member would stay alive when another node takes its address."""
         for sender, moves, expected in (("n2", False, "alive"), ("n9", False, "suspect"), ("n9", True, "alive")):
             node, member = make_node(), Member("n2", "i", *PEER)
-            self.tell(node, DatagramKind.GOSSIP, Claim(member, Status.ALIVE, 1))
+            self.deliver(node, DatagramKind.GOSSIP, Claim(member, Status.ALIVE, 1))
             node.tick(0.0)
             (ping,) = [
                 datagram for data, _to in node.outgoing() if (datagram := decode(data)).kind is DatagramKind.PING
             ]
-            self.tell(node, DatagramKind.ACK, nonce=ping.nonce, sender=sender, proved=True)
+            self.deliver(node, DatagramKind.ACK, nonce=ping.nonce, sender=sender, proved=True)
             if moves:
-                self.tell(node, DatagramKind.GOSSIP, Claim(replace(member, port=3), Status.ALIVE, 2))
+                self.deliver(node, DatagramKind.GOSSIP, Claim(replace(member, port=3), Status.ALIVE, 2))
             node.tick(0.5)
             self.assertEqual(node.members()["n2"].status, expected)

@@ -24,7 +24,7 @@ class InstallTests(SynchronousTestCase):
     """Followers whose log ends before the leader's begins."""
 
     def test_a_follower_before_the_start_is_given_the_start(self) -> None:
-        """ "…the leader must send snapshots to followers that lag behind" (§7). Broken: the leader probes for ever."""
+        """ "…the leader must send snapshots to followers that lag behind" (§7). Broken: the leader probes forever."""
         leader = a_leader()
         for _ in range(6):
             propose(leader)

@@ -53,7 +53,7 @@ class ManualRegistry:
         return f"no {operation} on {topic}"
 
     def __call__(self, line: str, body: Any = None) -> Any:
-        """The answer to "GET path?query", or the code of its refusal."""
+        """The response to "GET path?query", or the code of its refusal."""
 
         async def parse(*task: Any) -> Any:
             return do(*task)

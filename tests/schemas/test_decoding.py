@@ -60,10 +60,10 @@ class DecoderTests(SynchronousTestCase):
             SchemaStore().record("SCHEMA", "a-value", content | {"id": index}, index)
             for index, content in enumerate(self.contents, 1)
         ]
-        self.asked: list[int] = []
+        self.requested_ids: list[int] = []
 
         def read(offset: int) -> list[Any]:
-            self.asked.append(offset)
+            self.requested_ids.append(offset)
             return [SimpleNamespace(offset=at, key=key, value=value) for at, (key, value) in enumerate(rows)][offset:]
 
         self.rows, self.decoder = rows, SchemaDecoder(read)
@@ -80,13 +80,13 @@ class DecoderTests(SynchronousTestCase):
         self.assertEqual(
             self.decode(b"\x08\x05\x1a\x03\x0a\x01k", "other", headers=header), {"n": 5, "b": None, "m": {"k": "X"}}
         )
-        self.assertEqual(self.asked, [0])
+        self.assertEqual(self.requested_ids, [0])
 
     def test_undecodable_records(self) -> None:
         """If this failed, invalid bytes would raise a library's error, or have the topic read again and again."""
         for data in (None, b"text", b"\0\0\0\0\1", b"\0\0\0\0\2{", b"\0\0\0\0\3\2\x08", b"\0\0\0\0\7a", b"\0\0\0\0\7b"):
             self.assertRaises(UndecodableValue, self.decode, data)
-        self.assertEqual(self.asked, [0, 3])
+        self.assertEqual(self.requested_ids, [0, 3])
 
     def test_bytes_left_over(self) -> None:
         """If this failed, a part of a value would be dropped without notice."""

@@ -72,7 +72,7 @@ class SerializerTests(SynchronousTestCase):
         self.urls = ",".join(self.ports[name].url for name in sorted(self.ports, key=lambda name: name != self.victim))
 
     def python(self, topic: str, kind: str, **settings: Any) -> Say:
-        def say(line: str) -> str:
+        def send_command(line: str) -> str:
             verb, number, text = line.split(" ", 2)
             registry, context = SchemaRegistryClient({"url": self.urls}), SerializationContext(topic, "value", [])
             order: Any = {"id": int(number)} | ({"note": "new"} if "note" in text else {})
@@ -112,18 +112,18 @@ class SerializerTests(SynchronousTestCase):
             producer.flush(60)
             return "written" if failures == [None] else str(failures)
 
-        return say
+        return send_command
 
     def program(self, *command: str) -> Say:
         process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, bufsize=1)
         self.addCleanup(process.communicate)
         self.addCleanup(process.kill)
 
-        def say(line: str) -> str:
+        def send_command(line: str) -> str:
             print(line, file=process.stdin, flush=True)
             return process.stdout.readline().strip() if process.stdout else ""
 
-        return say
+        return send_command
 
     def test_python_java_and_go(self) -> None:
         """If this failed, a program that works with Confluent's registry would not work with a cluster in its place."""
@@ -189,8 +189,8 @@ class SerializerTests(SynchronousTestCase):
                 )
 
     def test_client_of_confluent(self) -> None:
-        """If this failed, a call of Confluent's client that no serializer makes would get an answer
-        that it cannot read."""
+        """If this failed, a call of Confluent's client that no serializer makes would get a response that it cannot
+        read."""
         registry = SchemaRegistryClient({"url": self.urls})
         first = registry.get_latest_version("first")
         self.assertEqual(registry.get_schema_by_guid(first.guid).schema_str, '"int"')

@@ -102,7 +102,7 @@ class Load:
             self._producer.poll(0.001)
 
     def finish(self, seconds: float = START_S) -> None:
-        """Wait for every answer. :raises AssertionError: some did not come."""
+        """Wait for every response. :raises AssertionError: some did not come."""
         left = self._producer.flush(seconds)
         if left or self.errors:
             raise AssertionError(f"{left} records unanswered after {seconds} s, errors: {self.errors[:3]}")

@@ -68,7 +68,7 @@ class BoundsTests(SynchronousTestCase):
     @in_tier("gate")
     @given(st.sampled_from(sorted(wire.SERVED)), st.integers(0, 16), st.binary(max_size=200))
     def test_garbage_answers(self, api_key: int, version: int, data: bytes) -> None:
-        """If this failed, a broken peer's answer would end in a traceback at the client."""
+        """If this failed, a broken peer's response would end in a traceback at the client."""
         try:
             wire.decode_response(api_key, version, memoryview(data))
         except DecodeError:
@@ -92,7 +92,7 @@ class BoundsTests(SynchronousTestCase):
 
 class SourceTests(SynchronousTestCase):
     def test_numbers_left_out_or_none_are_their_defaults(self) -> None:
-        """If this fails, an answer that leaves a number out, or has None there, would not be sent at all."""
+        """If this fails, a response that leaves a number out, or has None there, would not be sent at all."""
         full = wire.encode_response(Api.Produce, 9, 1, answer(base_offset=-1, error_code=0))
         self.assertEqual(wire.encode_response(Api.Produce, 9, 1, answer(base_offset=None)), full)
         self.assertEqual(wire.encode_response(Api.Produce, 9, 1, answer()), full)

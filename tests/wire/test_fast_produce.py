@@ -61,7 +61,7 @@ class SingleTests(SynchronousTestCase):
     def test_reads_what_was_sent(
         self, version: int, topic: str, client: str, partition: int, correlation_id: int, records: bytes
     ) -> None:
-        """If this failed, a batch would land in another partition, or another client would get its answer."""
+        """If this failed, a batch would land in another partition, or another client would get its response."""
         reader = SingleBatchReader()
         for shift in (0, 1):  # the second goes by the remembered shape
             single = reader.read(

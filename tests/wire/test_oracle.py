@@ -93,7 +93,7 @@ class OracleTests(SynchronousTestCase):
     """Every message that is served, at every version."""
 
     def test_against_kio(self) -> None:
-        """If this failed, some client would misread an answer of ours or be misread by us."""
+        """If this failed, some client would misread a response of ours or be misread by us."""
         rng = random.Random(7)
         for message in served():
             for _ in range(ROUNDS):

@@ -35,7 +35,7 @@ class TokensTests(SynchronousTestCase):
     def start(self) -> Invitations:
         return Invitations(self.node.cluster, lambda: self.now_ms, lambda: self.secret)
 
-    def do(self, change: Coroutine[Any, Any, None]) -> None:
+    def apply(self, change: Coroutine[Any, Any, None]) -> None:
         deferred = Deferred.fromCoroutine(change)
         self.node.run()
         self.successResultOf(deferred)
@@ -50,21 +50,21 @@ class TokensTests(SynchronousTestCase):
             for revoke in (
                 lambda: setattr(self, "now_ms", self.now_ms + TOKEN_LIFETIME_S * 1000),
                 lambda: setattr(self, "secret", self.secret + "'"),
-                lambda: self.do(tokens.revoke(token.id)),
+                lambda: self.apply(tokens.revoke(token.id)),
             ):
-                self.do(tokens.add(token.id, token.digest))
+                self.apply(tokens.add(token.id, token.digest))
                 self.assertTrue(tokens.admits(token.id, token.digest))
                 self.assertFalse(tokens.admits(token.id, JoinToken.make(token.authority).digest))
                 revoke()
                 self.assertEqual((tokens.admits(token.id, token.digest), tokens.rows()), (False, []))
         for number in range(MAX_JOIN_TOKENS + 5):
-            self.do(tokens.add(str(number), token.digest))
+            self.apply(tokens.add(str(number), token.digest))
         self.assertEqual(len(tokens.rows()), MAX_JOIN_TOKENS)
 
     def test_restart(self) -> None:
         """If this failed, a restart would void a token, or revive one that was revoked while the node was down."""
         token, view = self.token, self.node.cluster
-        self.do(self.tokens.add(token.id, token.digest))
+        self.apply(self.tokens.add(token.id, token.digest))
         view.state.access = ClusterState.decode(view.state.encode()).access
         self.assertTrue(self.start().admits(token.id, token.digest))
         view.caught_up = False
@@ -86,9 +86,9 @@ class TokensTests(SynchronousTestCase):
     def test_a_token_from_before_an_upgrade_is_revoked(self):
         """If this failed, a token that nodes keep in memory would outlive its revocation."""
         self.node.cluster.state.level = FOURTH
-        self.do(self.tokens.add(self.token.id, self.token.digest))
+        self.apply(self.tokens.add(self.token.id, self.token.digest))
         self.node.cluster.state.level = FIFTH
-        self.do(self.tokens.revoke(self.token.id))
+        self.apply(self.tokens.revoke(self.token.id))
         self.assertFalse(self.tokens.admits(self.token.id, self.token.digest))
 
     def test_a_refused_revocation_is_an_error(self):

@@ -28,7 +28,7 @@ class JoiningTests(SynchronousTestCase):
         self.addCleanup(home.stop)
         self.assertEqual(nebula("login", self.secret, "-b", cluster.bootstrap).code, 0)
 
-    def said(self, name: str, text: str) -> None:
+    def wait_for_log(self, name: str, text: str) -> None:
         """Wait until the node has said that."""
         eventually(f"{name} says {text!r}", lambda: text in self.cluster.log(name))
 
@@ -51,7 +51,7 @@ class JoiningTests(SynchronousTestCase):
         cluster.names = ["n1", "n2", "n3"]
         cluster.flags["n3"] = ["--join", token]
         cluster.spawn("n3")
-        self.said("n3", "the token has expired, was revoked, or is unknown to this node")
+        self.wait_for_log("n3", "the token has expired, was revoked, or is unknown to this node")
         self.assertEqual(cluster.processes["n3"].wait(90), 1)
         other = token.split(".")
         other[1] = other[1][:10] + ("A" if other[1][10] != "A" else "B") + other[1][11:]

@@ -12,7 +12,7 @@ from nebula.broker.cluster_secret.node_security import NodeSecurity
 TIER = "quick"
 
 
-class LookTests(SynchronousTestCase):
+class SecurityReportTests(SynchronousTestCase):
     """A node with a secret and `client_tls = "off"`, which presents no certificate to clients."""
 
     def test_the_first_login_is_looked_after(self) -> None:

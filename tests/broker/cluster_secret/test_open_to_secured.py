@@ -26,13 +26,13 @@ class Publishing:
     def __init__(self, config: dict[str, Any]) -> None:
         self.errors: list[Any] = []
         self.sent = 0
-        self._over = Event()
+        self._stopped = Event()
         self._producer: Any = Producer({"log_level": 0, **config})
         self._thread = Thread(target=self._go_on)
         self._thread.start()
 
     def _go_on(self) -> None:
-        while not self._over.is_set():
+        while not self._stopped.is_set():
             self._producer.produce("t", b"%d" % self.sent, on_delivery=lambda error, _: self.errors.append(error))
             self.sent += 1
             self._producer.poll(0)
@@ -40,7 +40,7 @@ class Publishing:
 
     def end(self) -> list[Any]:
         """Stop, and return what was said of each record."""
-        self._over.set()
+        self._stopped.set()
         self._thread.join()
         if self._producer is not None:
             self._producer.flush(30)
@@ -59,13 +59,13 @@ class OpenToSecuredTests(SynchronousTestCase):
         with open(os.open(self.secret, os.O_CREAT | os.O_WRONLY, 0o600), "w") as file:
             file.write(secrets.token_hex(32))
 
-    def told(self, *extra: str) -> str:
+    def doctor_results(self, *extra: str) -> str:
         """Return the results of `nebula doctor`."""
         return nebula("doctor", "-b", self.cluster.bootstrap, *extra).out
 
-    def says(self, text: str) -> bool:
+    def doctor_reports(self, text: str) -> bool:
         """Does it say that?"""
-        return text in self.told()
+        return text in self.doctor_results()
 
     def restart_all(self, flags: list[str], next_step: str) -> None:
         """Restart the nodes one at a time. `next_step` is doctor's expected advice for the next node."""
@@ -74,18 +74,20 @@ class OpenToSecuredTests(SynchronousTestCase):
             self.cluster.stop(name)
             self.cluster.restart(name)
             if following and next_step:
-                eventually("doctor names the next node", partial(self.says, next_step.format(following)))
+                eventually("doctor names the next node", partial(self.doctor_reports, next_step.format(following)))
 
     def test_two_rolling_restarts(self) -> None:
         """If this failed, a cluster that began open could be secured only by a full stop,
         or would lock out clients by surprise."""
         cluster = self.cluster
         cluster.leader_of("t", 0)
-        self.assertIn("not secured, but reachable only from this machine", self.told("-v"))
+        self.assertIn("not secured, but reachable only from this machine", self.doctor_results("-v"))
         old = Publishing({"bootstrap.servers": cluster.bootstrap})
         self.addCleanup(old.end)
         self.restart_all(["--secret-file", self.secret], "Restart {} with --secret-file")
-        eventually("only the clients are missing", lambda: "client connections from 127.0.0.1 are not" in self.told())
+        eventually(
+            "only the clients are missing", lambda: "client connections from 127.0.0.1 are not" in self.doctor_results()
+        )
 
         secrets = read_secrets(self.secret)
         cluster.trusted = os.path.join(cluster.directory, "ca.pem")
@@ -104,7 +106,7 @@ class OpenToSecuredTests(SynchronousTestCase):
         )
         self.addCleanup(new.end)
         self.assertEqual(set(old.end()), {None})
-        eventually("nobody is missing", lambda: "Restart n1 with --auth on" in self.told())
+        eventually("nobody is missing", lambda: "Restart n1 with --auth on" in self.doctor_results())
         self.restart_all(["--secret-file", self.secret, "--login", "on"], "")
         self.assertEqual(set(new.end()), {None})
         self.assertEqual((len(old.errors), len(new.errors)), (old.sent, new.sent))

@@ -30,7 +30,7 @@ class RotationOrderTests(SynchronousTestCase):
         write_secrets(self.path, [OLD])
         self.obstacles = {"n2": "", "n3": ""}
         self.up = {"n2", "n3"}
-        self.told: list[tuple[str, str]] = []
+        self.notified: list[tuple[str, str]] = []
         self.clock = Clock()
         self.calls = calls_through(self.ask, clock=self.clock)
         self.rotation = Rotation(
@@ -54,7 +54,7 @@ class RotationOrderTests(SynchronousTestCase):
 
     def ask(self, node: str, call: str, _what: Any) -> Deferred[Any]:
         """Another node answers, if it is up."""
-        self.told.append((node, call))
+        self.notified.append((node, call))
         if node not in self.up:
             return fail(NebulaError(f"{node} is away"))
         return succeed(self.obstacles[node] if call == "secrets_writable" else 0)
@@ -84,14 +84,14 @@ class RotationOrderTests(SynchronousTestCase):
     def test_the_peers_that_are_notified(self) -> None:
         """If this failed, an expelled node could not hand over what it leads, or would hold the others up for long."""
         self.failureResultOf(self.order("n2", "n3"), ConfigRefused)  # n1 alone could decide nothing
-        self.told.clear()
+        self.notified.clear()
         ordered = self.order("n3")
-        self.assertEqual(self.told, [("n2", "secrets_writable"), ("n3", "expelled")])
+        self.assertEqual(self.notified, [("n2", "secrets_writable"), ("n3", "expelled")])
         self.assertNoResult(ordered)
         self.clock.pump([0.1] * round(EXPULSION_GRACE_S / 0.1 + 1))
         self.successResultOf(ordered)
-        self.assertIn(("n2", "rotate"), self.told)
-        self.assertNotIn(("n3", "rotate"), self.told)
+        self.assertIn(("n2", "rotate"), self.notified)
+        self.assertNotIn(("n3", "rotate"), self.notified)
         self.assertEqual(len(read_secrets(self.path)), 2)
 
     def test_ordered_again(self) -> None:

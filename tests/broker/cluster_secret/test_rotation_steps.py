@@ -42,7 +42,7 @@ class RotationStepTests(SynchronousTestCase):
         self.sent.append((name, params, response := Deferred()))
         return response
 
-    def hear(self, name, step, secret=NEW, expelled=()):
+    def receive_step(self, name, step, secret=NEW, expelled=()):
         return self.successResultOf(self.calls.answer(rotate_secret.name, [name, secret.reveal(), expelled, step]))
 
     def test_each_step_waits_for_all_nodes(self):
@@ -55,7 +55,8 @@ class RotationStepTests(SynchronousTestCase):
             ("n3", DONE, DONE, (NEW,), ""),
         ):
             self.assertEqual(
-                (self.hear(name, step), self.secrets, sorted(self.rotation.waits())), (own, secrets, waits.split())
+                (self.receive_step(name, step), self.secrets, sorted(self.rotation.waits())),
+                (own, secrets, waits.split()),
             )
             self.assertEqual((self.folder / ROTATION).exists(), bool(waits))
 
@@ -77,7 +78,7 @@ class RotationStepTests(SynchronousTestCase):
     def test_unknown_members_block(self):
         """If this failed, a node that has just started would finish the rotation alone."""
         self.others = None
-        self.assertEqual(self.hear("n2", DONE), ACCEPTS)
+        self.assertEqual(self.receive_step("n2", DONE), ACCEPTS)
 
     def test_an_expelled_node_after_a_restart(self):
         """If this failed, a restarted node would send the secret to an expelled one, or wait for it."""
@@ -85,7 +86,7 @@ class RotationStepTests(SynchronousTestCase):
         self.start()
         self.rotation.tick()
         self.assertEqual([(name, params[2]) for name, params, _response in self.sent], [("n2", ["n3"])])
-        self.assertEqual(self.hear("n2", USES, expelled=["n3"]), DONE)
+        self.assertEqual(self.receive_step("n2", USES, expelled=["n3"]), DONE)
 
     def test_an_expulsion_needs_a_new_secret(self):
         """If this failed, an expelled node would already have the cluster's next secret, or be sent it."""
@@ -100,16 +101,16 @@ class RotationStepTests(SynchronousTestCase):
 
     def test_the_newest_secret_wins(self):
         """If this failed, progress with one secret would count for another, and nodes would lose each other."""
-        self.hear("n2", USES)
-        self.assertEqual(self.hear("n3", ACCEPTS, NEWER), ACCEPTS)
-        self.hear("n2", USES)
+        self.receive_step("n2", USES)
+        self.assertEqual(self.receive_step("n3", ACCEPTS, NEWER), ACCEPTS)
+        self.receive_step("n2", USES)
         self.assertEqual((self.rotation.new, self.secrets[0]), (NEWER, OLD))
 
     def test_a_late_message_starts_nothing(self):
         """If this failed, a replaced secret would open the cluster again."""
         write_secrets(self.path, [NEW])
         self.start()
-        self.assertEqual((self.hear("n2", USES, OLD), self.hear("n2", USES)), (NONE, DONE))
+        self.assertEqual((self.receive_step("n2", USES, OLD), self.receive_step("n2", USES)), (NONE, DONE))
         self.assertEqual((self.secrets, self.rotation.new), ((NEW,), None))
 
     def test_manual_changes_stay(self):
@@ -124,9 +125,9 @@ class RotationStepTests(SynchronousTestCase):
 
     def test_a_file_that_cannot_be_written(self):
         """If this failed, a node would report a step that a restart undoes."""
-        self.hear("n2", ACCEPTS)
+        self.receive_step("n2", ACCEPTS)
         Path(f"{self.path}.new").mkdir()
-        self.assertEqual(self.hear("n3", ACCEPTS), ACCEPTS)
+        self.assertEqual(self.receive_step("n3", ACCEPTS), ACCEPTS)
         self.assertIn("cannot write", self.rotation.waits()["n1"])
         self.assertRaises(NebulaError, self.rotation.begin, NEWER)
 
@@ -139,7 +140,7 @@ class RotationStepTests(SynchronousTestCase):
     def test_concurrent_expulsions_add_up(self):
         """If this failed, a node that one of two orders expels would get the new secret, or know it already."""
         self.rotation.begin(NEW, ["n3"])
-        self.hear("n2", ACCEPTS, NEWER, ["n4"])
+        self.receive_step("n2", ACCEPTS, NEWER, ["n4"])
         self.assertEqual((self.rotation.expelled, self.rotation.new.number), ({"n3", "n4"}, NEWER.number + 1))
 
     def test_earlier_expulsions_count_against_the_quorum(self):
@@ -150,8 +151,8 @@ class RotationStepTests(SynchronousTestCase):
 
     def test_an_expulsion_ends_with_its_rotation(self):
         """If this failed, a node that has joined again would be left out of the next rotation."""
-        self.hear("n2", DONE, expelled=["n3"])
-        self.assertEqual(self.hear("n2", DONE, NEWER), ACCEPTS)
+        self.receive_step("n2", DONE, expelled=["n3"])
+        self.assertEqual(self.receive_step("n2", DONE, NEWER), ACCEPTS)
         self.assertIn("n3", self.rotation.waits())
 
     def test_a_second_rotation_keeps_all_accepted_secrets(self):
@@ -161,5 +162,5 @@ class RotationStepTests(SynchronousTestCase):
         self.assertEqual(self.rotation.obstacle(), "")
         self.assertEqual(read_secrets(self.path), (OLD, NEW, NEWER))
         for name in self.others:
-            self.hear(name, ACCEPTS, NEWER)
+            self.receive_step(name, ACCEPTS, NEWER)
         self.assertEqual(self.secrets, (NEWER, OLD, NEW))

@@ -33,9 +33,9 @@ class Nodes:
         self.directory = directory
         self.secrets: dict[str, tuple[Secret, ...]] = {}
         self.nodes: dict[str, Rotation] = {}
-        self.away: set[str] = set()
-        self.under_way: list[Any] = []
-        self.told: list[tuple[str, Any]] = []
+        self.down: set[str] = set()
+        self.in_flight: list[Any] = []
+        self.sent: list[tuple[str, Any]] = []
         for name in names:
             os.makedirs(os.path.join(directory, name))
             write_secrets(self.path(name), [OLD])
@@ -51,7 +51,7 @@ class Nodes:
 
     def start(self, name: str) -> None:
         """Start or restart a node. The responses to its earlier requests are discarded."""
-        self.under_way = [message for message in self.under_way if message[0] != name]
+        self.in_flight = [message for message in self.in_flight if message[0] != name]
         self.read(name)
         self.nodes[name] = Rotation(
             name,
@@ -73,19 +73,19 @@ class Nodes:
 
     def ask(self, sender: str, to: str, what: Any) -> Deferred[Any]:
         """A call from one node to another."""
-        if to in self.away:
+        if to in self.down:
             return fail(NebulaError(f"{to} is not known"))
         answer: Deferred[Any] = Deferred()
-        self.told.append((to, what))
-        self.under_way.append((sender, to, what, answer))
+        self.sent.append((to, what))
+        self.in_flight.append((sender, to, what, answer))
         return answer
 
-    def one(self) -> None:
+    def random_step(self) -> None:
         """Something happens: a message comes or is lost, a second is over, or a node starts again."""
-        if self.under_way and self.rng.random() < 0.8:
-            sender, to, message, answer = self.under_way.pop(self.rng.randrange(len(self.under_way)))
+        if self.in_flight and self.rng.random() < 0.8:
+            sender, to, message, answer = self.in_flight.pop(self.rng.randrange(len(self.in_flight)))
             lost = self.rng.random()
-            if to in self.away or sender in self.away or lost < 0.1:
+            if to in self.down or sender in self.down or lost < 0.1:
                 return answer.errback(NebulaError("the link broke"))
             try:
                 response = self.nodes[to]._on_peer_step(*message)
@@ -93,7 +93,7 @@ class Nodes:
                 return answer.errback(Failure())
             return answer.errback(NebulaError("the link broke")) if lost < 0.2 else answer.callback(response)
         name = self.rng.choice(self.names)
-        if name not in self.away:
+        if name not in self.down:
             if self.rng.random() < 0.05:
                 self.start(name)
             if name in self.sharing:
@@ -102,11 +102,11 @@ class Nodes:
         return None
 
     def settle(self, expelled: str = "") -> None:
-        """Let things happen until nothing is left to do. A node that was expelled may wait for ever."""
+        """Let things happen until nothing is left to do. A node that was expelled may wait forever."""
         for _ in range(5000):
-            if all(node.new is None for name, node in self.nodes.items() if name not in (*self.away, expelled)):
+            if all(node.new is None for name, node in self.nodes.items() if name not in (*self.down, expelled)):
                 return
-            self.one()
+            self.random_step()
         raise AssertionError({name: node.waits() for name, node in self.nodes.items()})
 
 
@@ -154,7 +154,7 @@ class RotationTests(SynchronousTestCase):
             nodes = self.nodes("abcd", seed)
             nodes.nodes["a"].begin(nodes.new())
             for _ in range(nodes.rng.randrange(12)):
-                nodes.one()
+                nodes.random_step()
             nodes.nodes["b"].begin(nodes.new())
             nodes.settle()
             (secrets,) = set(nodes.secrets.values())
@@ -166,24 +166,24 @@ class RotationTests(SynchronousTestCase):
             nodes = self.nodes("abcd", seed)
             nodes.nodes["a"].begin(nodes.new())
             for _ in range(nodes.rng.randrange(12)):
-                nodes.one()
+                nodes.random_step()
             nodes.nodes["b"].begin(nodes.new(), ["d"])
             nodes.settle("d")
             (secrets,) = {nodes.secrets[name] for name in "abc"}
             self.assertEqual(len(secrets), 1)
-            self.assertNotIn(secrets[0].reveal(), [message[1] for to, message in nodes.told if to == "d"], seed)
+            self.assertNotIn(secrets[0].reveal(), [message[1] for to, message in nodes.sent if to == "d"], seed)
             self.assertNotIn(secrets[0], nodes.secrets["d"])
 
     def test_a_node_that_is_down(self) -> None:
         """If this failed, a node that was down for an hour would come back locked out of its cluster."""
         nodes = self.nodes("abc")
-        nodes.away.add("c")
+        nodes.down.add("c")
         nodes.nodes["a"].begin(nodes.new())
         for _ in range(200):
-            nodes.one()
+            nodes.random_step()
         self.assertEqual([len(nodes.secrets[name]) for name in "abc"], [2, 2, 1])
         self.assertEqual(nodes.nodes["b"].waits()["c"], "c is not known")
-        nodes.away.clear()
+        nodes.down.clear()
         nodes.settle()
         self.assertEqual({len(secrets) for secrets in nodes.secrets.values()}, {1})
         self.assertNotIn(OLD, nodes.secrets["c"])

@@ -38,12 +38,14 @@ class SecuredTests(SecuredCase):
             written = "accepts " + Secret(lines[1]).name if len(lines) > 1 else "no other"
             replace(path, b"\n".join(lines))
 
-            def taken_up(expected_line: str = f"now uses the secret {Secret(lines[0]).name}, and {written}") -> bool:
+            def all_have_logged(
+                expected_line: str = f"now uses the secret {Secret(lines[0]).name}, and {written}",
+            ) -> bool:
                 producer.produce("rotated", b"x", on_delivery=lambda error, _: errors.append(error))
                 producer.poll(0.01)
                 return all(expected_line in cluster.log(name) for name in cluster.names)
 
-            eventually("all nodes use it", taken_up)
+            eventually("all nodes use it", all_have_logged)
         producer.flush(20)
         self.assertGreater(len(errors), 3)
         self.assertEqual(set(errors), {None})

@@ -490,7 +490,7 @@ class NoRoomTests(Beside):
         """Fill the disk, except for the space of a few ballots."""
         self.disk.capacity = self.disk.used() + 500
 
-    def told(self, level: Any) -> list[str]:
+    def logged(self, level: Any) -> list[str]:
         return [event["name"] for event in self.events if event["log_level"] == level]
 
     def tick(self) -> None:
@@ -512,7 +512,7 @@ class NoRoomTests(Beside):
         self.tick()
         missing = 20 - len(self.opened)
         self.assertGreater(missing, 0)
-        self.assertEqual((len(self.told(LogLevel.warn)), self.told(LogLevel.critical)), (1, []))
+        self.assertEqual((len(self.logged(LogLevel.warn)), self.logged(LogLevel.critical)), (1, []))
         self.disk.capacity = 1 << 62
         self.tick()
         self.assertEqual(sorted(self.node.replicas.groups), list(range(21)))
@@ -545,7 +545,7 @@ class NoRoomTests(Beside):
         self.disk.capacity = 1 << 62
         self.tick()
         self.assertEqual((sorted(self.node.replicas.groups), self.node.replicas.count_corrupt()), ([0, 2, 3], 1))
-        self.assertEqual((self.told(LogLevel.warn), self.told(LogLevel.critical)), (["t-1"], ["t-0"]))
+        self.assertEqual((self.logged(LogLevel.warn), self.logged(LogLevel.critical)), (["t-1"], ["t-0"]))
 
 
 class ConfigCostTests(Beside):

@@ -21,22 +21,22 @@ class BoundedWaitsTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.clock = Clock()
         self.waits = BoundedWaits(self.clock)
-        self.true = False
+        self.is_met = False
 
     def test_fires_on_the_change_that_makes_it_true(self) -> None:
-        """If this fails, an answer waits its whole time although the leader is known."""
-        done = self.waits.wait(lambda: self.true, 5)
+        """If this fails, a response waits its whole time although the leader is known."""
+        done = self.waits.wait(lambda: self.is_met, 5)
         self.waits.changed()
         self.clock.advance(0)
         self.assertNoResult(done)
-        self.true = True
+        self.is_met = True
         self.waits.changed()
         self.clock.advance(0)
         self.successResultOf(done)
         self.assertEqual(self.clock.getDelayedCalls(), [])
 
     def test_fires_when_time_is_over(self) -> None:
-        """If this fails, a client that asks about a group without leader never gets an answer."""
+        """If this fails, a client that asks about a group without leader never gets a response."""
         done = self.waits.wait(lambda: False, 5)
         self.clock.advance(4.9)
         self.assertNoResult(done)
@@ -49,7 +49,7 @@ class BoundedWaitsTests(SynchronousTestCase):
         turns, checks = [], []
         self.patch(view, "at_turn_end", lambda _clock, call: turns.append(call))
         waits = BoundedWaits(self.clock)
-        waiting = [waits.wait(lambda: checks.append(1) or self.true, 5) for _ in range(8 * WAITS_PER_TURN)]
+        waiting = [waits.wait(lambda: checks.append(1) or self.is_met, 5) for _ in range(8 * WAITS_PER_TURN)]
         self.assertFalse(any(pending.called for pending in waiting))
         self.patch(self.clock, "callLater", lambda _seconds, call: turns.append(call))
         waits.changed()
@@ -57,8 +57,8 @@ class BoundedWaitsTests(SynchronousTestCase):
             checks.clear()
             turns.pop(0)()
             self.assertLessEqual(len(checks), WAITS_PER_TURN)
-            if not self.true:  # a change during a pass concerns the waits that it has already checked
-                self.true = True
+            if not self.is_met:  # a change during a pass concerns the waits that it has already checked
+                self.is_met = True
                 waits.changed()
         self.assertTrue(all(pending.called for pending in waiting))
 

@@ -1,4 +1,4 @@
-"""The controller's log does not grow for ever: snapshots, restarts from them, and a power cut at every step."""
+"""The controller's log does not grow forever: snapshots, restarts from them, and a power cut at every step."""
 
 from __future__ import annotations
 
@@ -449,9 +449,9 @@ class HungLeaderTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.node = Alone(StoppableDisk(), voters=(ME, Voter("n2", "d"), Voter("n3", "d")))
-        self.asked: Deferred[str] = Deferred()
+        self.pending: Deferred[str] = Deferred()
         self.controller = self.node.controller
-        self.patch(self.node, "_forward", lambda *_call: self.asked)
+        self.patch(self.node, "_forward", lambda *_call: self.pending)
         self.patch(Controller, "leader", "n2")
 
     def test_another_leads(self) -> None:
@@ -466,7 +466,7 @@ class HungLeaderTests(SynchronousTestCase):
         self.assertNoResult(result)  # the old one may be about to answer
         self.controller.tick()
         self.failureResultOf(result, ControllerUnreachable)
-        self.asked.callback("too late")
+        self.pending.callback("too late")
 
     def test_a_late_response(self) -> None:
         """If this failed, an applied command would be reported as failed because leadership was handed over after
@@ -474,6 +474,6 @@ class HungLeaderTests(SynchronousTestCase):
         result = self.controller.submit(AllocateProducerIds("n1", 10))
         self.patch(Controller, "leader", "n3")
         self.controller.tick()
-        self.asked.callback("done")
+        self.pending.callback("done")
         self.controller.tick()
         self.assertEqual(self.successResultOf(result), "done")

@@ -81,7 +81,7 @@ class ReplicaCountTests(SynchronousTestCase):
             )
 
 
-class CapTests(SynchronousTestCase):
+class PartitionLimitTests(SynchronousTestCase):
     """The maximum number of partitions in a cluster."""
 
     def test_no_more_than_the_cluster_may_have(self) -> None:

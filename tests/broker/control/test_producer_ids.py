@@ -22,19 +22,19 @@ class ProducerIdsTests(SynchronousTestCase):
     """A node whose controller answers when the test says so."""
 
     def setUp(self) -> None:
-        self.asked: list[Deferred[Any]] = []
+        self.requests: list[Deferred[Any]] = []
         self.producer_ids = ProducerIds(self.allocate)
         """As `NebulaNode` has it."""
         self.following = 1
 
     def allocate(self, count: int) -> Deferred[Any]:
         self.assertEqual(count, BLOCK)
-        self.asked.append(Deferred())
-        return self.asked[-1]
+        self.requests.append(Deferred())
+        return self.requests[-1]
 
     def grant(self) -> None:
         first, self.following = self.following, self.following + BLOCK
-        self.asked[-1].callback({"first": first, "count": BLOCK})
+        self.requests[-1].callback({"first": first, "count": BLOCK})
 
     def test_a_flood_is_a_command_per_thousand(self) -> None:
         """If this failed, clients that all start at once would fill the controller's log,
@@ -43,20 +43,20 @@ class ProducerIdsTests(SynchronousTestCase):
         for _ in range(BLOCK * 5 // 2):
             self.producer_ids.take().addCallback(producer_ids.append)
         for count in (1, 2, 3):
-            self.assertEqual(len(self.asked), count)
+            self.assertEqual(len(self.requests), count)
             self.grant()
         self.assertEqual(producer_ids, list(range(1, 1 + BLOCK * 5 // 2)))
         self.successResultOf(self.producer_ids.take())
-        self.assertEqual(len(self.asked), 3)
+        self.assertEqual(len(self.requests), 3)
 
     def test_no_controller(self) -> None:
         """If this failed, idempotent producers that start during a cut would look for a transaction coordinator, or
-        would get no answer. kafka-python's then never publishes anything, however healthy the cluster is again."""
+        would get no response. kafka-python's then never publishes anything, however healthy the cluster is again."""
         body = {"transactional_id": None, "transaction_timeout_ms": 0, "producer_id": -1, "producer_epoch": -1}
         answers: list[Any] = [
             Deferred.fromCoroutine(TransactionApi.init_producer_id(self, body, 4, None)) for _ in range(2)
         ]  # type: ignore[arg-type]
-        self.asked[0].errback(ControllerUnreachable("an election"))
+        self.requests[0].errback(ControllerUnreachable("an election"))
         codes = [self.successResultOf(answer)["error_code"] for answer in answers]
         self.assertEqual(codes, [errors.COORDINATOR_LOAD_IN_PROGRESS] * 2)
         again: Any = Deferred.fromCoroutine(TransactionApi.init_producer_id(self, body, 4, None))  # type: ignore[arg-type]

@@ -34,7 +34,7 @@ class GivingBackTests(SynchronousTestCase):
         replicas: Any = SimpleNamespace(me=ME, groups={GROUP: replica}, crowded=False)
         self.mover = ReplicaMover(replicas, lambda _voter: True, lambda *_: None, lambda _voter: self.steady)
 
-    def looks(self, begin: float, seconds: float) -> None:
+    def tick_for(self, begin: float, seconds: float) -> None:
         """One a second, as the node does."""
         for second in range(int(seconds) + 1):
             self.mover.tick(begin + second, {GROUP: (BACK, ME)})
@@ -42,10 +42,10 @@ class GivingBackTests(SynchronousTestCase):
     def test_not_before_its_clients_come_back(self) -> None:
         """If this fails, after every restart of a node its partitions stand still for as long as clients do not try to
         reach it."""
-        self.looks(0, 60)
+        self.tick_for(0, 60)
         self.assertEqual(self.given, [])
         self.steady = True
-        self.looks(100, BACK_FOR_S)
+        self.tick_for(100, BACK_FOR_S)
         self.assertEqual(self.given, [BACK])
 
 

@@ -70,7 +70,7 @@ class ViewTestCase(SynchronousTestCase):
     def setUp(self) -> None:
         self.clock, self.links, self.heard = Clock(), Links(), Heard()
         self.host = ManualHost(me=Voter("n1", "i"))
-        self.hear("n2")
+        self.hear_from("n2")
         self.view = ClusterView(Voter("n1", "i"), self.host.replicas, self.host.presence, self.links, self.clock)  # type: ignore[arg-type]
         self.view.listen(self.heard)
         self.state = ClusterState()
@@ -82,7 +82,7 @@ class ViewTestCase(SynchronousTestCase):
         self.controller = controller
         self.view.follow(controller)
 
-    def hear(self, name: str) -> None:
+    def hear_from(self, name: str) -> None:
         """Record that this node has just heard from `name`."""
         self.host.heard[name] = self.host.now
         self.host.presence.tick()
@@ -111,7 +111,7 @@ class AbreastTests(ViewTestCase):
         self.successResultOf(done)
 
 
-class AwayTests(ViewTestCase):
+class DownNodeTests(ViewTestCase):
     """A node that leads a partition goes away, and another one tells clients of it."""
 
     def setUp(self) -> None:
@@ -121,7 +121,7 @@ class AwayTests(ViewTestCase):
         is_there = self.view.is_there
         self.view.absence._there = lambda name: name == "n3" or is_there(name)
 
-    def told(self) -> tuple[list[str], str | None]:
+    def reported(self) -> tuple[list[str], str | None]:
         """Return the nodes that are reported to clients, except n3, which completes the majority, and the leader."""
         return [name for name in ("n1", "n2") if name not in self.view.absence], self.view.live_leader(7)[0]
 
@@ -133,14 +133,14 @@ class AwayTests(ViewTestCase):
     def test_a_leader_is_listed(self) -> None:
         """If this failed, kafka-python's producer would meet a leader that is nowhere,
         and never send anything again."""
-        self.assertEqual(self.told(), (["n1", "n2"], "n2"))
+        self.assertEqual(self.reported(), (["n1", "n2"], "n2"))
         self.links.disks.clear()
         self.host.died("n2")
         self.wait()
-        self.assertEqual(self.told(), (["n1"], None))
+        self.assertEqual(self.reported(), (["n1"], None))
         self.links.disks["n2"] = "i"
-        self.hear("n2")
-        self.assertEqual(self.told(), (["n1", "n2"], "n2"))
+        self.hear_from("n2")
+        self.assertEqual(self.reported(), (["n1", "n2"], "n2"))
 
     def test_a_leader_that_hangs(self) -> None:
         """As above, for a node that keeps its connections and does nothing."""
@@ -148,7 +148,7 @@ class AwayTests(ViewTestCase):
             self.host.now += 0.1
             self.host.presence.tick()
         self.wait()
-        self.assertEqual(self.told(), (["n1"], None))
+        self.assertEqual(self.reported(), (["n1"], None))
 
 
 class ReportTests(ViewTestCase):

@@ -17,7 +17,7 @@ def handover_of(*replicas, down=(), seconds=float, **fitness):
     return handover
 
 
-def heir(group=1, behind=(), elected=True, **fitness):
+def successor(group=1, behind=(), elected=True, **fitness):
     """The node to which a transfer begins; empty if none does."""
     replica = LedReplica(group)
     replica.behind, replica.elected = behind, elected
@@ -25,24 +25,24 @@ def heir(group=1, behind=(), elected=True, **fitness):
     return "".join(replica.transfers)
 
 
-class HeirTests(SynchronousTestCase):
+class SuccessorTests(SynchronousTestCase):
     def test_only_a_fitter_voter_takes_over(self):
         """If this failed, a leadership would stay on an unfit node, or move to one that is no better."""
-        self.assertEqual(heir(), "")
-        self.assertEqual(heir(unfit={"n1"}), "n3")
-        self.assertEqual(heir(unfit={"n1", "n3"}), "n2")
-        self.assertEqual(heir(unfit={"n1", "n2", "n3"}), "")
-        self.assertEqual((heir(stalled={1}), heir(stalled={2})), ("n3", ""))
-        self.assertEqual(heir(cuts={"n1": {"n3"}, "n3": {"n1"}}), "n2")
-        self.assertEqual(heir(cuts={"n1": {"n3"}, "n2": {"n3"}, "n3": {"n1", "n2"}}), "")
-        self.assertEqual(heir(cuts={"n1": {"n9"}}), "")
-        self.assertEqual(heir(unfit={"n1"}, cuts={"n3": {"n1"}}), "n2")
+        self.assertEqual(successor(), "")
+        self.assertEqual(successor(unfit={"n1"}), "n3")
+        self.assertEqual(successor(unfit={"n1", "n3"}), "n2")
+        self.assertEqual(successor(unfit={"n1", "n2", "n3"}), "")
+        self.assertEqual((successor(stalled={1}), successor(stalled={2})), ("n3", ""))
+        self.assertEqual(successor(cuts={"n1": {"n3"}, "n3": {"n1"}}), "n2")
+        self.assertEqual(successor(cuts={"n1": {"n3"}, "n2": {"n3"}, "n3": {"n1", "n2"}}), "")
+        self.assertEqual(successor(cuts={"n1": {"n9"}}), "")
+        self.assertEqual(successor(unfit={"n1"}, cuts={"n3": {"n1"}}), "n2")
 
     def test_the_successor_has_all_committed_entries(self):
         """If this failed, a transfer would go to a node that is down or behind, and block writes."""
-        self.assertEqual(heir(unfit={"n1"}, behind={"n3"}, accepts_writes=False), "n2")
-        self.assertEqual(heir(unfit={"n1"}, down={"n3"}, failures=PartialFailures(cuts=link("n1", "n3"))), "n2")
-        self.assertEqual(heir(unfit={"n1"}, behind={"n2", "n3"}, elected=False), "n3")
+        self.assertEqual(successor(unfit={"n1"}, behind={"n3"}, accepts_writes=False), "n2")
+        self.assertEqual(successor(unfit={"n1"}, down={"n3"}, failures=PartialFailures(cuts=link("n1", "n3"))), "n2")
+        self.assertEqual(successor(unfit={"n1"}, behind={"n2", "n3"}, elected=False), "n3")
 
     def test_the_successor_can_be_elected(self):
         """If this failed, a leader that still commits would give way to an election that fails."""
@@ -58,15 +58,17 @@ class HeirTests(SynchronousTestCase):
             ({"failures": PartialFailures(unwritable=frozenset({"n3"}))}, "n2", "n2"),
             ({"down": {"n1", "n2"}}, "n3", "n3"),
         ):
-            self.assertEqual(heir(unfit={"n1"}, **conditions), if_working, conditions)
-            self.assertEqual(heir(unfit={"n1"}, accepts_writes=False, **conditions), if_not_working, conditions)
-            self.assertEqual(heir(CONTROLLER, unfit={"n1"}, accepts_writes=False, **conditions), if_working, conditions)
+            self.assertEqual(successor(unfit={"n1"}, **conditions), if_working, conditions)
+            self.assertEqual(successor(unfit={"n1"}, accepts_writes=False, **conditions), if_not_working, conditions)
+            self.assertEqual(
+                successor(CONTROLLER, unfit={"n1"}, accepts_writes=False, **conditions), if_working, conditions
+            )
 
     def test_the_controller_moves_behind_no_cut_link(self):
         """If this failed, a node would miss the controller's changes, and refuse its clients."""
         conditions = {"unfit": {"n1"}, "cuts": {"n2": {"n3"}, "n3": {"n2"}}}
-        self.assertEqual((heir(**conditions), heir(CONTROLLER, **conditions)), ("n3", ""))
-        self.assertEqual(heir(CONTROLLER, stalled={CONTROLLER}, **conditions), "n3")
+        self.assertEqual((successor(**conditions), successor(CONTROLLER, **conditions)), ("n3", ""))
+        self.assertEqual(successor(CONTROLLER, stalled={CONTROLLER}, **conditions), "n3")
 
     def test_a_preferred_leader_must_be_as_fit(self):
         """If this failed, leaderships would move back and forth between a fit and an unfit node."""

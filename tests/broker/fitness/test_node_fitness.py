@@ -70,7 +70,7 @@ class FitnessCase(SynchronousTestCase):
         self.node.clock.pump([1] * seconds)
         return " ".join(check.name for check in self.fitness.failed)
 
-    def heir(self):
+    def successor(self):
         return "".join(self.node.replica.transfers[:1])
 
 
@@ -100,7 +100,7 @@ class TableTests(FitnessCase):
             fitness, node = self.fitness, self.node
             self.assertEqual(self.failed_after(10), name)
             self.assertEqual(
-                (node.status().unfit, bool(fitness.findings()), bool(self.heir())),
+                (node.status().unfit, bool(fitness.findings()), bool(self.successor())),
                 (sent.split(), bool(sent), bool(sent)),
                 name,
             )
@@ -125,7 +125,9 @@ class TableTests(FitnessCase):
             {"n2": {"cut": ["n1", "n3"]}},
         ):
             self.start(**measured)
-            self.assertEqual((self.failed_after(10), self.heir(), [*self.fitness.faults()]), ("", "", []), measured)
+            self.assertEqual(
+                (self.failed_after(10), self.successor(), [*self.fitness.faults()]), ("", "", []), measured
+            )
 
     def test_faults_of_all_nodes_are_only_reported(self):
         """If this failed, a load balancer would take all nodes out of service, or `doctor` would not name the fault."""
@@ -201,7 +203,9 @@ class DurationTests(FitnessCase):
             self.start(**measured)
             self.node.replica.end = 9
             self.assertEqual(self.failed_after(9), "")
-            self.assertEqual((self.failed_after(1), self.heir()), ("commits", "n3") if expected else ("", ""), measured)
+            self.assertEqual(
+                (self.failed_after(1), self.successor()), ("commits", "n3") if expected else ("", ""), measured
+            )
             self.node.replica.commit += 1
             self.assertEqual(self.failed_after(1), "")
 
@@ -236,15 +240,15 @@ class HandoverTests(FitnessCase):
         ):
             self.start(repairs=3, **measured)
             self.failed_after(1)
-            self.assertEqual(self.heir(), "", "it waits for the next statuses")
+            self.assertEqual(self.successor(), "", "it waits for the next statuses")
             self.failed_after(1)
-            self.assertEqual(self.heir(), expected, measured)
+            self.assertEqual(self.successor(), expected, measured)
 
     def test_a_cut_link(self):
         """If this failed, a cut would not be announced or reported, or two nodes with the same cut would swap their
         leaderships."""
         self.start({"cut": ["n1"], "link_fault": "it fails"}, {"unanswered": ["n2"], "link_fault": "another link"})
-        self.assertEqual((self.failed_after(2), self.heir()), ("links", ""))
+        self.assertEqual((self.failed_after(2), self.successor()), ("links", ""))
         self.assertEqual((self.node.behind_cut_links, self.node.cut_notices), ({"n2"}, ["n2"]))
         self.assertEqual([fault[1] for fault in self.fitness.faults()], ["n1", "n2"])
         self.node.overdue = ["n3"]

@@ -18,7 +18,7 @@ ALWAYS_OPEN = 7003
 
 class PortProbeTests(SynchronousTestCase):
     def setUp(self):
-        self.dialled, self.asked, self.failures, self.is_open = [], [], {}, True
+        self.dialled, self.requests, self.failures, self.is_open = [], [], {}, True
         self.patch(client_ports, "port_prober", lambda _reactor: self.probe)
         connection = SimpleNamespace(transport=SimpleNamespace(getPeer=lambda: SimpleNamespace(host=PEER)))
         self.calls = calls_through(self.respond)
@@ -33,7 +33,7 @@ class PortProbeTests(SynchronousTestCase):
         return SimpleNamespace(finish=lambda: address[1] == ALWAYS_OPEN or self.is_open)
 
     def respond(self, name, _call, _params):
-        self.asked.append(name)
+        self.requests.append(name)
         return succeed([[7001, self.failures[name]]]) if name in self.failures else Deferred()
 
     def request(self, sender="n2", bound=((PEER, 7002),)):
@@ -82,7 +82,7 @@ class PortProbeTests(SynchronousTestCase):
         """If this failed, requests would queue up, or a worker node would vouch for its own machine."""
         for _ in range(2):
             self.ports.tick(["n1.w2", "n2"])
-        self.assertEqual(self.asked, ["n2"])
+        self.assertEqual(self.requests, ["n2"])
 
     def test_one_blocked_port_of_two(self):
         """If this failed, leaderships would return to a node that some clients cannot reach."""

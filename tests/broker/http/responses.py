@@ -1,4 +1,4 @@
-"""Whether an answer of the console's API has the type that the manual's page is made from."""
+"""Whether a response of the console's API has the type that the manual's page is made from."""
 
 from __future__ import annotations
 

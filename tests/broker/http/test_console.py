@@ -57,7 +57,7 @@ class FileTests(SynchronousTestCase):
             self.assertEqual(sent[b"Content-Type"], [kind.encode()], path)
 
     def test_a_second_visit(self) -> None:
-        """If this fails, an answer without a body has one. The browser takes it for the next answer,
+        """If this fails, a response without a body has one. The browser takes it for the next answer,
         and the page stays empty."""
         root = Resource()
         mount(root)

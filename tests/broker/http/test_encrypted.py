@@ -57,7 +57,7 @@ class EncryptedTests(TestCase):
     def ask(
         self, method: str, path: str, headers: Mapping[str, str] = NONE, tls: bool = False
     ) -> Deferred[tuple[int, str, str]]:
-        """Status, place and text of an answer."""
+        """Status, place and text of a response."""
 
         def fetch_status() -> tuple[int, str, str]:
             trusted = ssl.create_default_context(cadata=client_authorities([SECRET]).decode())

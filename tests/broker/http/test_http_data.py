@@ -69,7 +69,7 @@ class HttpDataTests(SynchronousTestCase):
         self.assertEqual(self.port("GET", f"{self.records}?format=csv&odd=some").status, 400)
 
     def test_large_table(self) -> None:
-        """If this failed, a field that only the last of many records has would be lost, or would end the answer."""
+        """If this failed, a field that only the last of many records has would be lost, or would end the response."""
         for _ in range(6):
             self.port.publish(self.topic, *[{"value": {"text": "x" * 10_000}, "partition": 0}] * 350)
         self.port.publish(self.topic, {"value": {"late": 1}, "partition": 0})

@@ -33,7 +33,7 @@ class AnswerTests(SynchronousTestCase):
         self.assertEqual(set(re.findall(r"\]\(#([^)]+)\)", text)) - heads, set())
 
     def test_mismatches_are_detected(self) -> None:
-        """If this fails, the tests of all answers pass, whatever the answers have."""
+        """If this fails, the tests of all answers pass, whatever the responses have."""
         self.assertEqual(misfits(ConsumerGroupRow, ROW, "row"), [])
         for name, value in {
             "trend": "up",

@@ -131,7 +131,7 @@ class PageTests(SiteCase):
         self.assertEqual(self.answer("/readyz"), (503, "not caught up: a-0\nno leader: b-1\n"))
 
     def test_a_probe_that_disconnects(self) -> None:
-        """If this fails, an answer that comes after its asker has gone is a traceback in the log."""
+        """If this fails, a response that comes after its asker has gone is a traceback in the log."""
         self.node.missing = Deferred()
         probe = self.ask("/readyz")
         probe.loseConnection()

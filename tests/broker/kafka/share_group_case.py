@@ -88,7 +88,7 @@ class ShareGroupTestCase(SynchronousTestCase):
         return response["error_code"] or rows
 
     def got(self, answer: Any) -> list[tuple[str, int]]:
-        """The records that the answer gives its member, with their delivery counts."""
+        """The records that the response gives its member, with their delivery counts."""
         self.assertEqual(answer["error_code"], 0, answer)
         rows = []
         for row in (row for topic in answer["responses"] for row in topic["partitions"]):

@@ -69,7 +69,7 @@ def sample(fields: list[Field], version: int, name: str, topic_id: bytes) -> dic
 
 
 def codes(answer: Any) -> Iterator[int]:
-    """All error codes in an answer."""
+    """All error codes in a response."""
     if isinstance(answer, dict):
         for name, value in answer.items():
             yield from [value] if name in ("error_code", "partition_error_code") else codes(value)
@@ -79,7 +79,7 @@ def codes(answer: Any) -> Iterator[int]:
 
 
 def plain(answer: Any) -> str:
-    """An answer as text, to be compared."""
+    """A response as text, to be compared."""
     return json.dumps(answer, default=lambda data: bytes(data).hex())
 
 
@@ -93,7 +93,7 @@ class GuardedNode(ManualBroker):
         self.topic_id = bytes.fromhex(self.cluster.state.topics.topics["orders"].topic_id)
 
     def answered(self, call: str, version: int, body: dict[str, Any], principal: str = ALICE) -> Any:
-        """The answer as a client reads it."""
+        """The response as a client reads it."""
         response = self.ask(call, version, body, principal)
         if isinstance(response, Deferred):
             for _ in range(50):
@@ -108,7 +108,7 @@ class GuardedNode(ManualBroker):
         return wire.decode_response(number, version, memoryview(raw)[4:])[1]
 
 
-class StrangerTests(SynchronousTestCase):
+class UnprivilegedUserTests(SynchronousTestCase):
     """An authenticated user without permissions."""
 
     def setUp(self) -> None:
@@ -152,8 +152,8 @@ class StrangerTests(SynchronousTestCase):
             self.assertEqual((row["error_code"], row["name"], row["topic_id"]), (29, None, self.node.topic_id), call)
 
     def test_no_answer(self) -> None:
-        """If this fails, a producer that expects no answers gets one,
-        and takes it for the answer to its next request."""
+        """If this fails, a producer that expects no responses gets one,
+        and takes it for the response to its next request."""
         body = {"acks": 0, "timeout_ms": 1, "topic_data": [{"name": "orders", "partition_data": []}]}
         self.assertRaises(CloseConnection, self.node.ask, "Produce", 9, body, ALICE)
 

@@ -29,7 +29,7 @@ class AuthorizerTests(SynchronousTestCase):
         self.alice: Any = SimpleNamespace(principal="User:alice", host="/10.0.0.1")
         self.judged = 0
 
-    def asked(self) -> tuple[bool, int]:
+    def check_write(self) -> tuple[bool, int]:
         """May alice write, and how often were the rules asked in all?"""
         acls = self.state.access.acls
         verdict, somewhere = type(acls).verdict, type(acls).somewhere
@@ -49,10 +49,10 @@ class AuthorizerTests(SynchronousTestCase):
     def test_cache_invalidation(self) -> None:
         """If this failed, each new user and each password would cost all clients their remembered rights;
         or a right would stay."""
-        self.assertEqual(self.asked(), (False, 2))
+        self.assertEqual(self.check_write(), (False, 2))
         self.state.apply(encode(AddRules((RULE,))))
-        self.assertEqual(self.asked(), (True, 4))
+        self.assertEqual(self.check_write(), (True, 4))
         self.state.apply(encode(credential("bob", "secret")))
-        self.assertEqual(self.asked(), (True, 4))
+        self.assertEqual(self.check_write(), (True, 4))
         self.state.apply(encode(RemoveRules((Filter(name="orders"),))))
-        self.assertEqual(self.asked(), (False, 6))
+        self.assertEqual(self.check_write(), (False, 6))

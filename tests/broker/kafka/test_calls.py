@@ -41,7 +41,7 @@ class TableTests(SynchronousTestCase):
 
     def test_rows_are_where_the_table_says(self) -> None:
         """If this failed, rows would pass the gate unjudged,
-        or an answer would lack all but those of the first slice."""
+        or a response would lack all but those of the first slice."""
         for number, call in CALLS.items():
             list_fields = {
                 field.name: field for field in wire.SCHEMAS["request", number].fields if field.type.endswith("[]")

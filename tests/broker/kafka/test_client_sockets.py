@@ -75,7 +75,7 @@ class Client:
         return b"".join(map(bytes, wire.encode_request(Api.Produce, 9, self.number, "c", body)))
 
     def answers(self, received: bytes = b"") -> list[int]:
-        """The serial numbers of the answers that have come."""
+        """The serial numbers of the responses that have come."""
         data, serials = memoryview(received + self.come()), []
         while data:
             size = 4 + int.from_bytes(data[:4], "big")
@@ -181,7 +181,7 @@ class ClientSocketsTests(SocketCase):
     """Producers."""
 
     def test_each_gets_its_own(self) -> None:
-        """If this failed, a producer would take another one's answer for its own."""
+        """If this failed, a producer would take another one's response for its own."""
         clients = self.connect(30)
         for turn in range(4):
             for number, client in enumerate(clients):
@@ -202,7 +202,7 @@ class ClientSocketsTests(SocketCase):
 
     @in_tier("gate")
     def test_the_next_client_with_its_descriptor(self) -> None:
-        """If this failed, an answer to a client that has left would reach the next one that connects."""
+        """If this failed, a response to a client that has left would reach the next one that connects."""
         gc.collect()  # what earlier tests have left open must not be closed in between
         leaving, staying = self.connect(2)
         own, number = leaving.socket.fileno(), self.reactor_side(leaving).fileno()
@@ -280,7 +280,8 @@ class ClientSocketsTests(SocketCase):
         self.assertEqual(self.leader.server.request_memory.bytes, 0)
 
     def test_a_request_behind_a_publish_that_waits(self) -> None:
-        """If this failed, whoever asks for something while a publish waits would get the answers in the wrong order."""
+        """If this failed, whoever asks for something while a publish waits would get the responses in the wrong
+        order."""
         clients = self.connect(2)
         for client in clients:
             client.socket.send(client.request())
@@ -328,7 +329,7 @@ class ClientSocketsTests(SocketCase):
 
     @in_tier("gate")
     def test_a_client_that_does_not_read(self) -> None:
-        """If this failed, the end of an answer that a socket did not take would get lost,
+        """If this failed, the end of a response that a socket did not take would get lost,
         or be overtaken by the next one."""
         (client,) = self.connect(1)
         for end, option in ((self.reactor_side(client).socket, socket.SO_SNDBUF), (client.socket, socket.SO_RCVBUF)):

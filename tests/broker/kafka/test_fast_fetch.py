@@ -114,7 +114,7 @@ class FastFetchTests(SocketCase):
         for name in ("a", "b"):
             self.leader.create(name, 4)
         self.leader.run()
-        self.here = TOPIC, 0
+        self.tp = TOPIC, 0
 
     def append(self, place: Place, size: int = 10, commit: bool = True, **fields: Any) -> None:
         records = batch(bytes(size), **fields)
@@ -181,23 +181,23 @@ class FastFetchTests(SocketCase):
         or wait for its timeout although records are there."""
         for session in (False, True):
             offset = self.leader.replica.high_watermark
-            consumer, before = self.attached({self.here: offset}, session=session), self.fast_path.fetches
-            consumer.send({self.here: offset}, max_wait_ms=60_000, min_bytes=1000)
-            self.append(self.here, 600)
-            self.append(self.here, 600, commit=False)
+            consumer, before = self.attached({self.tp: offset}, session=session), self.fast_path.fetches
+            consumer.send({self.tp: offset}, max_wait_ms=60_000, min_bytes=1000)
+            self.append(self.tp, 600)
+            self.append(self.tp, 600, commit=False)
             self.assertIsNone(consumer.rows())
             self.commit()
-            row = (consumer.rows() or {})[self.here]
+            row = (consumer.rows() or {})[self.tp]
             self.assertEqual((ends(row), self.fast_path.fetches), ([offset + 1, offset + 2], before + 1))
         self.assertEqual((self.leader.replica.fetched.requests, self.leader.replica.fetched.records), (2, 4))
 
     def test_the_timeout(self) -> None:
         """If this failed, an idle consumer would never get a response, and treat the node as dead."""
-        consumer, started_at = self.attached({self.here: 0}), time.monotonic()
-        consumer.send({self.here: 0}, max_wait_ms=50)
+        consumer, started_at = self.attached({self.tp: 0}), time.monotonic()
+        consumer.send({self.tp: 0}, max_wait_ms=50)
         while (rows := consumer.rows()) is None:
             self.reactor.doPoll(0.01)
-        self.assertEqual((rows[self.here]["records"], self.fast_path.fetches), (b"", 2))
+        self.assertEqual((rows[self.tp]["records"], self.fast_path.fetches), (b"", 2))
         self.assertGreaterEqual(time.monotonic() - started_at, 0.05)
 
     def test_limits_and_fairness(self) -> None:
@@ -220,12 +220,12 @@ class FastFetchTests(SocketCase):
         for offset, disturb in enumerate(
             (ClientProtocol.detach, lambda _connection: consumer.client.socket.send(VERSIONS))
         ):
-            consumer = self.attached({self.here: offset, WIDE[0]: 0}, session=True)
-            consumer.send({self.here: offset}, max_wait_ms=60_000)
+            consumer = self.attached({self.tp: offset, WIDE[0]: 0}, session=True)
+            consumer.send({self.tp: offset}, max_wait_ms=60_000)
             disturb(consumer.connection)
             self.turn(2)
             self.assertEqual((consumer.rows(), len(consumer.connection.row)), (None, 1 + offset))
-            self.append(self.here)
+            self.append(self.tp)
             self.leader.run()
             data = consumer.client.come()
             response = wire.decode_response(Api.Fetch, 12, memoryview(data)[4 : 4 + int.from_bytes(data[:4], "big")])[1]
@@ -251,13 +251,13 @@ class FastFetchTests(SocketCase):
 
     def test_segments(self) -> None:
         """If this failed, a consumer would get the bytes of another segment, or stay in Python after a roll."""
-        consumer = self.attached({self.here: 0})
-        self.append(self.here)
+        consumer = self.attached({self.tp: 0})
+        self.append(self.tp)
         self.assertTrue(self.leader.replica.roll())
-        self.append(self.here, 33)
-        observed = [consumer.fetch({self.here: offset}) for offset in (0, 1, 1)]
+        self.append(self.tp, 33)
+        observed = [consumer.fetch({self.tp: offset}) for offset in (0, 1, 1)]
         self.assertEqual(
-            [(ends(rows[self.here]), fast) for rows, fast in observed], [([1], False), ([2], True), ([2], True)]
+            [(ends(rows[self.tp]), fast) for rows, fast in observed], [([1], False), ([2], True), ([2], True)]
         )
 
     def test_a_roll_after_the_wait_has_begun(self) -> None:
@@ -283,54 +283,54 @@ class FastFetchTests(SocketCase):
 
     def test_a_corrupt_batch(self) -> None:
         """If this failed, a corrupt batch would go to consumers, and nobody would repair its replica."""
-        consumer = self.attached({self.here: 0})
-        self.append(self.here)
+        consumer = self.attached({self.tp: 0})
+        self.append(self.tp)
         chain = self.leader.replica.log.chain
         chain.active.file.pwritev([b"rot"], chain.rows[-1].size - 5)
-        self.assertEqual(consumer.fetch({self.here: 0})[0][self.here]["error_code"], errors.KAFKA_STORAGE_ERROR)
+        self.assertEqual(consumer.fetch({self.tp: 0})[0][self.tp]["error_code"], errors.KAFKA_STORAGE_ERROR)
         self.assertTrue(self.leader.replica.stopped)
 
     def test_transactions(self) -> None:
         """If this failed, a read_committed consumer would get records of an open transaction,
         or not learn of an abort."""
-        consumer = self.attached({self.here: 0}, isolation_level=1)
+        consumer = self.attached({self.tp: 0}, isolation_level=1)
         for offset, commits in ((0, True), (2, False)):
-            self.append(self.here, producer_id=5, producer_epoch=0, base_sequence=offset // 2, attributes=TRANSACTIONAL)
-            rows, was_fast = consumer.fetch({self.here: offset})
-            row = rows[self.here]
+            self.append(self.tp, producer_id=5, producer_epoch=0, base_sequence=offset // 2, attributes=TRANSACTIONAL)
+            rows, was_fast = consumer.fetch({self.tp: offset})
+            row = rows[self.tp]
             self.assertEqual((was_fast, row["records"], row["last_stable_offset"]), (True, b"", offset))
             marker = end_batch(5, 0, TransactionEnd(commits, 0), 1000)
             self.leader.replica.appends.end_transaction(marker, lambda _offset, _error: None)
             self.commit()
-            rows, was_fast = consumer.fetch({self.here: offset})
-            row = rows[self.here]
+            rows, was_fast = consumer.fetch({self.tp: offset})
+            row = rows[self.tp]
             self.assertEqual((was_fast, ends(row)), (commits, [offset + 1, offset + 2]))
             self.assertEqual(row["aborted_transactions"], [] if commits else [{"producer_id": 5, "first_offset": 2}])
 
     def test_a_leader_in_doubt(self) -> None:
         """If this failed, a leader that may have been replaced would keep serving its consumers (durability rule 6)."""
-        consumer = self.attached({self.here: 0})
+        consumer = self.attached({self.tp: 0})
         self.leader.replica.doubted = True
-        self.assertEqual(consumer.fetch({self.here: 0})[0][self.here]["error_code"], errors.NOT_LEADER_OR_FOLLOWER)
+        self.assertEqual(consumer.fetch({self.tp: 0})[0][self.tp]["error_code"], errors.NOT_LEADER_OR_FOLLOWER)
 
     def test_leadership_is_lost(self) -> None:
         """If this failed, a waiting consumer would not learn that it has to ask the next leader."""
-        consumer = self.attached({self.here: 0})
-        consumer.send({self.here: 0}, max_wait_ms=60_000)
+        consumer = self.attached({self.tp: 0})
+        consumer.send({self.tp: 0}, max_wait_ms=60_000)
         self.leader.replica.step(VOTERS[2], Vote(9, Position(8, 50)))
         self.leader.run()
         self.turn()
-        self.assertEqual((consumer.rows() or {})[self.here]["error_code"], errors.NOT_LEADER_OR_FOLLOWER)
+        self.assertEqual((consumer.rows() or {})[self.tp]["error_code"], errors.NOT_LEADER_OR_FOLLOWER)
 
     def test_a_lost_leadership_concerns_only_its_consumers(self) -> None:
         """If this failed, one election would send all consumers of a node to Python at once."""
-        concerned, other = self.attached({self.here: 0, WIDE[0]: 0}, session=True), self.attached({WIDE[0]: 0})
+        concerned, other = self.attached({self.tp: 0, WIDE[0]: 0}, session=True), self.attached({WIDE[0]: 0})
         self.leader.replica.step(VOTERS[2], Vote(9, Position(8, 50)))
         self.leader.run()
         self.append(WIDE[0])
         self.assertEqual(list(self.fast_path.clients.values()), [other.connection])
-        rows, _was_fast = concerned.fetch({self.here: 0, WIDE[0]: 0})
-        self.assertEqual((rows[self.here]["error_code"], ends(rows[WIDE[0]])), (errors.NOT_LEADER_OR_FOLLOWER, [1]))
+        rows, _was_fast = concerned.fetch({self.tp: 0, WIDE[0]: 0})
+        self.assertEqual((rows[self.tp]["error_code"], ends(rows[WIDE[0]])), (errors.NOT_LEADER_OR_FOLLOWER, [1]))
 
     def test_a_change_concerns_only_its_consumers(self) -> None:
         """If this failed, every command of the controller would send all consumers of a node to Python at once."""
@@ -365,22 +365,22 @@ class FastFetchTests(SocketCase):
 
     def test_acls(self) -> None:
         """If this failed, a consumer would keep reading after it has lost the permission."""
-        consumer = self.attached({self.here: 0})
+        consumer = self.attached({self.tp: 0})
         self.patch(type(self.leader.broker.authorizer), "enabled", True)
-        codes = {consumer.fetch({self.here: 0})[0][self.here]["error_code"] for _ in range(4)}
+        codes = {consumer.fetch({self.tp: 0})[0][self.tp]["error_code"] for _ in range(4)}
         self.assertEqual(codes, {errors.TOPIC_AUTHORIZATION_FAILED})
 
     def test_quotas(self) -> None:
         """If this failed, a consumer could evade its quota, or another client's quota would keep it in Python."""
         self.leader.submit(AlterQuotas((("client-id", "not c"),), ((FETCHED, 1.0),)))
-        consumer = self.attached({self.here: 0})
+        consumer = self.attached({self.tp: 0})
         self.leader.submit(AlterQuotas((("client-id", "c"),), ((FETCHED, 1e9),)))
-        self.assertEqual({consumer.fetch({self.here: 0})[1] for _ in range(4)}, {False})
+        self.assertEqual({consumer.fetch({self.tp: 0})[1] for _ in range(4)}, {False})
 
     def test_a_change_among_many_commands(self) -> None:
         """If this failed, a change of quotas or ACLs would be acknowledged,
         and not enforced until all later commands are applied."""
-        consumer = self.attached({self.here: 0})
+        consumer = self.attached({self.tp: 0})
         self.patch(controller, "APPLY_BYTES", 1)
         self.patch(self.leader.cluster.controller, "_later", lambda _go_on: None)
         first, second = (
@@ -389,4 +389,4 @@ class FastFetchTests(SocketCase):
         self.leader.run()
         self.successResultOf(first)
         self.assertNoResult(second)
-        self.assertFalse(consumer.fetch({self.here: 0})[1])
+        self.assertFalse(consumer.fetch({self.tp: 0})[1])

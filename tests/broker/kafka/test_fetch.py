@@ -46,7 +46,7 @@ class FakePartition:
         self.replaced = False
         """Do others have another leader, of which this one does not know yet?"""
         self.error: Exception | None = None
-        self.told: list[Exception] = []
+        self.reported: list[Exception] = []
         self.watchers: list[Callable[[], None]] = []
         self.watch = self.watchers.append
         self.unwatch = self.watchers.remove
@@ -55,7 +55,7 @@ class FakePartition:
         )
         self.fetched = Traffic()
         self.producers = SimpleNamespace(last_stable=lambda high: high)
-        self.read_failed = self.told.append
+        self.read_failed = self.reported.append
 
     @property
     def high_watermark(self) -> int:
@@ -265,7 +265,7 @@ class PollTests(FetchTestCase):
             rows = self.rows(self.ask(dict.fromkeys(range(4), 0)))
             self.assertEqual([rows[n]["error_code"] for n in range(4)], [0, errors.KAFKA_STORAGE_ERROR, 0, 0])
             self.assertEqual(len(rows[3]["records"]), 1)
-            self.assertEqual(self.parts[1].told.pop(), error)
+            self.assertEqual(self.parts[1].reported.pop(), error)
 
     def test_codes_that_older_clients_know(self) -> None:
         """If this failed, clients that speak older versions would give up where a newer one tries again."""

@@ -27,7 +27,7 @@ TIER = "quick"
 HERE, THERE = "zone a", "zone b"
 
 
-def asked(offset: int, rack: str, **overrides: Any) -> dict[str, Any]:
+def fetch_request(offset: int, rack: str, **overrides: Any) -> dict[str, Any]:
     """A Fetch of the topic's only partition."""
     part = {"partition": 0, "fetch_offset": offset, "partition_max_bytes": 10_000}
     return {
@@ -42,7 +42,7 @@ def asked(offset: int, rack: str, **overrides: Any) -> dict[str, Any]:
 
 
 def row_of(answer: Any) -> dict[str, Any]:
-    """The answer's only row."""
+    """The response's only row."""
     ((row,),) = (topic["partitions"] for topic in answer["responses"])
     found: dict[str, Any] = row
     return found
@@ -63,7 +63,7 @@ class LeaderTests(SynchronousTestCase):
 
     def preferred(self, offset: int = 0, rack: str = THERE, **options: Any) -> int:
         """Return the preferred read replica. A response that names another node has no records."""
-        row = row_of(self.node.ask("Fetch", 11, asked(offset, rack, **options)))
+        row = row_of(self.node.ask("Fetch", 11, fetch_request(offset, rack, **options)))
         self.assertEqual((row["error_code"], bool(row["records"])), (0, row["preferred_read_replica"] == -1))
         return int(row["preferred_read_replica"])
 
@@ -76,8 +76,8 @@ class LeaderTests(SynchronousTestCase):
 
     def test_sessions(self) -> None:
         """If this failed, a consumer with a fetch session would never learn where to read."""
-        first_response = self.node.ask("Fetch", 11, asked(0, "", session_epoch=0))
-        again = asked(0, THERE, session_epoch=1, session_id=first_response["session_id"])
+        first_response = self.node.ask("Fetch", 11, fetch_request(0, "", session_epoch=0))
+        again = fetch_request(0, THERE, session_epoch=1, session_id=first_response["session_id"])
         self.assertEqual(row_of(self.node.ask("Fetch", 11, again))["preferred_read_replica"], 2)
 
     def test_only_where_the_records_are(self) -> None:
@@ -87,7 +87,7 @@ class LeaderTests(SynchronousTestCase):
         self.node.replica.step(VOTERS[2], AppendReply(self.node.replica.raft.term, self.node.replica.raft.end(), 0))
         self.node.run()
         self.assertEqual((self.preferred(0), self.preferred(1)), (2, 2), "it has one record of two")
-        waiting = self.node.ask("Fetch", 11, asked(2, THERE))
+        waiting = self.node.ask("Fetch", 11, fetch_request(2, THERE))
         self.assertNoResult(waiting)
         del self.node.others["n2"]
         self.assertEqual(self.preferred(), -1)
@@ -123,15 +123,15 @@ class Follower(ManualBroker):
         for offset, chunk in enumerate(self.chunks[1:]):
             stamp(chunk, offset, 1)
         run = Run(tuple(self.chunks), Position(1, 3), sum(map(len, self.chunks)))
-        self.hear(Append(1, START, run, Position(1, 2), 0))
+        self.receive(Append(1, START, run, Position(1, 2), 0))
 
-    def hear(self, message: Any) -> None:
+    def receive(self, message: Any) -> None:
         """n2 says something."""
         self.replicas.step(Voter("n2", "i"), self.replica.group, message)
         self.run()
 
     def commit(self, offset: int) -> None:
-        self.hear(Heartbeat(1, Position(1, offset), 0))
+        self.receive(Heartbeat(1, Position(1, offset), 0))
 
     def call(self, name: str, method: str, params: Any) -> Deferred[Any]:
         self.called.append((name, method, params))
@@ -145,7 +145,7 @@ class FollowerTests(SynchronousTestCase):
         self.node = Follower()
 
     def row(self, offset: int, rack: str = HERE, **options: Any) -> dict[str, Any]:
-        response = self.node.ask("Fetch", 11, asked(offset, rack, **options))
+        response = self.node.ask("Fetch", 11, fetch_request(offset, rack, **options))
         return row_of(self.successResultOf(response) if isinstance(response, Deferred) else response)
 
     def test_what_is_committed(self) -> None:
@@ -158,13 +158,13 @@ class FollowerTests(SynchronousTestCase):
         )
         self.assertEqual(self.row(3, max_wait_ms=0)["error_code"], errors.OFFSET_NOT_AVAILABLE)
         self.assertEqual(self.row(9, max_wait_ms=0)["error_code"], errors.OFFSET_NOT_AVAILABLE)
-        behind = self.node.ask("Fetch", 11, asked(3, HERE))
+        behind = self.node.ask("Fetch", 11, fetch_request(3, HERE))
         self.node.clock.advance(0.5)
         self.assertEqual(row_of(self.successResultOf(behind))["error_code"], errors.OFFSET_NOT_AVAILABLE)
 
     def test_a_commit_wakes_it(self) -> None:
         """If this failed, consumers at a follower would get each record when their wait is over."""
-        waiting = self.node.ask("Fetch", 11, asked(2, HERE))
+        waiting = self.node.ask("Fetch", 11, fetch_request(2, HERE))
         self.assertNoResult(waiting)
         self.node.commit(3)
         self.assertTrue(row_of(self.successResultOf(waiting))["records"])
@@ -194,7 +194,7 @@ class FollowerTests(SynchronousTestCase):
         change = control.voters_batch((Voter("n2", "i"),), (self.node.replicas.me,), 0)
         stamp(change, 3, 1)
         end = Position(1, 4)
-        self.node.hear(Append(1, Position(1, 3), Run((change,), end, len(change)), end, 0))
+        self.node.receive(Append(1, Position(1, 3), Run((change,), end, len(change)), end, 0))
         self.assertEqual(self.node.replica.members.learners, (self.node.replicas.me,))
         self.assertEqual(self.row(0)["error_code"], errors.NOT_LEADER_OR_FOLLOWER)
 
@@ -215,6 +215,6 @@ class FollowerTests(SynchronousTestCase):
             ({"last_fetched_epoch": 2}, errors.NOT_LEADER_OR_FOLLOWER),
             ({"fetch_offset": 0}, errors.NOT_LEADER_OR_FOLLOWER),
         ):
-            body = asked(1, HERE)
+            body = fetch_request(1, HERE)
             body["topics"][0]["partitions"][0] |= fields
             self.assertEqual(row_of(self.node.ask("Fetch", 12, body))["error_code"], code, fields)

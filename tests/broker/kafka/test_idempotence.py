@@ -132,7 +132,7 @@ class ConnectionTests(SynchronousTestCase):
         return self.disk_is_full
 
     def publish(self, *sequences: int, value: bytes = b"v", **options: Any) -> list[int]:
-        """The answers to one batch for each sequence number, sent together."""
+        """The responses to one batch for each sequence number, sent together."""
         before = len(self.leader.client.answers)
         for sequence in sequences:
             self.leader.publish(batch(sequence, value=value, **options))

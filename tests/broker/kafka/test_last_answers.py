@@ -27,11 +27,11 @@ class LastAnswersTests(SynchronousTestCase):
         self.turns: list[Any] = []
         self.clock = TurnClock(self.turns)
         self.server = NodeServer(self.clock, self.dispatch)
-        self.asked: list[Deferred[Any]] = []
+        self.pending: list[Deferred[Any]] = []
 
     def dispatch(self, _request: wire.Request, _caller: object) -> Deferred[Any]:
-        self.asked.append(Deferred())
-        return self.asked[-1]
+        self.pending.append(Deferred())
+        return self.pending[-1]
 
     def connect(self) -> tuple[ClientProtocol, StringTransport]:
         connection = self.server.buildProtocol(None)
@@ -49,14 +49,14 @@ class LastAnswersTests(SynchronousTestCase):
                 self.turns.pop(0)()
 
     def test_accepted_requests_get_a_response(self) -> None:
-        """If this fails, a publish that is stored has no answer, so its producer sends it again,
+        """If this fails, a publish that is stored has no response, so its producer sends it again,
         and it is stored twice."""
         (busy, owed), (_idle, silent) = self.connect(), self.connect()
         self.ask(busy, "Heartbeat", HEARTBEAT)
         Deferred.fromCoroutine(close_connections(self.server.connections, self.clock))
         self.pass_time(0.1)
         self.assertEqual((owed.disconnecting, silent.disconnecting), (False, True))
-        self.asked[0].callback({"error_code": 0})
+        self.pending[0].callback({"error_code": 0})
         self.pass_time(0.1)
         self.assertTrue(owed.value())
         self.assertTrue(owed.disconnecting)
@@ -66,7 +66,7 @@ class LastAnswersTests(SynchronousTestCase):
         connection, transport = self.connect()
         self.ask(connection, "JoinGroup", JOIN)
         Deferred.fromCoroutine(close_connections(self.server.connections, self.clock))
-        self.assertEqual((len(self.asked), transport.disconnecting), (1, True))
+        self.assertEqual((len(self.pending), transport.disconnecting), (1, True))
 
     def test_a_client_that_keeps_sending(self) -> None:
         """If this fails, a producer that never pauses keeps a node from stopping;
@@ -76,13 +76,13 @@ class LastAnswersTests(SynchronousTestCase):
         deferred = Deferred.fromCoroutine(close_connections(self.server.connections, self.clock))
         self.pass_time(KEEP_SERVING_S + 0.1)
         self.ask(connection, "Heartbeat", HEARTBEAT)
-        self.assertEqual(len(self.asked), 1, "the second one is not looked at")
-        self.asked[0].callback({"error_code": 0})
+        self.assertEqual(len(self.pending), 1, "the second one is not looked at")
+        self.pending[0].callback({"error_code": 0})
         self.pass_time(0.1)
         self.assertTrue(transport.disconnecting)
         self.pass_time(TAKEN_S)
         self.successResultOf(deferred)
-        self.assertEqual(len(self.asked), 1)
+        self.assertEqual(len(self.pending), 1)
 
     def test_a_slow_disk(self) -> None:
         """If this failed, the last publish of a node without others would be stored and not answered,
@@ -92,7 +92,7 @@ class LastAnswersTests(SynchronousTestCase):
         deferred = Deferred.fromCoroutine(close_connections(self.server.connections, self.clock))
         self.pass_time(DONE_S - 0.1)
         self.assertNoResult(deferred)
-        self.asked[0].callback({"error_code": 0})
+        self.pending[0].callback({"error_code": 0})
         self.pass_time(0.05)
         self.assertTrue(transport.disconnecting)
         self.pass_time(0.05)

@@ -93,7 +93,7 @@ class LongPollTests(SynchronousTestCase):
         self.assert_over()
 
     def test_the_time_is_over(self) -> None:
-        """If this failed, a consumer of a quiet topic would never get an answer."""
+        """If this failed, a consumer of a quiet topic would never get a response."""
         self.partitions[1].add()
         self.clock.advance(0.5)
         self.assertEqual(self.successResultOf(self.outcome), 10)
@@ -111,7 +111,7 @@ class LongPollTests(SynchronousTestCase):
         self.assert_over()
 
     def test_the_end_takes_a_moment(self) -> None:
-        """If this failed, an answer that has to be confirmed first would be given before that."""
+        """If this failed, a response that has to be confirmed first would be given before that."""
         confirmed: Deferred[int] = Deferred()
         self.finish = lambda _answer: confirmed
         self.clock.advance(MAX_WAIT_MS / 1000)

@@ -70,7 +70,7 @@ class MetadataTests(SynchronousTestCase):
         self.assertEqual(codes, [0] * MANY + [errors.UNKNOWN_TOPIC_OR_PARTITION, errors.INVALID_TOPIC_EXCEPTION])
 
     def test_deleted_meanwhile(self) -> None:
-        """If this fails, whoever asks for all topics is told of an error for one that went while the answer was
+        """If this fails, whoever asks for all topics is told of an error for one that went while the response was
         made."""
 
         def delete() -> None:
@@ -163,7 +163,7 @@ class MetadataTests(SynchronousTestCase):
         self.assertEqual(self.successResultOf(done)["topics"].number, 10_000)
 
 
-class InStepTests(SynchronousTestCase):
+class InSyncTests(SynchronousTestCase):
     """The replicas that are reported as in sync."""
 
     def test_a_new_disk_is_not_in_step(self) -> None:
@@ -193,19 +193,19 @@ class InStepTests(SynchronousTestCase):
         node.create("t", replicas=("n1", "n2", "n3"))
         cache = TopicMetadataCache(node.cluster, node.replicas)
 
-        def told() -> list[int]:
+        def reported_isr() -> list[int]:
             cache.fresh()
             topic = node.cluster.state.topics.topics["t"]
             cache.cached(topic)
             return TopicRows(node.cluster, node.replicas).partition(topic, 0)["isr_nodes"]
 
-        self.assertEqual(told(), [1, 2, 3])
+        self.assertEqual(reported_isr(), [1, 2, 3])
         node.full.add("n2")
         rows = cache._rows
-        self.assertEqual(told(), [1, 3])
+        self.assertEqual(reported_isr(), [1, 3])
         self.assertIsNot(cache._rows, rows, "clients are told what was true before")
         self.patch(node.drain.space, "full", True)
-        self.assertEqual(told(), [3])
+        self.assertEqual(reported_isr(), [3])
 
 
 class StartingTests(SynchronousTestCase):

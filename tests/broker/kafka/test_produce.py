@@ -31,7 +31,7 @@ class Base(SynchronousTestCase):
         return Leader(folder.name, **configs)
 
     def publish_to(self, leader: Leader, topic: str, records: Any) -> dict[str, Any]:
-        """The answer's row of a publish to another topic than the leader's."""
+        """The response's row of a publish to another topic than the leader's."""
         data = [{"name": topic, "partition_data": [{"index": 0, "records": bytes(records)}]}]
         body = {"transactional_id": None, "acks": -1, "timeout_ms": 1000, "topic_data": data}
         frame = b"".join(map(bytes, wire.encode_request(Api.Produce, 7, 1, "c", body)))[4:]

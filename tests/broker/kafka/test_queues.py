@@ -28,7 +28,7 @@ class QueueTestCase(ShareGroupTestCase):
     """A test case with methods that set and read configs."""
 
     def alter(self, group: str, **configs: object) -> Any:
-        """Set configs of a group, or with "" of the cluster. Returns the row of the answer."""
+        """Set configs of a group, or with "" of the cluster. Returns the row of the response."""
         rows = [
             {"name": name.replace("_", "."), "config_operation": int(value is None), "value": value and str(value)}
             for name, value in configs.items()

@@ -121,7 +121,8 @@ class LimitTests(SynchronousTestCase):
         self.assertEqual(self.node.client._held, 0)
 
     def test_consuming(self) -> None:
-        """If this fails, a consumer with a quota reads as fast as it likes, or gets an answer that costs it minutes."""
+        """If this fails, a consumer with a quota reads as fast as it likes,
+        or gets a response that costs it minutes."""
         for _ in range(3):
             self.produce(40_000)
         self.limit(FETCHED, 5_000)
@@ -191,16 +192,16 @@ class LimitTests(SynchronousTestCase):
         self.limit(PRODUCED, 1e6, (("client-id", "app"), ("user", "alice")))
         self.limit(PRODUCED, 2e6)
 
-        def found(strict: bool, *components: tuple[str, int, str | None]) -> list[float]:
+        def described_values(strict: bool, *components: tuple[str, int, str | None]) -> list[float]:
             parts = [{"entity_type": kind, "match_type": match, "match": name} for kind, match, name in components]
             response = self.ask("DescribeClientQuotas", 1, {"components": parts, "strict": strict})
             return sorted(row["values"][0]["value"] for row in response["entries"])
 
-        self.assertEqual(found(False), [1e6, 2e6])
-        self.assertEqual(found(True, ("user", 2, None)), [2e6])
-        self.assertEqual(found(False, ("user", 2, None)), [1e6, 2e6])
-        self.assertEqual(found(False, ("user", 0, "alice")), [1e6])
-        self.assertEqual(found(False, ("user", 1, None)), [2e6])
+        self.assertEqual(described_values(False), [1e6, 2e6])
+        self.assertEqual(described_values(True, ("user", 2, None)), [2e6])
+        self.assertEqual(described_values(False, ("user", 2, None)), [1e6, 2e6])
+        self.assertEqual(described_values(False, ("user", 0, "alice")), [1e6])
+        self.assertEqual(described_values(False, ("user", 1, None)), [2e6])
 
     def test_without_quotas(self) -> None:
         """If this fails, every publish pays for quotas that nobody has."""

@@ -94,7 +94,7 @@ class CredentialTests(SynchronousTestCase):
         response = node.answered("IncrementalAlterConfigs", 1, {"resources": [resource], "validate_only": False})
         return response["responses"][0]["error_code"]
 
-    def told(self, node: GuardedNode) -> object:
+    def described(self, node: GuardedNode) -> object:
         resource = {"resource_type": 4, "resource_name": "", "configuration_keys": ["nebula.api/credentials"]}
         response = node.answered("DescribeConfigs", 4, {"resources": [resource], "include_synonyms": False})
         return json.loads(response["results"][0]["configs"][0]["value"])
@@ -105,12 +105,12 @@ class CredentialTests(SynchronousTestCase):
         node = GuardedNode()
         cluster = {"name": CLUSTER_NAME, "kind": Resource.CLUSTER}
         node.submit(allow(Operation.DESCRIBE, Operation.DESCRIBE_CONFIGS, Operation.ALTER_CONFIGS, **cluster))
-        self.assertIn("alter cluster", self.told(node)["error"]["text"])
+        self.assertIn("alter cluster", self.described(node)["error"]["text"])
         self.assertNotEqual(self.order(node, json.dumps(self.ROW)), 0)
         self.assertEqual(node.cluster.state.access.users.credentials, {})
         node.submit(allow(Operation.ALTER, **cluster))
         self.assertEqual(self.order(node, json.dumps(self.ROW)), 0)
-        self.assertEqual(self.told(node), [list(self.ROW)])
+        self.assertEqual(self.described(node), [list(self.ROW)])
         weak, plain = ("eve", "SCRAM-SHA-256", 1, *self.ROW[3:]), ("eve", "PLAIN", *self.ROW[2:])
         for wrong in ("", "[]", json.dumps(weak), json.dumps(plain)):
             self.assertNotEqual(self.order(node, wrong), 0)

@@ -241,7 +241,7 @@ class UntakenTests(SynchronousTestCase):
 
     def test_an_idle_client(self) -> None:
         """If this failed, one lost probe would end the connection of an idle client,
-        or a user who takes no answer would hold memory."""
+        or a user who takes no response would hold memory."""
         longest, first, between, probes = (
             clients.UNTAKEN_MS,
             *(dict(KEEPALIVE)[option] for option in (TCP_KEEPIDLE, TCP_KEEPINTVL, TCP_KEEPCNT)),

@@ -150,7 +150,7 @@ class CallsTests(ShareGroupTestCase):
         self.assertEqual(len(self.got(self.successResultOf(waits))), 2, "more would not fit")
 
     def test_before_the_group(self) -> None:
-        """If this fails, records are given out before the group has a state, and its answers are lost."""
+        """If this fails, records are given out before the group has a state, and its responses are lost."""
         self.publish("one")
         self.assertEqual(self.got(self.fetch("a", 0)), [])
         waits = self.begin("ShareFetch", 2, self.request("a", 1, max_wait_ms=10_000))

@@ -1,4 +1,4 @@
-"""Long requests: their answers are those of one call, and others are served in between."""
+"""Long requests: their responses are those of one call, and others are served in between."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ class SliceTests(SynchronousTestCase):
 
 class ManyPartitionsTests(SynchronousTestCase):
     def longest(self, node: ManualBroker, call: str, version: int, body: dict[str, Any]) -> int:
-        """The most lines that a turn runs for an answer."""
+        """The most lines that a turn runs for a response."""
         answers = []
         turns = [lines_run(lambda: answers.append(node.ask(call, version, body)))]
         while not answers[0].called:

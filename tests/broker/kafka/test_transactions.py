@@ -83,7 +83,7 @@ class TransactionTestCase(SynchronousTestCase):
         }
 
     def code(self, published: Any) -> int:
-        """The error in the answer to a publish."""
+        """The error in the response to a publish."""
         return published["responses"][0]["partition_responses"][0]["error_code"]
 
     def publish(self, value: bytes, partition: int = 0, version: int | None = None, *, plain: bool = False) -> int:
@@ -266,7 +266,7 @@ class OlderDialectTests(TransactionTestCase):
         self.assertEqual(self.read(), [b"a"])
 
     def test_an_end_while_the_coordinator_is_asked(self) -> None:
-        """If this failed, the coordinator's answer about one transaction would let a batch open another,
+        """If this failed, the coordinator's response about one transaction would let a batch open another,
         which nobody ends."""
         self.add(0)
         answered: list[Deferred[None]] = []

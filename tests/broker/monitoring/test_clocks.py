@@ -29,7 +29,7 @@ class ClockTests(SynchronousTestCase):
         """The clocks are wrong by so many seconds."""
         self.reactor, self.own, self.level = Clock(), own, level
         self.others = {name.replace("_", "."): wrong for name, wrong in others.items()}
-        self.away: set[str] = set()
+        self.down: set[str] = set()
         self.clock = ClusterClock("n1", self.reactor, self.reactor.seconds, lambda: self.now() + self.own)
         self.tick()
 
@@ -41,7 +41,7 @@ class ClockTests(SynchronousTestCase):
         self.clock.tick(self, ["n1", *self.others])
 
     def up(self, name: str) -> bool:
-        return name not in self.away
+        return name not in self.down
 
     def hellos(self) -> dict[str, Any]:
         return {name: {"level": self.level} for name in self.others}
@@ -55,7 +55,7 @@ class ClockTests(SynchronousTestCase):
         now = self.now() + self.others[name]
         return succeed(now if method == "time" else {"now": {"at": now - 0.25}, "age": 0.25})
 
-    def found(self) -> tuple[int, int]:
+    def clock_error(self) -> tuple[int, int]:
         """Return the error of the node's clock in seconds, and its uncertainty."""
         return round(self.clock.wall_ms() / 1000 - self.now()), round(self.clock.doubt_ms() / 1000)
 
@@ -76,23 +76,23 @@ class ClockTests(SynchronousTestCase):
             (DAY, {"n1_w2": DAY, "n1_w3": DAY, "n2": 0, "n3": 0}, (0, 0)),
         ):
             self.begin(own, **others)
-            self.assertEqual(self.found(), expected, (own, others))
+            self.assertEqual(self.clock_error(), expected, (own, others))
 
     def test_earlier_releases(self) -> None:
         """If this failed, a wrong clock would count during an upgrade,
         or retention would stand still beside the first release."""
         self.begin(DAY, THIRD, n2=0, n3=0)
-        self.assertEqual(self.found(), (0, 0))
+        self.assertEqual(self.clock_error(), (0, 0))
         self.begin(DAY, FIRST, n2=0, n3=0)
-        self.assertEqual(self.found(), (DAY, 0))
+        self.assertEqual(self.clock_error(), (DAY, 0))
 
     def test_a_jump(self) -> None:
         """If this failed, a clock that jumps would count until the others are asked again, or while they are away."""
         self.begin(0, n2=0, n3=0)
-        self.own, self.away = 10 * DAY, {"n2", "n3"}
-        self.assertEqual(self.found(), (0, 0))
+        self.own, self.down = 10 * DAY, {"n2", "n3"}
+        self.assertEqual(self.clock_error(), (0, 0))
         self.tick(DAY)
-        self.assertEqual(self.found(), (0, 0))
+        self.assertEqual(self.clock_error(), (0, 0))
 
     def test_all_are_set(self) -> None:
         """If this failed, nodes whose clocks were all corrected would continue by the wrong time for long."""
@@ -101,7 +101,7 @@ class ClockTests(SynchronousTestCase):
         self.tick(1)
         self.others = {"n2": 0, "n3": 0}
         self.tick(1)
-        self.assertEqual(self.found(), (0, 0))
+        self.assertEqual(self.clock_error(), (0, 0))
 
     def test_before_any_peer_has_responded(self) -> None:
         """If this failed, a node that starts with a wrong clock would delete by it at once."""
@@ -114,7 +114,7 @@ class ClockTests(SynchronousTestCase):
         expiry."""
         for skew, doubt in ((5, 0), (6, 6), (-6, 6)):
             self.begin(0, n2=skew)
-            self.assertEqual(self.found(), (0, doubt))
+            self.assertEqual(self.clock_error(), (0, doubt))
 
     def test_a_slow_or_failed_response_is_no_vote(self):
         """If this failed, a node would expire records before any peer has confirmed its clock."""
@@ -127,14 +127,14 @@ class ClockTests(SynchronousTestCase):
         self.assertEqual(self.clock.doubt_ms(), UNKNOWN_MS)
         del self.call
         self.tick(0)
-        self.assertEqual(self.found(), (0, 0))
+        self.assertEqual(self.clock_error(), (0, 0))
 
     def test_a_removed_node_has_no_vote(self):
         """If this failed, the clocks of former members would still set a node's time."""
         self.begin(DAY, n2=0, n3=0)
         del self.others["n3"]
         self.tick(0)
-        self.assertEqual(self.found(), (DAY, DAY))
+        self.assertEqual(self.clock_error(), (DAY, DAY))
 
     def test_an_unknown_cluster_is_not_a_single_node(self):
         """If this failed, a starting node would trust its own clock, and expire records by it."""

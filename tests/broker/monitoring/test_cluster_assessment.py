@@ -31,7 +31,7 @@ class AssessmentCase(SynchronousTestCase):
     """n1 leads the controller and orders-0, whose replicas are in sync on three nodes."""
 
     def setUp(self):
-        self.state, self.now, self.looks, self.down = ClusterState(), 0.0, 0, set()
+        self.state, self.now, self.lookups, self.down = ClusterState(), 0.0, 0, set()
         self.state.level = NEWEST
         for name in NODES:
             self.state.carry_out(RegisterNode(name, "disk", "127.0.0.1", 5000))
@@ -57,11 +57,11 @@ class AssessmentCase(SynchronousTestCase):
         )
 
     def report(self, name, rows=(), gone=(), life="first", **gauges):
-        self.looks += 1
+        self.lookups += 1
         now = {"histograms": {}, "links": {}, "disk_free": 50, "disk_size": 100, "disk_full": False, **gauges}
         unchanged = {"about": {"started": 0}, "age": 0, "groups": (0, [], []), "events": [], "beats": [], "more": False}
         self.snapshot.nodes[name].apply_report(
-            {"life": life, "now": now, "look": self.looks, "replicas": (0, rows, gone), **unchanged}, self.now
+            {"life": life, "now": now, "look": self.lookups, "replicas": (0, rows, gone), **unchanged}, self.now
         )
 
     def outcome(self):

@@ -155,7 +155,8 @@ class ReadinessTests(StandIn):
         return self.successResultOf(pending)
 
     def test_no_leader(self) -> None:
-        """If this fails, a node that is cut off treats itself as ready; or its answer names thousands of partitions."""
+        """If this fails, a node that is cut off treats itself as ready;
+        or its response names thousands of partitions."""
         self.leaders[1] = None
         self.assertEqual(self.lasting(), ["no leader: t-1"])
         self.replicas.update({group: Replica(f"t-{group}", group, 0) for group in range(3, 1000)})

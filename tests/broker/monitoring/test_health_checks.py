@@ -23,7 +23,7 @@ TIER = "quick"
 HOUR = 3600
 
 
-class TroubleTests(SynchronousTestCase):
+class HealthProblemTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.now, self.free, self.open = 0.0, 800.0, PartitionTransactions()
         clock = SimpleNamespace(

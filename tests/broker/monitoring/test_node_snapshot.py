@@ -56,7 +56,7 @@ class VersionedRowsTests(SynchronousTestCase):
         self.assertEqual(versioned.since(1, 10)[1:], (["new"], []))
 
 
-class NewsTests(SynchronousTestCase):
+class NodeSnapshotTests(SynchronousTestCase):
     """The stored state of another node."""
 
     def report(self, look: int, published: int, life: str = "a") -> dict[str, Any]:

@@ -43,7 +43,7 @@ def lags_of(lag):
 
 
 class ProblemKindTests(SynchronousTestCase):
-    def found(self, **changes):
+    def problems_of(self, **changes):
         """The kind, subject and status of each problem. One namespace plays all parts of the node."""
         empty = "damaged problems shards recent blocked_dead_letters lost_jobs unwritable_states certificates others"
         node = SimpleNamespace(
@@ -85,32 +85,34 @@ class ProblemKindTests(SynchronousTestCase):
         certificate = sign(["node.example"]).certificate
         for days, expected in ((14, []), (13.9, ["certificate n1 warn"]), (-0.1, ["certificate n1 bad"])):
             end = NOW + timedelta(days=days)
-            self.assertEqual(self.found(certificates=listing(Mock(ends={certificate: end}, end=end))), expected)
+            self.assertEqual(self.problems_of(certificates=listing(Mock(ends={certificate: end}, end=end))), expected)
 
     def test_clocks(self):
         """If this failed, a wrong clock would go unreported, or one of two would be blamed without a majority."""
-        self.assertEqual(self.found(ahead_s={"n1": 5, "n2": -5, "down": 99}.copy), [])
-        self.assertEqual(self.found(ahead_s={"n1": 6, "n2": -6}.copy), ["clock n1 warn", "clock n2 warn"])
-        self.assertEqual(self.found(ahead_s={"n1": 0, "n2": -6}.copy, doubt_ms=lambda: 6000), ["clock n1 and n2 warn"])
+        self.assertEqual(self.problems_of(ahead_s={"n1": 5, "n2": -5, "down": 99}.copy), [])
+        self.assertEqual(self.problems_of(ahead_s={"n1": 6, "n2": -6}.copy), ["clock n1 warn", "clock n2 warn"])
+        self.assertEqual(
+            self.problems_of(ahead_s={"n1": 0, "n2": -6}.copy, doubt_ms=lambda: 6000), ["clock n1 and n2 warn"]
+        )
 
     def test_restores_and_dead_letters(self):
         """If this failed, `doctor` would say that everything works while a topic is closed or jobs are dropped."""
         self.assertEqual(
-            self.found(topics={value: Mock(own={"nebula.restoring": value}) for value in ("true", "false")}),
+            self.problems_of(topics={value: Mock(own={"nebula.restoring": value}) for value in ("true", "false")}),
             ["restore true warn"],
         )
         blocked = Mock(key=Mock(group="jobs"), settings=Mock(max_record_locks=1))
-        self.assertEqual(self.found(blocked_dead_letters=listing(blocked)), ["dead_letter jobs warn"])
-        self.assertEqual(self.found(lost_jobs=listing(("jobs", 1))), ["dead_letter jobs minor"])
+        self.assertEqual(self.problems_of(blocked_dead_letters=listing(blocked)), ["dead_letter jobs warn"])
+        self.assertEqual(self.problems_of(lost_jobs=listing(("jobs", 1))), ["dead_letter jobs minor"])
 
     def test_stalls(self):
         """If this failed, a stalled event loop or group would go unreported, or a short pause would be reported."""
         for seconds, expected in ((0.49, []), (0.5, ["turn n1 warn"])):
-            self.assertEqual(self.found(recent=listing(Mock(seconds=0.1), Mock(seconds=seconds))), expected)
+            self.assertEqual(self.problems_of(recent=listing(Mock(seconds=0.1), Mock(seconds=seconds))), expected)
         shard = Mock(groups={"billing": Mock(members={}, since_ms=0, offsets={})})
         for seconds, expected in ((UNREAD_S - 1, []), (UNREAD_S, ["group billing warn"])):
             self.assertEqual(
-                self.found(
+                self.problems_of(
                     shards=listing(shard), by_group=lags_of(PartitionLag("billing", "orders", 0, 1, 2, seconds))
                 ),
                 expected,
@@ -120,14 +122,14 @@ class ProblemKindTests(SynchronousTestCase):
         """If this failed, `doctor` would advise deleting the group, after which a resend repeats all letters."""
         shard = Mock(groups={"t-dead-resent": Mock(members={}, since_ms=0, offsets={})})
         lag = PartitionLag("t-dead-resent", "t-dead", 0, 1, 2, UNREAD_S)
-        self.assertEqual(self.found(shards=listing(shard), by_group=lags_of(lag)), [])
+        self.assertEqual(self.problems_of(shards=listing(shard), by_group=lags_of(lag)), [])
 
     def test_problems_of_other_parts(self):
         """If this failed, the faults of disks, mirrors and tiers would not reach `doctor`, or one kind would crowd out
         the rest."""
         many = listing(*[("fitness", "n1", "", "")] * 99)
         self.assertEqual(
-            self.found(unfit=many, others=listing(listing(health_problem("tier", "t", "", "")))),
+            self.problems_of(unfit=many, others=listing(listing(health_problem("tier", "t", "", "")))),
             ["fitness n1 warn"] * MAX_PROBLEMS_PER_KIND + ["fitness (others on n1) warn", "tier t warn"],
         )
 
@@ -135,7 +137,7 @@ class ProblemKindTests(SynchronousTestCase):
         """If this failed, twenty warnings would hide a failure from `doctor`, or another kind from its alert."""
         warnings = [health_problem("tier", "t", "", "")] * (MAX_PROBLEMS_PER_KIND + 1)
         late = health_problem("mirror", "s", "", ""), health_problem("tier", "u", "", "", bad=True)
-        found = self.found(others=listing(listing(*warnings, *late)))
+        found = self.problems_of(others=listing(listing(*warnings, *late)))
         self.assertEqual(
             [found[0], *found[-2:]], ["tier u bad", "tier (others on n1) warn", "mirror (others on n1) warn"]
         )

@@ -49,7 +49,7 @@ class Served:
         self._surprises = Surprises()
 
     def serve(self, data: bytes) -> None:
-        """Send one request. :raises Exception: its answer failed."""
+        """Send one request. :raises Exception: its response failed."""
         self._surprises.begin()
         if not self._left:
             self._node, self._left = ManualBroker(data_dir="/"), EACH

@@ -39,7 +39,7 @@ class Site:
         )
 
     def serve(self, data: bytes) -> None:
-        """Send requests on one connection, and close it. :raises Exception: an answer failed."""
+        """Send requests on one connection, and close it. :raises Exception: a response failed."""
         self._surprises.begin()
         self._has_tls = not self._has_tls
         connection = self._server.connections.buildProtocol(IPv4Address("TCP", "10.0.0.2", 1))

@@ -29,7 +29,7 @@ Answer = Callable[[int], tuple[int, int, int]]
 
 
 class WrongAnswers:
-    """A server for one connection, whose answers are up to the test."""
+    """A server for one connection, whose responses are up to the test."""
 
     def __init__(self, answer: Answer) -> None:
         self._answer = answer

@@ -202,7 +202,7 @@ def aiokafka(order: Order) -> None:
                     await producer.send_offsets_to_transaction(ends, order.group)
                     results.may_be_committed()
 
-    async def story() -> None:
+    async def run_worker() -> None:
         while not over.is_set():
             try:
                 async with AIOKafkaProducer(bootstrap_servers=order.bootstrap, transactional_id=order.name) as producer:
@@ -210,7 +210,7 @@ def aiokafka(order: Order) -> None:
             except (GivenUp, KafkaError) as error:
                 print("begins anew after", repr(error), flush=True)
 
-    asyncio.run(story())
+    asyncio.run(run_worker())
 
 
 def kafka_python(order: Order) -> None:

@@ -225,7 +225,7 @@ def aiokafka(bootstrap: str, topic: str, group: str, instance: str = "", assigno
         async def on_partitions_revoked(self, revoked: Any) -> None:
             show([])
 
-    async def story() -> None:
+    async def consume_forever() -> None:
         consumer = AIOKafkaConsumer(
             bootstrap_servers=bootstrap,
             group_id=group,
@@ -239,12 +239,12 @@ def aiokafka(bootstrap: str, topic: str, group: str, instance: str = "", assigno
         while True:
             await consumer.getmany(timeout_ms=200)
 
-    asyncio.run(story())
+    asyncio.run(consume_forever())
 
 
 PROGRAMS = {"nebula": nebula, "confluent": confluent, "kafka-python": kafka_python, "aiokafka": aiokafka}
 
 
 def main(arguments: list[str]) -> None:
-    """Consume for ever, and print the partitions, as a JSON list, whenever they change."""
+    """Consume forever, and print the partitions, as a JSON list, whenever they change."""
     PROGRAMS[arguments[0]](*arguments[1:])

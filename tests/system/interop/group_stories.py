@@ -40,7 +40,7 @@ class Teller:
         return self._clients[client_name]
 
     def ask(self, what: str, api: int, version: int, client_name: str = "", **body: Any) -> dict[str, Any]:
-        """One request and its answer."""
+        """One request and its response."""
         for _ in range(100):
             try:
                 response = self.client(client_name).call(api, version, {"group_id": self.group, **body})

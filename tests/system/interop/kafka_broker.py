@@ -1,4 +1,4 @@
-"""A real Apache Kafka broker (KRaft, one node), to ask what an answer should be."""
+"""A real Apache Kafka broker (KRaft, one node), to ask what a response should be."""
 
 from __future__ import annotations
 

@@ -41,7 +41,7 @@ class KafkaTests(TestCase):
         self.addCleanup(client.close)
         return client
 
-    async def here(self, work: Any) -> None:
+    async def in_thread(self, work: Any) -> None:
         """Run `work` in a thread, because a blocking client must not stall the test's reactor."""
         await threads.deferToThread(work)
 
@@ -63,7 +63,7 @@ class KafkaTests(TestCase):
             self.assertRaises(RecordTooLarge, client.publish, "alerts", None, b"x" * 2_000_000)
             self.assertEqual(client.publish("alerts", "key1", "after")["offset"], 1)
 
-        return defer.ensureDeferred(self.here(work))
+        return defer.ensureDeferred(self.in_thread(work))
 
     def test_admin(self) -> Any:
         """If this failed, topics and groups of a Kafka cluster could not be looked after."""
@@ -91,7 +91,7 @@ class KafkaTests(TestCase):
             client.delete_topic("made")
             self.assertRaises(NoSuchTopic, client.delete_topic, "made")
 
-        return defer.ensureDeferred(self.here(work))
+        return defer.ensureDeferred(self.in_thread(work))
 
     def test_group_shared_with_kafka_python(self) -> Any:
         """If this failed, this client and another one could not be members of one group."""
@@ -103,7 +103,7 @@ class KafkaTests(TestCase):
             for assignor in (["range"], ["roundrobin"], ["sticky"]):
                 self.share(client, assignor)
 
-        return defer.ensureDeferred(self.here(work))
+        return defer.ensureDeferred(self.in_thread(work))
 
     def share(self, client: NebulaClient, assignors: list[str]) -> None:
         """One member of each kind: two partitions for both."""
@@ -176,7 +176,7 @@ class KafkaTests(TestCase):
                 self.assertIn(word, str(self.assertRaises(ClientError, bad.poll, 60)).lower())
                 bad.close()
 
-        return defer.ensureDeferred(self.here(work))
+        return defer.ensureDeferred(self.in_thread(work))
 
     def poll_until(self, shares: list[int], *members: Records) -> None:
         """Poll until the members have these numbers of partitions, in any order."""

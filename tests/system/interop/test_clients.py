@@ -97,7 +97,7 @@ class ClientTests(SynchronousTestCase):
     def test_aiokafka(self) -> None:
         """If this failed, aiokafka's users could not move here."""
 
-        async def story() -> list[bytes]:
+        async def round_trip() -> list[bytes]:
             producer = aiokafka.AIOKafkaProducer(bootstrap_servers=self.cluster.bootstrap, enable_idempotence=True)
             await producer.start()
             for i in range(10):
@@ -112,7 +112,7 @@ class ClientTests(SynchronousTestCase):
             await consumer.stop()
             return records
 
-        self.assertEqual(asyncio.run(story()), [b"%d" % i for i in range(10)])
+        self.assertEqual(asyncio.run(round_trip()), [b"%d" % i for i in range(10)])
 
     def test_kcat(self) -> None:
         """If this failed, the tool everybody reaches for first would not work."""

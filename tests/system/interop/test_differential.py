@@ -45,7 +45,7 @@ ORDER = (
 
 
 def plain(answer: Any, left_out: set[str]) -> Any:
-    """An answer without what may differ."""
+    """A response without what may differ."""
     if isinstance(answer, dict):
         answer = {**answer, **{name: bool(answer[name]) for name in DRAWN if name in answer}}
         return {key: plain(value, left_out) for key, value in answer.items() if key not in left_out}
@@ -118,7 +118,7 @@ class DifferentialTests(SynchronousTestCase):
 
 
 def codes(answer: Any) -> Iterator[int]:
-    """All error codes in an answer."""
+    """All error codes in a response."""
     if isinstance(answer, dict):
         if "error_code" in answer:
             yield answer["error_code"]

@@ -136,7 +136,7 @@ class HandshakeTests(Base):
             self.assertEqual(self.client.call(Api.ApiVersions, 3, body)["error_code"], code, name)
 
     def test_04_what_is_not_served_closes(self) -> None:
-        """If this fails, a client waits for an answer that never comes."""
+        """If this fails, a client waits for a response that never comes."""
         for api, version in ((Api.Produce, 2), (999, 0), (4, 0), (Api.Metadata, 99)):
             raw = self.raw()
             raw.socket.sendall(struct.pack(">ihhih", 10, api, version, 1, -1))
@@ -168,7 +168,7 @@ class OrderTests(Base):
         self.assertEqual(raw.answer(Api.Produce, 9)[0], 3)
 
     def test_08_acks_zero(self) -> None:
-        """If this fails, an answer nobody asked for shifts all that follow; or a refused publish goes unnoticed."""
+        """If this fails, a response nobody asked for shifts all that follow; or a refused publish goes unnoticed."""
         topic, raw = self.create(), self.raw()
         raw.send(Api.Produce, 9, produce_body(batch(b"x"), topic, acks=0))
         raw.send(Api.ApiVersions, 0, {})

@@ -77,19 +77,19 @@ class ProcessTests(Base):
         self.sharing("confluent")
 
     def test_kafka_python(self) -> None:
-        """If this fails, as above, kafka-python's."""
+        """If this fails, kafka-python's members do not share partitions, or a dead one keeps its own."""
         self.sharing("kafka-python")
 
     def test_aiokafka(self) -> None:
-        """If this fails, as above, aiokafka's."""
+        """If this fails, aiokafka's members do not share partitions, or a dead one keeps its own."""
         self.sharing("aiokafka")
 
     def test_java(self) -> None:
-        """If this fails, as above, the Java client's."""
+        """If this fails, the Java client's members do not share partitions, or a dead one keeps its own."""
         self.sharing("java")
 
     def test_kcat(self) -> None:
-        """If this fails, as above, kcat's."""
+        """If this fails, kcat's members do not share partitions, or a dead one keeps its own."""
         self.sharing("kcat")
 
     def test_mixed(self) -> None:

@@ -139,7 +139,7 @@ class KafkaPythonTests(Base):
         return values
 
     def test_pause_seek_and_resume(self) -> None:
-        """Broken: as with librdkafka.
+        """If this fails, a paused consumer returns records, or does not continue at the position that it has sought.
 
         With a second partition that has nothing to read, the client itself may forget to go on (3.0.12;
         see docs/clients.md).
@@ -152,7 +152,7 @@ class KafkaPythonTests(Base):
         self.assertEqual(self.take(2), [b"8", b"9"])
 
     def test_commits(self) -> None:
-        """If this fails, as with librdkafka."""
+        """If this fails, kafka-python's commits are lost, or their callbacks are not called."""
         self.take(4)
         callbacks: list[Any] = []
         self.consumer.commit_async(
@@ -165,7 +165,7 @@ class KafkaPythonTests(Base):
         self.assertEqual(self.consumer.committed(self.place, metadata=True).metadata, "note")
 
     def test_times_and_lag(self) -> None:
-        """If this fails, as with librdkafka."""
+        """If this fails, the client finds wrong offsets for times, or computes a wrong lag."""
         result = self.consumer.offsets_for_times({self.place: self.then + 4500})
         self.assertEqual((result[self.place].offset, result[self.place].timestamp), (5, self.then + 5000))
         self.take(4)

@@ -193,7 +193,7 @@ class OtherClientsTests(Base):
     def test_aiokafka(self) -> None:
         """If this fails, aiokafka's groups do not work."""
 
-        async def story() -> int:
+        async def scenario() -> int:
             consumer = AIOKafkaConsumer(
                 self.topic,
                 bootstrap_servers=self.cluster.bootstrap,
@@ -210,7 +210,7 @@ class OtherClientsTests(Base):
                 await consumer.stop()
             return 30
 
-        self.assertEqual(asyncio.run(asyncio.wait_for(story(), 60)), 30)
+        self.assertEqual(asyncio.run(asyncio.wait_for(scenario(), 60)), 30)
         self.assertEqual(self.committed(), 30)
 
     def test_kcat(self) -> None:

@@ -57,7 +57,7 @@ class Workers:
         self._process.wait()
 
     @property
-    def said(self) -> str:
+    def output_so_far(self) -> str:
         """All they have said so far."""
         file = self._output.fileno()  # the workers write on where the file stands, so it is not moved
         return os.pread(file, os.fstat(file).st_size, 0).decode(errors="replace")
@@ -65,12 +65,12 @@ class Workers:
     @property
     def taken(self) -> list[str]:
         """The values of the records that they have got, in order."""
-        return re.findall(r"^took (\S+)$", self.said, re.MULTILINE)
+        return re.findall(r"^took (\S+)$", self.output_so_far, re.MULTILINE)
 
     @property
     def handled(self) -> list[str]:
         """The values of the records that they have accepted, in order."""
-        return re.findall(r"^record (\S+) ", self.said, re.MULTILINE)
+        return re.findall(r"^record (\S+) ", self.output_so_far, re.MULTILINE)
 
 
 def from_start(cluster: ProcessCluster) -> None:
@@ -109,7 +109,7 @@ class QueueTests(SynchronousTestCase):
                 eventually("thirty records are handled", lambda: len(workers.handled) >= 30, 120)
                 nebula.pause_group("g")
                 time.sleep(2.0)
-                steps = re.findall(r"^(took|record) ", workers.said, re.MULTILINE)
+                steps = re.findall(r"^(took|record) ", workers.output_so_far, re.MULTILINE)
                 self.assertEqual(max(accumulate(1 if step == "took" else -1 for step in steps)), 2)
                 nebula.alter_group_configs("g", {"nebula.max.running.jobs": None, "nebula.max.jobs.per.second": 20})
                 time.sleep(2.0)
@@ -154,7 +154,7 @@ class QueueTests(SynchronousTestCase):
 
                 eventually("the others handle each record", done, 240)
                 eventually("each record is settled", lambda: lags(cluster) == [0] * PARTITIONS, 240)
-                self.assertNotRegex(second.said, "(?m)^ended ")
+                self.assertNotRegex(second.output_so_far, "(?m)^ended ")
 
 
 class ExcerptTests(SynchronousTestCase):
@@ -176,7 +176,7 @@ class ExcerptTests(SynchronousTestCase):
         with Workers(self.broker, 1, "max.poll.records=7", "share.acquire.mode=record_limit") as workers:
             eventually("each job is handled", lambda: len(workers.handled) >= len(self.values), 240)
             self.assertEqual((workers.handled, len(self.made) > 30), (self.values, True))
-            self.assertNotRegex(workers.said, "(?m)^(ended|failed) ")
+            self.assertNotRegex(workers.output_so_far, "(?m)^(ended|failed) ")
 
     def test_librdkafka(self) -> None:
         """If this failed, librdkafka would lose, repeat or refuse scattered jobs that it has released."""

@@ -28,7 +28,7 @@ class Base(SynchronousTestCase):
             row = {"name": self.topic, "num_partitions": 3, "replication_factor": 3, "assignments": [], "configs": []}
             client.call(Api.CreateTopics, 5, {"topics": [row], "timeout_ms": 10_000, "validate_only": False})
 
-    def said(self, name: str, *arguments: str) -> str:
+    def tool_output(self, name: str, *arguments: str) -> str:
         return tool(name, *arguments, alone=True)[0].decode()
 
 
@@ -37,7 +37,7 @@ class JavaTests(Base):
 
     def test_topics(self) -> None:
         """If this fails, kafka-topics --describe fails, or shows leaders and replicas that are not there."""
-        out = self.said("TopicCommand", *self.at, "--describe", "--topic", self.topic)
+        out = self.tool_output("TopicCommand", *self.at, "--describe", "--topic", self.topic)
         rows = re.findall(
             r"Partition: (\d)\tLeader: (\d)\tReplicas: ([\d,]+)\tIsr: ([\d,]+)\tElr: \tLastKnownElr: ", out
         )
@@ -47,7 +47,7 @@ class JavaTests(Base):
 
     def test_disks(self) -> None:
         """If this fails, an operator cannot see what fills a disk."""
-        out = self.said("LogDirsCommand", *self.at, "--describe", "--topic-list", self.topic)
+        out = self.tool_output("LogDirsCommand", *self.at, "--describe", "--topic-list", self.topic)
         brokers = json.loads(out.splitlines()[-1])["brokers"]
         parts = {
             (b["broker"], partition["partition"])
@@ -60,7 +60,7 @@ class JavaTests(Base):
     def test_features(self) -> None:
         """If this fails, a tool that reads the cluster's age finds none,
         or a client takes it for one with transactions."""
-        out = self.said("FeatureCommand", *self.at, "describe")
+        out = self.tool_output("FeatureCommand", *self.at, "describe")
         levels = dict(re.findall(r"Feature: (\S+)\s.*FinalizedVersionLevel: (\S+)", out))
         first = {f"{name}.version": "1" for name in ("group", "streams", "kraft", "eligible.leader.replicas")}
         kafka = {"metadata.version": "4.4-IV0", "transaction.version": "2", "share.version": "2", **first}
@@ -70,7 +70,7 @@ class JavaTests(Base):
         """If this failed, the last step of Kafka's upgrades would fail,
         or a protocol would be said to be off that continues."""
         for release in ("4.3", "4.4-IV0"):
-            said = self.said("FeatureCommand", *self.at, "upgrade", "--release-version", release)
+            said = self.tool_output("FeatureCommand", *self.at, "upgrade", "--release-version", release)
             self.assertIn("share.version was upgraded", said)
         output = tool("FeatureCommand", *self.at, "disable", "--feature", "share.version", expect=1, alone=True)
         self.assertIn("only supports versions 2-2", "".join(map(str, output)))
@@ -78,27 +78,29 @@ class JavaTests(Base):
     def test_hanging_transactions(self) -> None:
         """If this failed, an operator could not look for them at a node that follows in some partitions,
         or list ids by a pattern."""
-        self.assertIn("ProducerId", self.said("TransactionsCommand", *self.at, "find-hanging", "--broker-id", "1"))
+        self.assertIn(
+            "ProducerId", self.tool_output("TransactionsCommand", *self.at, "find-hanging", "--broker-id", "1")
+        )
         pattern = ("--transactional-id-pattern", "^ab-[a-z]+$")
-        self.assertIn("TransactionalId", self.said("TransactionsCommand", *self.at, "list", *pattern))
+        self.assertIn("TransactionalId", self.tool_output("TransactionsCommand", *self.at, "list", *pattern))
 
     def test_disabled_features(self) -> None:
         """If this fails, a tool for ACLs, users or transactions fails where it should say that there are none."""
         rules = tool("AclCommand", *self.at, "--list", expect=1, alone=True)
         self.assertIn("SecurityDisabledException", "".join(map(str, rules)))
-        self.assertIn("TransactionalId", self.said("TransactionsCommand", *self.at, "list"))
+        self.assertIn("TransactionalId", self.tool_output("TransactionsCommand", *self.at, "list"))
         users = ("--describe", "--entity-type", "users", "--entity-name", "somebody")
         out, output = tool("ConfigCommand", *self.at, *users, alone=True)
         self.assertNotIn("Exception", out.decode() + output)
 
     def test_endpoints(self) -> None:
         """If this fails, kafka-cluster does not list the nodes."""
-        out = self.said("ClusterTool", "list-endpoints", *self.at, "--include-fenced-brokers")
+        out = self.tool_output("ClusterTool", "list-endpoints", *self.at, "--include-fenced-brokers")
         self.assertEqual(len(re.findall(r"unfenced\s+broker", out)), 3)
 
     def test_the_versions_that_java_uses(self) -> None:
         """If this fails, a new client goes back to old calls: no topic ids, no sessions by id."""
-        out = self.said("BrokerApiVersionsCommand", *self.at)
+        out = self.tool_output("BrokerApiVersionsCommand", *self.at)
         for name, version in (
             ("Produce", 13),
             ("Fetch", 18),
@@ -121,7 +123,7 @@ class JavaTests(Base):
             alone=True,
         )
         outs = [
-            self.said(
+            self.tool_output(
                 "TransactionsCommand", *self.at, "describe-producers", "--topic", self.topic, "--partition", str(n)
             )
             for n in range(3)

@@ -86,10 +86,10 @@ def _summary(judging: Court) -> Iterator[str]:
     yield from judging.stuck
 
 
-async def _sit(both: Brokers, chosen: argparse.Namespace) -> bool:
+async def _judge(both: Brokers, chosen: argparse.Namespace) -> bool:
     """Judge, and say what came of it. True if nothing differs."""
 
-    def found(name: str, program: Program | None, finding: Finding) -> None:
+    def report_finding(name: str, program: Program | None, finding: Finding) -> None:
         if program is None:
             print(f"# {name} differs at its step {finding.at + 1}, and is being shrunk: {finding.kind}", flush=True)
             return
@@ -106,7 +106,7 @@ async def _sit(both: Brokers, chosen: argparse.Namespace) -> bool:
                     step, f"#   {kafka}" if kafka == nebula else f"#   Kafka:  {kafka}\n#   Nebula: {nebula}", sep="\n"
                 )
         started_at, before = time.monotonic(), processor_seconds(both, judging)
-        judged = asyncio.create_task(judging.judge_all(chosen.named or _drawn(chosen), found, chosen.shrink))
+        judged = asyncio.create_task(judging.judge_all(chosen.named or _drawn(chosen), report_finding, chosen.shrink))
         for end in (signal.SIGINT, signal.SIGTERM):
             asyncio.get_running_loop().add_signal_handler(end, judged.cancel)
         with suppress(asyncio.CancelledError):
@@ -133,7 +133,7 @@ def main() -> int:
     chosen = _arguments()
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))  # so that the brokers end too
     with brokers(chosen.source, chosen.data) as both:
-        same = asyncio.run(_sit(both, chosen))
+        same = asyncio.run(_judge(both, chosen))
         surprises = both.nebula.surprises()
     for line in surprises[:3]:
         print("# a traceback in Nebula's log:", line[:3000].replace("\\n", "\n#   "))

@@ -42,12 +42,12 @@ def _findings(programs: Iterable[tuple[str, Program]], right: Broker, judged: Br
         if shrunk:
             differences.append(f"# {name}\n{written(shrunk)}{finding}")
 
-    async def sit() -> None:
+    async def judge_programs() -> None:
         async with court(right, judged) as judging:
             await judging.judge_all(programs, note)
             differences.extend(judging.stuck)
 
-    asyncio.run(sit())
+    asyncio.run(judge_programs())
     return differences
 
 
@@ -55,13 +55,13 @@ def _differing(programs: list[tuple[str, Program]], right: Broker, judged: Broke
     """The programs that differ while many play at once.
     Some steps give Kafka a fixed time, so these must also differ on quiet brokers."""
 
-    async def sit() -> list[tuple[str, Program]]:
+    async def judge_programs() -> list[tuple[str, Program]]:
         async with court(right, judged) as judging:
             await judging.judge_all(programs, lambda name, _shrunk, finding: print(f"# {name}\n{finding}"), shrink_s=0)
             assert not judging.stuck, judging.stuck
             return judging.differing_programs
 
-    return asyncio.run(sit())
+    return asyncio.run(judge_programs())
 
 
 class PlayTests(SynchronousTestCase):
@@ -162,14 +162,14 @@ class ProgramTests(SynchronousTestCase):
         and nobody would know at which seed."""
         self.patch(stage, "STEP_S", 0.1)
 
-        async def sit(silent: Broker) -> list[str]:
+        async def judge_programs(silent: Broker) -> list[str]:
             with closing(Memory(":memory:")) as memory:
                 judging = Court(silent, silent, memory, 2)
                 await judging.judge_all([("17", parsed("leave(); create()")), ("18", parsed("leave()"))], self.fail)
             return judging.stuck
 
         with socket.create_server(("127.0.0.1", 0)) as listener:
-            stuck = asyncio.run(sit(Broker("the silent one", listener.getsockname(), self.fail)))
+            stuck = asyncio.run(judge_programs(Broker("the silent one", listener.getsockname(), self.fail)))
         self.assertEqual(stuck, ["17 is stuck with the silent one at step 2, create"])
 
     def test_excuses(self) -> None:

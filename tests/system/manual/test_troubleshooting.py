@@ -201,12 +201,12 @@ class TroubleTests(SynchronousTestCase):
             method: Callable[[], None] = getattr(cluster, scene.replace(" ", "_"))
             method()
             for command, expected in commands(Block("console", text)):
-                self.see(cluster.terminal, scene, command, expected)
+                self.wait_for_output(cluster.terminal, scene, command, expected)
             cluster.scene.close()
         self.assertGreater(len(scenes), 10)
         self.assertEqual(pages.count("```console"), len(scenes), "a block without a scene")
 
-    def see(self, terminal: Terminal, scene: str, command: str, expected: list[str]) -> None:
+    def wait_for_output(self, terminal: Terminal, scene: str, command: str, expected: list[str]) -> None:
         """Type it until it prints that: nodes need a moment to find out. What changes something is typed once."""
         seen = [""]
 

@@ -54,11 +54,11 @@ class Attackers:
         """The ports of a node on 127.0.0.1, and a topic that has records."""
         self._gossip, self._raft, self._clients, self._http = ports
         self._topic = topic
-        self._over = threading.Event()
+        self._stopped = threading.Event()
         self._held: dict[str, list[socket.socket]] = {}
         """The open connections of each attacker."""
         self._bomb = bomb()
-        self.made: dict[str, int] = {}
+        self.counts: dict[str, int] = {}
         kinds: list[Callable[[str, int], None]] = [
             self.lengths, self.silence, self.hellos, self.gossip, self.pages, self.bombs, self.unread, self.topics,
             self.groups, self.nonsense,
@@ -75,19 +75,19 @@ class Attackers:
 
     def stop(self) -> dict[str, int]:
         """End them, and close their connections."""
-        self._over.set()
+        self._stopped.set()
         for thread in self._threads:
             thread.join(30)
-        return self.made
+        return self.counts
 
     def _attack(self, kind: Callable[[str, int], None], address: str) -> None:
         count = 0
-        while not self._over.is_set():
+        while not self._stopped.is_set():
             with suppress(OSError):  # the node defends itself
                 kind(address, count)
             count += 1
-            self.made[kind.__name__] = count
-            self._over.wait(PAUSE_S)
+            self.counts[kind.__name__] = count
+            self._stopped.wait(PAUSE_S)
         for connection in self._held.pop(address, []):
             connection.close()
 
@@ -151,7 +151,7 @@ class Attackers:
         )
 
     def unread(self, address: str, _count: int) -> None:
-        """Fetches whose answers nobody reads."""
+        """Fetches whose responses nobody reads."""
         part = {
             "partition": 0,
             "current_leader_epoch": -1,
@@ -181,7 +181,7 @@ class Attackers:
             for number in range(30)
         ]
         self._ask(address, Api.CreateTopics, 4, {"topics": rows, "timeout_ms": 5000, "validate_only": False})
-        self._over.wait(1.0)
+        self._stopped.wait(1.0)
 
     def groups(self, address: str, count: int) -> None:
         """Members with half a megabyte about themselves, each in a group of its own."""

@@ -1,4 +1,4 @@
-"""Clients that look at every answer: is it the next one that this connection waits for,
+"""Clients that look at every response: is it the next one that this connection waits for,
 and does its offset belong to this publish?"""
 
 from __future__ import annotations

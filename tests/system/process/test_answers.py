@@ -18,7 +18,7 @@ ROUNDS = ((1, 1, 50), (30, 1, 8), (30, 5, 15))
 
 
 class AnswerTests(ThreeNodes):
-    """Three nodes, and clients that look at every answer."""
+    """Three nodes, and clients that look at every response."""
 
     def setUp(self) -> None:
         super().setUp()
@@ -50,7 +50,7 @@ class AnswerTests(ThreeNodes):
         self.assertEqual(dict(self.ledger.wrong), {}, what)
 
     def test_each_publish_is_answered_once(self) -> None:
-        """If this failed, a producer would take another publish's answer for its own,
+        """If this failed, a producer would take another publish's response for its own,
         and believe in records that are not stored."""
         for connections, depth, each in ROUNDS:
             before = len(self.ledger.acked)
@@ -91,7 +91,7 @@ class AnswerTests(ThreeNodes):
         self.cluster.restart(victim)
 
     def compare(self) -> None:
-        """Every promised record is where its answer said."""
+        """Every promised record is where its response said."""
         for index in range(PARTITIONS):
             promised = {offset: value for (partition, offset), value in self.ledger.acked.items() if partition == index}
             stored = dict(self.read(TOPIC, index, max(promised) + 1))

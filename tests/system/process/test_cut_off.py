@@ -22,7 +22,7 @@ TOPIC = "cut"
 
 
 class End(NamedTuple):
-    """An answer to the question where the log ends, and when it was asked and answered."""
+    """A response to the question where the log ends, and when it was asked and answered."""
 
     asked: float
     answered: float

@@ -29,11 +29,11 @@ class Worker(Thread):
         self._servers = {"bootstrap.servers": bootstrap, "log_level": 0}
         self._name = f"worker-{number}"
         self._rng = random.Random(number)
-        self.over = Event()
+        self.stopping = Event()
         self.failures = 0
 
     def run(self) -> None:
-        while not self.over.is_set():
+        while not self.stopping.is_set():
             consumer = Consumer(
                 {
                     **self._servers,
@@ -48,7 +48,7 @@ class Worker(Thread):
             try:
                 producer.init_transactions(60)
                 consumer.subscribe(["in"])
-                while not self.over.is_set():
+                while not self.stopping.is_set():
                     self._work(consumer, producer)
             except KafkaException:
                 self.failures += 1
@@ -89,7 +89,7 @@ class ExactlyOnceTests(ThreeNodes):
         for worker in workers:
             worker.start()
             self.addCleanup(worker.join, START_S)
-            self.addCleanup(worker.over.set)
+            self.addCleanup(worker.stopping.set)
         counts = Counter[bytes]()
         reader = Consumer(
             {
@@ -116,7 +116,7 @@ class ExactlyOnceTests(ThreeNodes):
         eventually("all results", lambda: read(RECORDS), 2 * START_S)
         expected = {value for sent in load.sent for value in sent}
         for worker in workers:
-            worker.over.set()
+            worker.stopping.set()
             worker.join(START_S)
         read(RECORDS + 1)
         self.assertEqual(counts, Counter(expected))

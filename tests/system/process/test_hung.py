@@ -50,7 +50,7 @@ class HungTests(ThreeNodes):
         witness = before[others[0]][0]
         now = self.leaders(witness, "frozen")
         self.assertEqual([now[index] for index in others], [before[index] for index in others])
-        eventually("the frozen replicas are said to be away", lambda: self.in_step(witness, "frozen") == {2})
+        eventually("the frozen replicas are said to be away", lambda: self.in_sync_counts(witness, "frozen") == {2})
         self.thaw(victim)
         load.send(50)
         load.finish()
@@ -58,7 +58,7 @@ class HungTests(ThreeNodes):
         for index in range(3):
             self.replicas_agree("frozen", index, len(load.sent[index]))
 
-    def in_step(self, name: str, topic: str) -> set[int]:
+    def in_sync_counts(self, name: str, topic: str) -> set[int]:
         """Return the number of in-sync replicas that a node reports for the topic's partitions."""
         with WireClient(self.cluster.client_address(name)) as client:
             rows = client.metadata([topic], create=False)["topics"][0]["partitions"]

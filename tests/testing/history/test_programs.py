@@ -103,7 +103,7 @@ class TaskTests(SynchronousTestCase):
         self.assertEqual(self.rules(lag=-1), ["held for ever"])
 
     def test_work_that_may_still_come(self) -> None:
-        """If this failed, workers would go home while a writer waits for an answer, and its task would stay."""
+        """If this failed, workers would go home while a writer waits for a response, and its task would stay."""
         self.tasks.accepted([b"a", b"b", b"c"])
         self.assertFalse(self.tasks.open)
         self.tasks.sent([b"d", b"e"])

@@ -36,7 +36,7 @@ class RecorderTests(SynchronousTestCase):
         self.assertEqual(doctest.testmod(package).failed, 0)
 
     def test_all_is_well(self) -> None:
-        """If this failed, every run would cry wolf."""
+        """If this failed, a correct run would report violations."""
         self.write(4)
         reader, group = self.topic.reader("r", 0, 0), self.topic.group("g")
         member = group.reader("m", 0)
@@ -84,7 +84,7 @@ class RecorderTests(SynchronousTestCase):
         self.assertEqual(self.rules(), ["refused and stored"])
 
     def test_an_unknown_tombstone(self) -> None:
-        """If this failed, a tombstone whose answer was lost would make a loss of the record that it deleted."""
+        """If this failed, a tombstone whose response was lost would make a loss of the record that it deleted."""
         self.topic.compacted = True
         self.writer.stored(self.writer.send(self.topic, b"k"), 0, 0)
         tombstone = self.writer.send(self.topic, b"k", tombstone=True)

@@ -17,11 +17,11 @@ class OperationTests(WorldCase):
     def setUp(self):
         super().setUp()
         self.topic = self.add_topic()
-        self.dice = SimpleNamespace(choice=lambda among: among[0], random=lambda: 0.4, randrange=lambda _count: 0)
-        self.dice.randint = lambda low, high: (low + high) // 2
+        self.rng = SimpleNamespace(choice=lambda among: among[0], random=lambda: 0.4, randrange=lambda _count: 0)
+        self.rng.randint = lambda low, high: (low + high) // 2
 
     def operate(self, operation):
-        finished(operation(self.world, self.dice))
+        finished(operation(self.world, self.rng))
 
     def test_delete_spares_kept_topics_and_frees_a_name_only_on_success(self):
         """If this failed, the oldest records would never be checked, or two histories would share a topic."""
@@ -33,7 +33,7 @@ class OperationTests(WorldCase):
             self.operate(operations.delete)
         self.assertEqual([call.args[0] for call in self.client.delete_topic.mock_calls], ["t1", "t2"])
         self.assertEqual([topic.recorded.ended for topic in self.world.topics.all()], [False, True, True])
-        names = {self.world.topics.name(self.dice)[0] for _ in range(3)}
+        names = {self.world.topics.name(self.rng)[0] for _ in range(3)}
         self.assertEqual(names & {"t1", "t2"}, {"t2"})
 
     def test_a_trim_excuses_only_the_requested_offsets(self):

@@ -1,4 +1,4 @@
-"""The console of a node that is a cluster by itself. Its answers have the types that the manual tells of."""
+"""The console of a node that is a cluster by itself. Its responses have the types that the manual tells of."""
 
 from __future__ import annotations
 
@@ -205,7 +205,7 @@ class ConsoleTests(ConsoleCase):
         )
 
     def test_the_manual(self) -> None:
-        """If this fails, scripts and pages that were written by the manual find other names in the answers."""
+        """If this fails, scripts and pages that were written by the manual find other names in the responses."""
         self.join()
         self.traffic.take_sample()
         self.events.emit("raft", "elected", group="orders-0", to="n1", term=5, offset=850)

@@ -93,13 +93,13 @@ class GrowthTests(SynchronousTestCase):
         def search(size: int) -> None:
             clock = Clock()
 
-            async def found() -> list[int]:
+            async def search_partitions() -> list[int]:
                 lines = Search(
                     "t", calls_through(ask), lambda _index: "n2", Turns(clock), parse_search({"limit": ["3"]}, size, 0)
                 ).lines()
                 return [line["record"]["partition"] async for line in lines if "record" in line]
 
-            deferred = Deferred.fromCoroutine(found())
+            deferred = Deferred.fromCoroutine(search_partitions())
             clock.advance(0)
             self.assertEqual(self.successResultOf(deferred), [size - 1, size - 2, size - 3])
 
@@ -152,7 +152,7 @@ class TurnTests(ConsoleCase):
     settings = {"console": "write"}
 
     def longest(self, path: str, **query: str) -> int:
-        """The most lines that a turn runs for an answer."""
+        """The most lines that a turn runs for a response."""
         self.get(path, **query)
         answers: list[Deferred[object]] = []
         ask = self.console._answer([path], {name: [value] for name, value in query.items()}, self.me)

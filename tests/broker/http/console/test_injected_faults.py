@@ -28,7 +28,7 @@ class InjectedFaultTests(TestCase):
 
     timeout = 240
 
-    def wrong(self, *mishaps: tuple[str, str, str]) -> None:
+    def apply_faults(self, *mishaps: tuple[str, str, str]) -> None:
         write_faults(self.path, [InjectedFault(*fields, time.time() + 60) for fields in mishaps])
         for replica in self.attached:
             replica.apply_faults()
@@ -68,7 +68,7 @@ class InjectedFaultTests(TestCase):
             await self.begin(reactor)
             leader = str(self.cluster.node.view.leader(CONTROLLER)[0])
             full = self.cluster.nodes[leader]
-            self.wrong(("fill", leader, ""))
+            self.apply_faults(("fill", leader, ""))
             other = next(node for name, node in self.cluster.nodes.items() if name != leader)
             await other.publish("new", None, "one")
             await self.until(lambda: full.data.space.full and "new" in full.view.state.topics.topics)
@@ -95,7 +95,7 @@ class InjectedFaultTests(TestCase):
             cluster = self.cluster
             await cluster.node.publish("orders", None, "one")
             (first,) = await self.until(self.leaders)
-            self.wrong(("cut", first, ""))
+            self.apply_faults(("cut", first, ""))
             (second,) = await self.until(lambda: [name for name in self.leaders() if name != first])
             await cluster.nodes[second].publish("orders", None, "two")
             events = [node.observer.events.recent for name, node in cluster.nodes.items() if name != first]
@@ -103,16 +103,16 @@ class InjectedFaultTests(TestCase):
             await self.until(lambda: any(event["type"] == "publishes" for event in chain(*events)))
             self.assertFalse(any(cluster.nodes[first].peers.up(name) for name in cluster.names))
             (third,) = {*cluster.names} - {first, second}
-            self.wrong(("cut", first, second))
+            self.apply_faults(("cut", first, second))
             await self.until(lambda: cluster.nodes[third].peers.up(first) and cluster.nodes[first].peers.up(third))
             await self.until_link_is_blamed(second, first)
-            self.wrong(("fill", second, ""), ("slow", second, ""))
+            self.apply_faults(("fill", second, ""), ("slow", second, ""))
             await self.until(
                 lambda: all(cluster.nodes[first].peers.up(name) for name in cluster.names if name != first)
             )
             data = cluster.nodes[second].data
             self.assertEqual((data.space.full, data.log_syncs.slower_s), (True, 0.3))
-            self.wrong()
+            self.apply_faults()
             await self.until(lambda: not data.space.full)
             await cluster.node.publish("orders", None, "three")
 

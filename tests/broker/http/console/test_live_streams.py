@@ -23,16 +23,16 @@ class FollowerTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.events = MergedEvents()
         self.answers: dict[str, Any] = {"cluster": {"at": 1, "nodes": {"n1": "up", "n2": "up"}}}
-        self.asked: list[list[str]] = []
+        self.requests: list[list[str]] = []
         self.followers = LiveStreams(self.events, self.answer)
 
     async def answer(self, path: list[str], _query: Any, _reader: Any) -> dict[str, Any]:
-        self.asked.append(path)
+        self.requests.append(path)
         if path[0] not in self.answers:
             raise BadRequest("It is gone.")
         return dict(self.answers[path[0]])
 
-    def told(self) -> bool:
+    def send_updates(self) -> bool:
         return self.successResultOf(Deferred.fromCoroutine(self.followers.send_updates()))
 
     def follow(self, *watched: str, kinds: tuple[str, ...] = ()) -> tuple[LiveStream, list[Any]]:
@@ -46,21 +46,21 @@ class FollowerTests(SynchronousTestCase):
         follower, sent = self.follow("/api/cluster")
         self.assertEqual(sent.pop()[1]["patch"], self.answers["cluster"])
         self.answers["cluster"] = {"at": 2, "nodes": {"n1": "up", "n2": "up"}}
-        self.told()
+        self.send_updates()
         self.assertEqual(sent.pop()[1]["patch"], {"at": 2}, "the page sees that the stream lives")
         self.answers["cluster"] = {"at": 3, "nodes": {"n1": "up", "n2": "away"}}
-        self.told()
+        self.send_updates()
         self.assertEqual(sent, [("answer", {"path": "/api/cluster", "patch": {"at": 3, "nodes": {"n2": "away"}}})])
         self.followers.remove(follower)
-        self.assertFalse(self.told())
+        self.assertFalse(self.send_updates())
 
     def test_one_answer_for_all(self) -> None:
         """If this fails, ten viewers cost ten times the work."""
         for _ in range(10):
             self.follow("/api/cluster")
-        self.asked.clear()
-        self.assertTrue(self.told())
-        self.assertEqual(self.asked, [["cluster"]])
+        self.requests.clear()
+        self.assertTrue(self.send_updates())
+        self.assertEqual(self.requests, [["cluster"]])
 
     def test_a_deleted_topic(self) -> None:
         """If this fails, a topic's deletion ends the stream of everybody who looks at something else, too."""
@@ -74,7 +74,7 @@ class FollowerTests(SynchronousTestCase):
         _, sent = self.follow(kinds=("raft",))
         for number, kind in ((1, "raft"), (2, "gossip"), (3, "raft")):
             self.events.add({"events": [{"id": number, "ts": 1.0, "node": "n1", "kind": kind, **empty}]})
-            self.told()
+            self.send_updates()
         self.assertEqual([data["id"] for _, data in sent], [1, 3])
 
     def test_refused(self) -> None:
@@ -89,7 +89,7 @@ class FollowerTests(SynchronousTestCase):
             self.events.add(
                 {"events": [{"id": number, "ts": number, "node": "n1", "kind": "gossip", "type": status, "to": "n2"}]}
             )
-            self.told()
+            self.send_updates()
             self.assertEqual(self.events.gone("n2"), gone_since)
         self.assertEqual(sent, [("gap", {"gap": {"node": "n1", "after": 1, "before": 3}})])
 
@@ -98,7 +98,7 @@ class FollowerTests(SynchronousTestCase):
         follower = LiveStream(READER, "", [], [])
         self.followers.remove(follower)
         self.followers.add(follower)
-        self.assertFalse(self.told())
+        self.assertFalse(self.send_updates())
 
     def test_each_address_gets_its_own_response(self) -> None:
         """If this failed, an ACL for one address would apply to the user's streams from all other addresses."""

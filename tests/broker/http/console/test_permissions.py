@@ -48,7 +48,7 @@ class PermissionTests(ConsoleCase):
         self.assertEqual(self.act("topic-resend", topic="dead")["text"], "1 record went back to orders.")
 
     def test_the_manual(self) -> None:
-        """If this fails, scripts and pages that were written by the manual find other names in the answers."""
+        """If this fails, scripts and pages that were written by the manual find other names in the responses."""
         for path, query in (("rights", {}), ("users", {}), ("may", {"user": "alice", "name": "orders"})):
             self.assertEqual(unlike(path, self.get(path, **query)), [])
 

@@ -62,7 +62,7 @@ class LoginClient:
         return bool(self.transport.disconnecting or self.transport.disconnected)
 
     def send(self, *frames: bytes) -> list[bytes]:
-        """Send frames in one piece; the answers, without their lengths."""
+        """Send frames in one piece; the responses, without their lengths."""
         self.connection.dataReceived(b"".join(frames))
         for _ in range(3):
             self.node.run()
@@ -75,7 +75,7 @@ class LoginClient:
         return answers
 
     def ask(self, api: int, version: int, body: dict[str, Any]) -> dict[str, Any]:
-        """A call's answer; empty if there is none."""
+        """A call's response; empty if there is none."""
         answers = self.send(request(api, version, body))
         return wire.decode_response(api, version, memoryview(answers[0]))[1] if answers else {}
 
@@ -88,7 +88,7 @@ class LoginClient:
         return self.ask(AUTHENTICATE, 2, {"auth_bytes": token})
 
     def bare(self, token: str) -> str:
-        """The answer to a token without a header; empty if there is none."""
+        """The response to a token without a header; empty if there is none."""
         return b"".join(self.send(len(token).to_bytes(4, "big") + token.encode())).decode()
 
     def final(self, user: str, password: str, mechanism: str = "SCRAM-SHA-256") -> bytes:
@@ -99,5 +99,5 @@ class LoginClient:
         return scram.get_client_final().encode()
 
     def log_in(self, user: str = "alice", password: str = "secret", mechanism: str = "SCRAM-SHA-256") -> dict[str, Any]:
-        """The answer to the last message."""
+        """The response to the last message."""
         return self.token(self.final(user, password, mechanism))

@@ -174,7 +174,7 @@ class FailureTests(Base):
 
     def test_many_requests_at_once(self) -> None:
         """If this fails, unauthenticated clients send thousands of tiny requests at once,
-        and heartbeats wait for the answers."""
+        and heartbeats wait for the responses."""
         self.client.connection.dataReceived(request(VERSIONS, 0, {}) * 100)
         self.assertEqual(len(self.client.connection.row), MAX_PENDING_UNAUTHENTICATED)
         self.assertEqual(len(self.client.send()), 100)

@@ -151,7 +151,7 @@ def cases() -> Iterator[Case]:
     yield beat("unknown member", member_id="x", member_epoch=2)
     yield beat("another topology", **joining(part("0", "streamed-in"), member_id="n"))
     yield beat("a stale topology", **joining(*COUNTS, epoch=0, member_id="n", process_id="q"))
-    yield from spoken_of()
+    yield from other_apis()
     yield "streams: leave", Api.StreamsGroupHeartbeat, 0, {**BRIEF, "member_epoch": -1}
     yield beat("leave again", member_epoch=-1)
     yield beat("the last leaves", member_epoch=-1, member_id="n")
@@ -195,7 +195,7 @@ def version_1() -> Iterator[Case]:
     yield "streams: v3: delete", Api.DeleteGroups, 3, {"groups_names": ["reporting"]}
 
 
-def spoken_of() -> Iterator[Case]:
+def other_apis() -> Iterator[Case]:
     """Requests of other APIs about a group with members."""
     for epoch in (1, -1):
         yield (

@@ -57,12 +57,12 @@ def beside(call: Callable[..., Any]) -> Callable[..., Any]:
     """
 
     @wraps(call)
-    def there(*arguments: Any, **kwargs: Any) -> Any:
+    def in_browser_thread(*arguments: Any, **kwargs: Any) -> Any:
         outcome: Future[Any] = Future()
         _calls().put((outcome, lambda: call(*arguments, **kwargs)))
         return outcome.result()
 
-    return there
+    return in_browser_thread
 
 
 class BrowserTestCase(SynchronousTestCase):

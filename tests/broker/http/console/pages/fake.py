@@ -134,7 +134,7 @@ class Api(Resource):
         }
 
     def render_GET(self, request: Request) -> bytes | int:
-        """An answer, a search, or the stream."""
+        """A response, a search, or the stream."""
         path = "/api/" + request.uri.decode().partition("/api/")[2]
         if path.startswith("/api/events"):
             return self.stream(request, [value for name, value in parse_qsl(urlsplit(path).query) if name == "watch"])
@@ -151,7 +151,7 @@ class Api(Resource):
         request.setHeader("content-type", "text/event-stream")
         count = 0
 
-        def tell() -> None:
+        def send_responses() -> None:
             nonlocal count
             for event in self.world.events[count:]:
                 request.write(f"id: n2.{event['id']}\ndata: {json.dumps(event)}\n\n".encode())
@@ -165,7 +165,7 @@ class Api(Resource):
                 )
                 request.write(f"event: answer\ndata: {json.dumps(body)}\n\n".encode())
 
-        loop = LoopingCall(tell)
+        loop = LoopingCall(send_responses)
         request.notifyFinish().addBoth(lambda _: loop.stop())
         loop.start(1)
         return NOT_DONE_YET

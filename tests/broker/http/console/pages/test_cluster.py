@@ -30,7 +30,7 @@ class ClusterTests(BrowserTestCase):
                 client.create_topic(TOPIC, 3)
                 client.publish(TOPIC, "k1", NASTY, partition=0)
 
-    def look(self, through: str, place: str) -> ConsoleTab:
+    def open_tab(self, through: str, place: str) -> ConsoleTab:
         tab = ConsoleTab(f"http://127.0.0.1:{Ports.of(self.cluster.port(through)).http}/{place}")
         self.addCleanup(tab.page.close)
         return tab
@@ -42,7 +42,7 @@ class ClusterTests(BrowserTestCase):
     def test_from_a_form_to_a_record(self) -> None:
         """If this fails, the pages and the nodes' API do not fit together,
         or a record takes over the browser of whoever finds it."""
-        tab = self.look("n1", f"#/topics/{TOPIC}")
+        tab = self.open_tab("n1", f"#/topics/{TOPIC}")
         tab.page.get_by_role("button", name="Publish").first.click()
         tab.page.get_by_label("Value", exact=True).fill('{"order": 7, "note": "<b>now</b>"}')
         tab.page.locator("dialog").get_by_role("button", name="Publish").click()
@@ -73,7 +73,7 @@ class ClusterTests(BrowserTestCase):
         """If this fails, while a node fails, the page shows a leader that the nodes do not have,
         or old numbers as new ones."""
         old = self.cluster.leader_of(TOPIC, 0)
-        tab = self.look(self.others(old), f"#/raft?open={TOPIC}-0")
+        tab = self.open_tab(self.others(old), f"#/raft?open={TOPIC}-0")
         main = tab.page.locator("main")
         main.locator(".copy").get_by_text(f"{old} leads").wait_for()
         self.cluster.processes[old].send_signal(signal.SIGSTOP)

@@ -50,7 +50,7 @@ MAX_ELEMENTS = 1500
 MAX_BYTES = 400_000
 
 
-def tell(scene: str, path: str) -> Any:
+def change_scene(scene: str, path: str) -> Any:
     """Change a scene."""
     with urllib.request.urlopen(f"{fake()}/{scene}/fake/{path}", data=b"") as response:
         return json.load(response)
@@ -59,22 +59,22 @@ def tell(scene: str, path: str) -> Any:
 class PageTests(BrowserTestCase):
     """The pages' contents and controls."""
 
-    def look(self, scene: str, place: str = "", **options: Any) -> ConsoleTab:
+    def open_tab(self, scene: str, place: str = "", **options: Any) -> ConsoleTab:
         tab = ConsoleTab(f"{fake()}/{scene}/{place}", **options)
         self.addCleanup(tab.page.close)
         return tab
 
-    def see(self, tab: ConsoleTab, text: str) -> None:
+    def wait_for_text(self, tab: ConsoleTab, text: str) -> None:
         """Wait for a text in the page itself."""
         tab.page.locator("main, dialog").get_by_text(text).first.wait_for()
 
     def test_for_everybody(self) -> None:
         """If this failed, a page would be empty, or unusable with a screen reader, low vision or a phone."""
         for theme, width, scene in (("light", 1280, "three"), ("dark", 400, "three")):
-            tab = self.look(scene, theme=theme, width=width)
+            tab = self.open_tab(scene, theme=theme, width=width)
             for url_hash, text in PLACES.items():
                 tab.go(url_hash)
-                self.see(tab, text)
+                self.wait_for_text(tab, text)
                 self.assertEqual(tab.violations() if width == 1280 or len(url_hash) < 10 else [], [], url_hash)
                 beyond = tab.page.evaluate("document.documentElement.scrollWidth - innerWidth")
                 self.assertLessEqual(beyond, 0, f"{url_hash} is wider than the screen of {width} pixels")
@@ -82,29 +82,29 @@ class PageTests(BrowserTestCase):
 
     def test_keyboard(self) -> None:
         """If this fails, whoever has no mouse, or does not want one, cannot get to a record."""
-        tab = self.look("three")
-        self.see(tab, "What may I stop?")
+        tab = self.open_tab("three")
+        self.wait_for_text(tab, "What may I stop?")
         press = tab.page.keyboard.press
         for key in ("g", "t"):
             press(key)
-        self.see(tab, "stock-levels")
+        self.wait_for_text(tab, "stock-levels")
         for key in ("j", "j", "j", "j", "k", "j", "Enter"):
             press(key)
-        self.see(tab, "k38600")
+        self.wait_for_text(tab, "k38600")
         for key in ("j", "Enter"):
             press(key)
-        self.see(tab, "Publish again…")
+        self.wait_for_text(tab, "Publish again…")
         press("Escape")
         tab.page.get_by_text("Publish again…").wait_for(state="detached")
         press("Escape")
-        self.see(tab, "stock-levels")
+        self.wait_for_text(tab, "stock-levels")
         press("/")
         tab.page.keyboard.type("bill")
         tab.page.locator(".found").get_by_text("billing").wait_for()
         press("Enter")
-        self.see(tab, "connection closed")
+        self.wait_for_text(tab, "connection closed")
         press("?")
-        self.see(tab, "next and previous row")
+        self.wait_for_text(tab, "next and previous row")
         press("Escape")
         tab.page.locator("dialog").wait_for(state="detached")  # it takes the keys until it is gone
         press("Space")
@@ -112,10 +112,10 @@ class PageTests(BrowserTestCase):
 
     def test_hostile_record(self) -> None:
         """If this fails, a record takes over the browser of whoever looks at it, and with it the cluster."""
-        tab = self.look("three", "#/topics/orders?value=onerror")
-        self.see(tab, NASTY)
+        tab = self.open_tab("three", "#/topics/orders?value=onerror")
+        self.wait_for_text(tab, NASTY)
         tab.page.get_by_text(NASTY).first.click()
-        self.see(tab, "Publish again…")
+        self.wait_for_text(tab, "Publish again…")
         self.assertEqual(tab.page.locator("main img").count(), 0)
         self.assertNotIn("taken", tab.page.title())
         with self.assertRaisesRegex(Exception, "Content Security Policy|unsafe-eval"):
@@ -123,12 +123,12 @@ class PageTests(BrowserTestCase):
 
     def test_changes(self) -> None:
         """If this failed, the console would do something other than its form says, or act without confirmation."""
-        tell("three", "reset")
-        tab = self.look("three", "#/groups/search-index")
+        change_scene("three", "reset")
+        tab = self.open_tab("three", "#/groups/search-index")
         page = tab.page
         page.get_by_role("button", name="Reset…").click()
-        self.see(tab, "read 82 records of orders again")
-        self.assertEqual(tell("three", "actions"), [])
+        self.wait_for_text(tab, "read 82 records of orders again")
+        self.assertEqual(change_scene("three", "actions"), [])
         page.get_by_role("button", name="Reset", exact=True).click()
         page.locator("dialog").wait_for(state="detached")
         tab.go("#/topics/orders")
@@ -136,50 +136,50 @@ class PageTests(BrowserTestCase):
         page.get_by_label("Key", exact=True).fill("k1")
         page.get_by_label("Value", exact=True).fill("hello")
         page.locator("dialog").get_by_role("button", name="Publish").click()
-        self.see(tab, "publish is done")
+        self.wait_for_text(tab, "publish is done")
         reset = ["group-reset", {"group": "search-index", "topic": "stock-levels", "to": "earliest"}]
         record = ["publish", {"topic": "orders", "key": "k1", "value": "hello", "headers": [], "partition": None}]
-        self.assertEqual(tell("three", "actions"), [reset, record])
+        self.assertEqual(change_scene("three", "actions"), [reset, record])
 
     def test_rights(self) -> None:
         """If this fails, the button beside a right takes away another one, or nobody sees that a cluster is open."""
-        tell("three", "reset")
-        tab = self.look("three", "#/rights?unused=1")
+        change_scene("three", "reset")
+        tab = self.open_tab("three", "#/rights?unused=1")
         page = tab.page
         page.get_by_role("button", name=f"Remove: old-import may write topic {NASTY}").click()
-        self.see(tab, "right-remove would be done")
+        self.wait_for_text(tab, "right-remove would be done")
         page.locator("dialog").get_by_role("button", name="Remove").click()
         page.locator("dialog").wait_for(state="detached")
         page.get_by_role("button", name="Add an ACL").click()
         dialog = page.locator("dialog")
         dialog.get_by_label("User", exact=True).fill("alice")
         dialog.get_by_label("Name", exact=True).fill("orders")
-        self.see(tab, "right-add would be done")
+        self.wait_for_text(tab, "right-add would be done")
         dialog.get_by_role("button", name="Add").click()
         dialog.wait_for(state="detached")
-        done = [(name, body["user"], body["do"], body["name"]) for name, body in tell("three", "actions")]
+        done = [(name, body["user"], body["do"], body["name"]) for name, body in change_scene("three", "actions")]
         self.assertEqual(
             done, [("right-remove", "old-import", "write", NASTY), ("right-add", "alice", "read", "orders")]
         )
         self.assertEqual(page.locator(".strip").count(), 0)
-        self.look("empty").page.locator(".strip").get_by_text(
+        self.open_tab("empty").page.locator(".strip").get_by_text(
             "anyone who can reach this port sees everything"
         ).wait_for()
 
     def test_a_user_who_may_not_describe_the_cluster(self) -> None:
         """If this fails, a user who may read a topic sees nothing of it in the console."""
-        tab = self.look("alice", "#/nodes/n3")
-        self.see(tab, "alice is not authorized to describe the cluster")
+        tab = self.open_tab("alice", "#/nodes/n3")
+        self.wait_for_text(tab, "alice is not authorized to describe the cluster")
         tab.page.get_by_role("link", name="orders").first.click()
-        self.see(tab, "k38600")
+        self.wait_for_text(tab, "k38600")
         self.assertEqual(tab.page.locator("nav.pages a").all_inner_texts(), ["Topics", "Groups", "Schemas"])
         self.assertEqual((tab.page.get_by_role("button", name="Publish").count(), tab.violations()), (0, []))
 
     def test_chaos(self) -> None:
         """If this fails, the demo's page breaks another node than the one that was pressed,
         or does not say what became of the records."""
-        tab = self.look("chaos", "#/chaos")
-        self.see(tab, "4,711")
+        tab = self.open_tab("chaos", "#/chaos")
+        self.wait_for_text(tab, "4,711")
         self.assertEqual(tab.violations(), [])
         notes, buttons = tab.page.locator("main .note.warn"), tab.page.locator(".deeds").last
         self.assertGreater(
@@ -188,14 +188,14 @@ class PageTests(BrowserTestCase):
         tab.page.get_by_role("button", name="Kill n3").dblclick()
         tab.page.get_by_role("button", name="n2 – n3").click()
         orders = [{"do": "kill", "node": "n3"}, {"do": "cut", "node": "n2", "other": "n3"}]
-        eventually("the orders", lambda: [body for _, body in tell("chaos", "actions")] == orders)
-        tab = self.look("three", "#/chaos")
-        self.see(tab, "What may I stop?")
+        eventually("the orders", lambda: [body for _, body in change_scene("chaos", "actions")] == orders)
+        tab = self.open_tab("three", "#/chaos")
+        self.wait_for_text(tab, "What may I stop?")
         self.assertEqual(tab.page.get_by_role("link", name="Chaos").count(), 0)
 
     def test_a_name_typed_at_once(self) -> None:
         """If this fails, letters are lost while somebody types a topic's name, and a topic of another name is made."""
-        page = self.look("three", "#/topics?create=1").page
+        page = self.open_tab("three", "#/topics?create=1").page
         field = page.get_by_label("Name", exact=True).element_handle()
         field.type("meine-bestellungen")
         self.assertEqual(field.evaluate("field => [field.isConnected, field.value]"), [True, "meine-bestellungen"])
@@ -203,47 +203,47 @@ class PageTests(BrowserTestCase):
     def test_navigation(self) -> None:
         """If this fails, tabs and members look alike, a wrong address looks right,
         or a key is looked for among names only."""
-        tab = self.look("dying", "#/nowhere")
+        tab = self.open_tab("dying", "#/nowhere")
         for text in ("There is no page “nowhere”", "no active consumers"):
-            self.see(tab, text)
+            self.wait_for_text(tab, text)
         self.assertEqual(tab.violations(), [])
         tab.go("#/groups/billing")
-        self.see(tab, "cli-84 …4-1f0c")
+        self.wait_for_text(tab, "cli-84 …4-1f0c")
         eventually("the title", lambda: tab.page.title() == "billing – Groups – Nebula")
         tab.page.get_by_label("Search topics").fill("k38597")
         tab.page.get_by_role("link", name="Search keys of").first.click()
-        self.see(tab, "1 found")
+        self.wait_for_text(tab, "1 found")
 
     def test_a_time_line(self) -> None:
         """If this fails, a fail-over cannot be opened, or not by those who use the keyboard or a screen reader."""
-        tab = self.look("dying")
-        self.see(tab, "n1 lost")
+        tab = self.open_tab("dying")
+        self.wait_for_text(tab, "n1 lost")
         tab.page.wait_for_load_state("networkidle")  # a page that is still being drawn may miss a key
         tab.page.get_by_role("button", name="n1 lost").press("Enter")
-        self.see(tab, "All 8 partitions have a leader")
+        self.wait_for_text(tab, "All 8 partitions have a leader")
         self.assertEqual(tab.violations(), [])
         tab.page.keyboard.press("Escape")
         tab.page.locator("dialog").wait_for(state="detached")
 
     def test_a_node_falls_silent(self) -> None:
         """If this failed, the page would show a silent node's last report as if it were current."""
-        tell("three", "reset")
-        tab = self.look("three", "#/raft?open=orders-3")
-        self.see(tab, "n1 leads")
-        tell("three", "down?n1=silent")
-        self.see(tab, "n1 unreachable")
-        self.see(tab, "n2 leads")
+        change_scene("three", "reset")
+        tab = self.open_tab("three", "#/raft?open=orders-3")
+        self.wait_for_text(tab, "n1 leads")
+        change_scene("three", "down?n1=silent")
+        self.wait_for_text(tab, "n1 unreachable")
+        self.wait_for_text(tab, "n2 leads")
         tab.go("#/nodes")
-        self.see(tab, "unreachable 12 s")
+        self.wait_for_text(tab, "unreachable 12 s")
         row = tab.page.get_by_role("row").filter(has_text="n1").first
         self.assertTrue(re.search(r"n1\s*unreachable 12 s\s*(–\s*)+$", row.inner_text()), row.inner_text())
         self.assertEqual(row.locator(".cell.off").count(), 1)
-        tell("three", "reset")
+        change_scene("three", "reset")
 
     def test_the_range_of_the_history_slider(self) -> None:
         """If this fails, most of the slider leads to a time that no node remembers,
         and whoever pulls it sees nothing but question marks."""
-        tab = self.look("dying", "#/raft")
+        tab = self.open_tab("dying", "#/raft")
         slider = tab.page.get_by_label("Look back, in seconds")
         eventually("the nodes say what they remember", lambda: -900 < int(slider.get_attribute("min") or 0) <= -600)
 
@@ -266,7 +266,7 @@ class PageTests(BrowserTestCase):
         ]
         past = {"map": {"nodes": ["n1", "n2"], "topics": {"a-b": {"leaders": "1", "states": "+"}}}, "events": events}
         past["gaps"] = [{"node": "n2", "from": 5, "until": 9}]
-        result = self.look("three").page.evaluate(
+        result = self.open_tab("three").page.evaluate(
             """async (past) => {
                 const { changes } = await import("./console/rewind.js");
                 return changes(past).map(({ event, leader }) => [past.events.indexOf(event), leader]);
@@ -277,11 +277,11 @@ class PageTests(BrowserTestCase):
 
     def test_a_drain(self) -> None:
         """If this fails, nobody sees how far a drain is."""
-        self.see(self.look("three", "#/nodes/n3"), "12 replicas still to move away")
+        self.wait_for_text(self.open_tab("three", "#/nodes/n3"), "12 replicas still to move away")
 
     def test_letters_that_stay(self) -> None:
         """If this fails, once n3 has left the cluster, n4 has its letter and its colour, and looks like it."""
-        page = self.look("three").page
+        page = self.open_tab("three").page
         learn = """async (nodes) => {
             const { learn, letterOf, placeOf } = await import("./console/ui.js");
             learn(nodes);
@@ -293,7 +293,7 @@ class PageTests(BrowserTestCase):
     def test_important_items_come_first(self) -> None:
         """If this fails, Raft precedes Topics, a routine rebalance is as prominent as the loss of a node, or the
         overview does not say which node a square stands for."""
-        page = self.look("dying").page
+        page = self.open_tab("dying").page
         self.assertEqual(page.locator(".map .legend .who").first.text_content(), "An1")
         self.assertEqual(
             page.locator("nav.pages a").all_inner_texts(),
@@ -307,8 +307,8 @@ class PageTests(BrowserTestCase):
     def test_rebalances(self) -> None:
         """If this fails, a rebalance's cause and duration run together,
         or a superseded one is in progress indefinitely."""
-        tab = self.look("three", "#/groups/billing")
-        self.see(tab, "Superseded by another rebalance")
+        tab = self.open_tab("three", "#/groups/billing")
+        self.wait_for_text(tab, "Superseded by another rebalance")
         rows = tab.page.locator(".events li")
         self.assertEqual(
             rows.first.locator("p").all_inner_texts(),
@@ -319,11 +319,11 @@ class PageTests(BrowserTestCase):
     def test_a_phone_while_a_node_is_down(self) -> None:
         """If this fails, long states break the topics' names or cut off a table,
         or selecting a partition shows nothing."""
-        tab = self.look("dying", "#/topics", width=390, height=800)
+        tab = self.open_tab("dying", "#/topics", width=390, height=800)
         name = tab.page.get_by_role("link", name="payments")
         self.assertEqual(name.evaluate("link => link.getClientRects().length"), 1)
         tab.go("#/nodes")
-        self.see(tab, "unreachable 12 s")
+        self.wait_for_text(tab, "unreachable 12 s")
         self.assertEqual(tab.page.locator(".wrap").first.evaluate("box => box.scrollWidth - box.clientWidth"), 0)
         tab.go("#/raft")
         tab.page.get_by_role("link", name="audit-0").click()
@@ -333,7 +333,7 @@ class PageTests(BrowserTestCase):
     def test_many_partitions(self) -> None:
         """If this fails, with 5,000 partitions the page becomes slow,
         because it draws or fetches more than anybody sees."""
-        tab = self.look("many")
+        tab = self.open_tab("many")
         received: dict[str, int] = {}  # by address, for the page asks again as long as it is open
 
         def note(request: Any) -> None:
@@ -348,14 +348,14 @@ class PageTests(BrowserTestCase):
             ("#/groups", "reader-00"),
         ):
             tab.go(url_hash)
-            self.see(tab, text)
+            self.wait_for_text(tab, text)
             self.assertLess(tab.page.evaluate("document.querySelectorAll('*').length"), MAX_ELEMENTS, url_hash)
         self.assertLess(sum(received.values()), MAX_BYTES)
         self.assertEqual(tab.wrong, [])
 
 
 class SourceTests(SynchronousTestCase):
-    """The pages' source, and the answers that these tests make up."""
+    """The pages' source, and the responses that these tests make up."""
 
     def test_types(self) -> None:
         """If this fails, a misspelt field shows as nothing on a page that few look at."""
@@ -367,7 +367,7 @@ class SourceTests(SynchronousTestCase):
         self.assertEqual(result.stdout, "")
 
     def test_the_made_up_answers_are_real_ones(self) -> None:
-        """If this fails, these tests pass, and with real nodes a page shows nothing: the answers have other names."""
+        """If this fails, these tests pass, and with real nodes a page shows nothing: the responses have other names."""
         api = Api("dying")
         for path in ANSWERS.keys() - {"events"}:
             name = "orders" if "topics" in path else "billing"

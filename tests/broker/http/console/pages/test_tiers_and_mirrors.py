@@ -27,7 +27,7 @@ class PageTests(BrowserTestCase):
         self.page = self.tab.page
         self.addCleanup(self.page.close)
 
-    def see(self, text: str) -> None:
+    def wait_for_text(self, text: str) -> None:
         self.page.locator("main").get_by_text(text).first.wait_for()
 
     def follow(self, link: str) -> None:
@@ -47,22 +47,22 @@ class PageTests(BrowserTestCase):
         client = broker.client()
         self.open(broker, "#/topics")
         self.follow("Tiered storage")
-        self.see("No topic uses tiered storage yet")
+        self.wait_for_text("No topic uses tiered storage yet")
         client.create_topic("clicks", 1, configs=TIERED)
         for _ in range(4):
             client.publish("clicks", None, "x" * 1500)
-        self.see(server.url)
+        self.wait_for_text(server.url)
         self.follow("clicks")
-        self.see("Local start")
+        self.wait_for_text("Local start")
         expected = ["3", "3", "4", "1.6 kB", "4.8 kB", "1.6 kB"]
         eventually("three segments are only in the bucket", lambda: self.first_row()[3:] == expected)
         self.tab.check_view("tiers-topic")
         server.kill()
         client.publish("clicks", None, "x" * 1500)
-        self.see("The object store has failed")
+        self.wait_for_text("The object store has failed")
         self.tab.go("#/tiers")
-        self.see(server.url)
-        self.see("The object store has failed")
+        self.wait_for_text(server.url)
+        self.wait_for_text("The object store has failed")
         eventually("two records are pending", lambda: self.first_row()[-1] == "3.1 kB")
         self.tab.check_view("tiers-failing")
 
@@ -75,25 +75,25 @@ class PageTests(BrowserTestCase):
             pair.old.client.create_topic(topic, 2)
             pair.old.client.publish_many(topic, [(None, "v")] * 5, partition=0)
         self.open(pair.new.broker, "#/mirrors")
-        self.see("There are no mirrors")
+        self.wait_for_text("There are no mirrors")
         pair.new.mirror("create", "old", "--topics", "orders|payments")
         self.follow("old")
-        self.see("orders-0")
+        self.wait_for_text("orders-0")
         eventually("orders-0 is copied", lambda: self.first_row()[3:6] == ["5", "5", "0"])
         for path, query in (("mirrors", ""), ("mirrored", "?mirror=old")):
             with urlopen(f"{pair.new.broker.registry_url}/api/{path}{query}") as response:
                 self.assertEqual(unlike(path, json.load(response)), [])
         pair.old.client.delete_topic("payments")
-        self.see("payments-0, payments-1 are stopped")
-        self.see("no longer has the topic")
+        self.wait_for_text("payments-0, payments-1 are stopped")
+        self.wait_for_text("no longer has the topic")
         self.tab.check_view("mirror-stopped")
         self.follow("orders-0")
-        self.see("This topic is a mirror of")
+        self.wait_for_text("This topic is a mirror of")
         self.assertEqual(self.page.get_by_role("button", name="Publish", exact=True).count(), 0)
         self.tab.go("#/mirrors")
-        self.see("Last contact")
+        self.wait_for_text("Last contact")
         self.assertEqual(self.first_row()[:3], ["old", "stopped", "orders|payments"])
         self.tab.check_view("mirrors")
         pair.new.mirror("promote", "old", "--now")
         self.follow("old")
-        self.see("This mirror was promoted")
+        self.wait_for_text("This mirror was promoted")

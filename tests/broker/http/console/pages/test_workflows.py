@@ -37,7 +37,7 @@ class WorkflowTests(BrowserTestCase):
         self.dialog = self.page.locator("dialog")
         self.addCleanup(self.page.close)
 
-    def see(self, text: str) -> None:
+    def wait_for_text(self, text: str) -> None:
         self.page.locator("main, dialog").get_by_text(text).first.wait_for()
 
     def press(self, name: str) -> None:
@@ -61,21 +61,21 @@ class WorkflowTests(BrowserTestCase):
         self.client.publish("reminders", "eve", "Report", cron="0 3 1 1 *", zone="Asia/Tokyo", schedule_id="yearly")
         self.client.publish("reminders", "eve", "Probe", every=timedelta(minutes=90), schedule_id="probe")
         self.tab.go("#/schedules")
-        self.see("reminders has 1 scheduled record past due")
-        self.see("failing")
+        self.wait_for_text("reminders has 1 scheduled record past due")
+        self.wait_for_text("failing")
         self.tab.check_view("schedules")
         self.page.get_by_role("link", name="reminders", exact=True).click()
-        self.see("late by up to")
+        self.wait_for_text("late by up to")
         self.tab.go("#/topics/reminders/schedules")
-        self.see("Configs")
-        self.see("Records are waiting: the schedule at offset 1: reminders has no partition 1")
-        self.see("0 3 1 1 * Asia/Tokyo")
-        self.see("every 90 minutes")
+        self.wait_for_text("Configs")
+        self.wait_for_text("Records are waiting: the schedule at offset 1: reminders has no partition 1")
+        self.wait_for_text("0 3 1 1 * Asia/Tokyo")
+        self.wait_for_text("every 90 minutes")
         self.tab.check_view("schedules-topic")
         self.page.get_by_role("link", name="invoice-7").click()
         self.page.locator(".opened").get_by_text("Please pay").wait_for()
         self.tab.go("#/raft")
-        self.see("__schedules.reminders-0")
+        self.wait_for_text("__schedules.reminders-0")
         names = self.page.locator("td .name").all_inner_texts()
         self.assertEqual(names[-2:], ["controller", "__schedules.reminders-0"])
         drawn = "async (map) => (await import('./console/map.js')).shownTopics(map).map(([name]) => name)"
@@ -97,10 +97,10 @@ class WorkflowTests(BrowserTestCase):
         self.assertEqual("".join(self.page.locator(".opened pre").inner_text().split()), "".join(text.split()))
         for number in ("1234567890123456789", "10.10"):
             self.tab.go("#/topics/ids?open=0%2F0")
-            self.see("2 found")
+            self.wait_for_text("2 found")
             self.press("tree")
             self.press(number)
-            self.see("1 found")
+            self.wait_for_text("1 found")
 
     def test_publish_again(self) -> None:
         """If this fails, a record that is published again without an edit differs from the original in a byte or in its
@@ -121,7 +121,7 @@ class WorkflowTests(BrowserTestCase):
             if value == avro:
                 self.tab.check_view("publish")
             self.press("Publish")
-            self.see(f"Published to again-2 at offset {offset + 1}")
+            self.wait_for_text(f"Published to again-2 at offset {offset + 1}")
             self.page.keyboard.press("Escape")
             self.dialog.wait_for(state="detached")
         stored = [
@@ -130,7 +130,7 @@ class WorkflowTests(BrowserTestCase):
         self.assertEqual(stored, [record for record in records for _ in range(2)])
         self.client.publish("again", None, "x" * 70_000, partition=0)
         self.tab.go("#/topics/again?open=0%2F0")
-        self.see("cannot publish it again")
+        self.wait_for_text("cannot publish it again")
 
     def test_schemas(self) -> None:
         """If this fails, a decoded record does not lead to its schema,
@@ -139,7 +139,7 @@ class WorkflowTests(BrowserTestCase):
         self.client.publish("payments", "k1", self.register("payments-value", AVRO % "") + b"\x54")
         self.register("payments-value", AVRO % CURRENCY)
         self.tab.go("#/schemas?q=pay")
-        self.see("Avro, version 2")
+        self.wait_for_text("Avro, version 2")
         self.tab.check_view("subjects")
         self.tab.go("#/topics/payments?open=0%2F0")
         self.press("hex")
@@ -150,13 +150,13 @@ class WorkflowTests(BrowserTestCase):
         self.page.get_by_role("heading", name="Version 1").wait_for()
         self.tab.check_view("schema")
         self.page.get_by_label("Compare with").select_option("2")
-        self.see("5 lines added, 0 removed")
+        self.wait_for_text("5 lines added, 0 removed")
         self.assertIn('"currency"', " ".join(self.page.locator(".diff ins").all_inner_texts()))
         self.tab.check_view("diff")
         diff = "async () => (await import('./console/schemas.js')).diff([...'abcde'], [...'xacdyf']).flat().join('')"
         self.assertEqual(self.page.evaluate(diff), "+x a-b c d-e+y+f")
         self.tab.go("#/schemas/missing")
-        self.see("Subject 'missing' not found")
+        self.wait_for_text("Subject 'missing' not found")
 
     def test_dead_letters_by_error(self) -> None:
         """If this fails, the letters of a failing handler are not on their group's page,
@@ -182,20 +182,20 @@ class WorkflowTests(BrowserTestCase):
         for group in ("archive", "webhooks"):
             self.tab.go(f"#/groups/{group}")
             self.page.get_by_role("heading", name=group).wait_for()
-            self.see("holds 15 dead letters of this group")
+            self.wait_for_text("holds 15 dead letters of this group")
             self.assertEqual(
                 self.page.get_by_role("table", name="by error").locator("td.num").all_inner_texts(), ["12", "3"]
             )
             self.tab.check_view(f"letters-{group}")
         self.page.get_by_role("link", name="ConnectionError").click()
-        self.see("hooks.example is down")
+        self.wait_for_text("hooks.example is down")
         self.assertNotIn("no customer", self.page.locator("main").inner_text())
         self.tab.go("#/groups/webhooks")
         self.press("Send back…")
-        self.see("15 records would be sent back to hooks")
+        self.wait_for_text("15 records would be sent back to hooks")
         self.press("Send back")
         self.press("Done")
-        self.see("None is waiting to be sent back")
+        self.wait_for_text("None is waiting to be sent back")
 
     def start_failing_worker(self, is_up: threading.Event) -> list[int]:
         """Run 40 jobs that fail until `is_up` is set. Returns the list of those that have succeeded."""
@@ -219,7 +219,7 @@ class WorkflowTests(BrowserTestCase):
         return done
 
     def confirm(self, button: str, preview: str) -> None:
-        self.see(preview)
+        self.wait_for_text(preview)
         self.press(button)
         self.press("Done")
 
@@ -227,17 +227,17 @@ class WorkflowTests(BrowserTestCase):
         """If this fails, an operator cannot get from the overview to the error, pause the queue,
         and run the retries."""
         done = self.start_failing_worker(is_up := threading.Event())
-        self.see("has 38 jobs waiting for a retry and 2 dead letters")
+        self.wait_for_text("has 38 jobs waiting for a retry and 2 dead letters")
         self.tab.check_view("outage-overview")
         self.page.get_by_role("list", name="need attention").get_by_role("link", name="senders").click()
         self.press("Pause…")
-        self.see("senders would be paused until it is resumed")
+        self.wait_for_text("senders would be paused until it is resumed")
         self.press("Pause")
-        self.see("The queue is paused until it is resumed")
+        self.wait_for_text("The queue is paused until it is resumed")
         self.tab.check_view("outage-queue")
         self.page.get_by_role("link", name="ConnectionError: <b>partner</b> is down").click()
         rows = self.page.get_by_role("table", name="Jobs", exact=True).locator("tbody tr")
-        self.see("<i>user")
+        self.wait_for_text("<i>user")
         self.assertEqual(rows.count(), 30)
         self.tab.check_view("outage-jobs")
         self.press("Next")
@@ -248,7 +248,7 @@ class WorkflowTests(BrowserTestCase):
         self.dialog.get_by_text("<i>user3</i>").wait_for()
         self.tab.check_view("outage-job")
         self.press("Discard…")
-        self.see("never runs again")
+        self.wait_for_text("never runs again")
         self.tab.check_view("outage-discard")
         self.confirm("Discard", "1 job of senders would be discarded")
 
@@ -273,22 +273,22 @@ class WorkflowTests(BrowserTestCase):
         """If this fails, a queue with delayed jobs looks stuck, or its dead letters cannot be sent back."""
         broker().stuck_queue("mails").close()
         self.tab.go("#/groups/mails")
-        self.see("the next is due in 60 min")
-        self.see("holds 1 dead letter")
+        self.wait_for_text("the next is due in 60 min")
+        self.wait_for_text("holds 1 dead letter")
         self.assertEqual(self.page.locator(".fact dd:not(.more)").all_inner_texts(), ["0", "0", "1", "1"])
         self.assertEqual(self.page.locator("main .note.warn").count(), 0)
         self.tab.check_view("queue")
         self.press("Send back…")
-        self.see("1 record would be sent back to mails")
+        self.wait_for_text("1 record would be sent back to mails")
         self.tab.check_view("resend")
         self.press("Send back")
-        self.see("1 record went back to mails")
+        self.wait_for_text("1 record went back to mails")
         self.press("Done")
         self.page.locator(".fact", has_text="Ready").get_by_text("1", exact=True).wait_for()
         self.page.get_by_role("link", name="Configs").click()
         self.press("share.delivery.count.limit")
         self.dialog.get_by_label("Value").fill("9")
-        self.see("share.delivery.count.limit=9")
+        self.wait_for_text("share.delivery.count.limit=9")
         self.press("Change")
         self.page.get_by_role("row", name="share.delivery.count.limit 9 override").wait_for()
 
@@ -341,7 +341,7 @@ class WorkflowTests(BrowserTestCase):
         self.tab.go("#/groups/billing")
         self.press("Set the offset of orders-1")
         self.press("Skip one record")
-        self.see("billing would skip 1 record of orders")
+        self.wait_for_text("billing would skip 1 record of orders")
         self.tab.check_view("reset")
         self.press("Reset")
         self.dialog.wait_for(state="detached")
@@ -358,7 +358,7 @@ class WorkflowTests(BrowserTestCase):
         self.page.get_by_role("button", name="cleanup.policy").wait_for(state="detached")
         self.press("retention.ms")
         self.dialog.get_by_label("Value").fill("1h")
-        self.see("This deletes records older than 1 hour")
+        self.wait_for_text("This deletes records older than 1 hour")
         self.assertEqual(self.dialog.locator("tbody td").all_inner_texts(), ["retention.ms", "604800000", "3600000"])
         self.tab.check_view("retention")
 
@@ -380,19 +380,19 @@ class WorkflowTests(BrowserTestCase):
             self.page.set_viewport_size({"width": 390, "height": 844})
             self.press("Abort bills-1")
             self.press("Abort")
-            self.see("No transaction is open")
+            self.wait_for_text("No transaction is open")
         self.assertEqual(self.client.open_transactions(), [])
 
     def test_focus_and_phone(self) -> None:
         """If this fails, keyboard users start each page at its top,
         or the filters push the records off a phone's screen."""
         self.client.publish("news", None, "hello")
-        self.see("Nodes")
+        self.wait_for_text("Nodes")
         self.page.keyboard.press("Tab")
         self.assertEqual(self.page.evaluate("document.activeElement.textContent"), "Skip to content")
         self.tab.go("#/topics?q=news")
         self.page.get_by_role("link", name="news").press("Enter")
-        self.see("hello")
+        self.wait_for_text("hello")
         eventually("the focus", lambda: self.page.evaluate("document.activeElement.tagName") == "MAIN")
         self.page.set_viewport_size({"width": 390, "height": 844})
         self.assertLess(self.page.locator("table.records").bounding_box()["y"], 844 / 2)
