@@ -36,7 +36,8 @@ class AddressTests(SynchronousTestCase):
         self.assertEqual(addresses_of("[::1]", 7002), [Address("::1", 7002)])
 
     def test_without_brackets(self) -> None:
-        """If this failed, whoever forgets the brackets would reach another port, or not learn what is missing."""
+        """If this failed, an IPv6 address without brackets would reach another port,
+        or its error would not name the brackets."""
         self.assertEqual(address_hint("a:1"), "")
         self.assertRaises(StartRefused, parse_peers, "n2:::1:5002")
         for text in ("::1", "::1:7001", "2001:db8::1:7001"):
@@ -45,8 +46,8 @@ class AddressTests(SynchronousTestCase):
             self.assertIn("needs brackets, as in [::1]:7001", nebula("members", "-b", text).err)
 
     def test_other_mistakes(self) -> None:
-        """If this failed, whoever types a URL, or a list with other marks than commas,
-        would not learn what is wrong."""
+        """If this failed, the error for a URL, or for a list with separators other than commas,
+        would not explain the mistake."""
         for text, message in (
             ("http://a:7001", "omit http://."),
             ("kafka://a", "omit kafka://."),

@@ -67,7 +67,7 @@ def judged(assignor: Any, topics: dict[str, int], members: dict[str, TopicSubscr
 
 
 class PlainTests(SynchronousTestCase):
-    """Range and round-robin give exactly what others give."""
+    """The range and round-robin assignors agree with those of other clients."""
 
     def test_range(self) -> None:
         """If this failed, a group led by this client would read something else than one led by Java."""

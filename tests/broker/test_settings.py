@@ -1,4 +1,4 @@
-"""A node's settings: which source wins, what is refused with which words, and the page that lists them."""
+"""A node's settings: the precedence of sources, the errors for invalid values, and the page that lists them."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class SettingsTests(SynchronousTestCase):
         self.assertEqual(load_settings({}, {**environ, "NEBULA_CONFIG": file["config"]}).port, 5012)
 
     def test_peers(self) -> None:
-        """If this fails, peers written the way TOML has it are a traceback, or a node that finds nobody."""
+        """If this fails, peers written the way TOML has it cause a traceback, or a node that finds nobody."""
         expected = {"n2": ("127.0.0.1", 5002), "n3": ("b", 5003)}
         for text in (
             'peers = "n2:127.0.0.1:5002,n3:b:5003"',

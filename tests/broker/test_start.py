@@ -116,7 +116,7 @@ class StartTests(SynchronousTestCase):
             self.assertEqual(client.fetch("kept", 0, 0, 2000)["values"], [(0, b"value")])
 
     def test_the_first_of_three(self) -> None:
-        """If this failed, whoever has started one node of three would see it hang, and not why."""
+        """If this failed, a user who has started one node of three would see it hang, and not why."""
         base = self.cluster.port("n1")
         self.cluster.flags["n1"] = ["--peers", f"n2:127.0.0.1:{base + 1},n3:127.0.0.1:{base + 2}"]
         self.cluster.spawn("n1")

@@ -1,5 +1,5 @@
 """Leaders and a coordinator for `World` that serve share groups (KIP-932),
-with the server's own state of what is out to whom."""
+with the server's own state of acquired records."""
 
 from __future__ import annotations
 

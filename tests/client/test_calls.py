@@ -61,7 +61,7 @@ class AddressTests(SynchronousTestCase):
             self.assertRaises(InvalidRequest, addresses_of, form)
         self.assertRaises(InvalidRequest, addresses_of, "127.0.0.1:7001", 7001)
 
-    def test_both_clients_take_them(self) -> None:
+    def test_both_clients_take_the_same_addresses(self) -> None:
         """If this failed, the two clients would want their addresses in different forms."""
         forms: list[Any] = ["127.0.0.1:7001,127.0.0.1:7002", ["127.0.0.1:7001", ("127.0.0.1", 7002)]]
         for form in forms:

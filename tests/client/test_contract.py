@@ -502,7 +502,7 @@ class ThreadTests(Contract, TestCase):
                 self.assertEqual([member.client_id for member in client.describe_group("g").members], [name])
 
     @in_tier("gate")
-    def test_a_topic_that_is_not_there(self) -> None:
+    def test_a_missing_topic(self) -> None:
         """If this failed, a mistyped topic would look like a hang."""
         self.patch(core, "NOTICE_S", 0.3)
         client, warnings = self.broker.client(topic_wait=1), []

@@ -92,7 +92,7 @@ class CoordinatedGroupTests(SynchronousTestCase):
         self.wait_for([4], second)
         self.assertEqual(list(self.server.members.members), [second.membership.member])
 
-    def test_handed_over_where_it_was(self) -> None:
+    def test_the_next_owner_continues_at_the_position(self) -> None:
         """If this failed, the next reader of a partition would begin before what was done, or behind it."""
         self.begin(auto_commit_interval=1000.0)
         first = self.member()
@@ -143,8 +143,8 @@ class CoordinatedGroupTests(SynchronousTestCase):
         self.assertEqual(len(self.server.members.members), 2)
 
     def test_answers_are_lost(self) -> None:
-        """If this failed, a member that misses what it was told would read nothing,
-        or hold up the others until its session ends."""
+        """If this failed, a member that misses its assignment would read nothing,
+        or block the others until its session ends."""
         self.begin()
         first = self.member()
         self.wait_for([4], first)

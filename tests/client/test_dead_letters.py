@@ -236,8 +236,8 @@ class LetterTests(SynchronousTestCase):
 
     @in_tier("gate")
     def test_sent_back(self) -> None:
-        """If this failed, what was set aside by mistake would have to be copied by hand,
-        or would come back twice or elsewhere."""
+        """If this failed, records that became dead letters by mistake would need manual copying, or would be resent
+        twice or to the wrong place."""
         self.client.publish("orders", "d", "later", headers={"kind": "x"}, partition=2)
         for record in self.client.consume("orders", until_end=True):
             with self.client.dead_letters(record):

@@ -157,7 +157,7 @@ class ClientTests(SynchronousTestCase):
         self.failureResultOf(deferred, ConnectionRefused)
 
     def test_connection_lost(self) -> None:
-        """If this failed, what waits for a response would wait indefinitely when the node dies."""
+        """If this failed, a request in flight would wait indefinitely when the node dies."""
         self.memory.result(self.client.topics(), self)
         self.memory.deaf = True
         deferred = self.client.topics(timeout=0.5)
@@ -241,7 +241,7 @@ class ClientTests(SynchronousTestCase):
         self.assertEqual(values, [b"0", b"1", b"2", b"3", b"4"])
 
     def test_close(self) -> None:
-        """If this failed, closing would drop what is on its way, or leave a timer that keeps the reactor busy."""
+        """If this failed, closing would drop records in flight, or leave a timer that keeps the reactor busy."""
         published = self.client.publish("stars", None, "last", partition=0)
         closed = self.client.close()
         self.memory.pump(5.0)

@@ -111,7 +111,8 @@ class GroupTests(SynchronousTestCase):
             self.assertEqual(world.bugs, [])
 
     def test_cooperative_keeps(self) -> None:
-        """If this failed, a cooperative member would stop reading what it keeps whenever somebody joins (KIP-429)."""
+        """If this failed, a cooperative member would stop reading the partitions that it keeps whenever another member
+        joins (KIP-429)."""
         world, _ = world_of()
         first = member(world, assignors=["cooperative-sticky"])
         settled(world, first)
@@ -226,7 +227,7 @@ class GroupTests(SynchronousTestCase):
         self.assertEqual(world.failure(world.loop.spawn(first.records(1, 1.0))), "MaxPollIntervalExceeded")
         take(world, first, 1)
 
-    def test_thrown_out(self) -> None:
+    def test_an_evicted_member(self) -> None:
         """If this failed, a member that the group has given up would continue, or commit over its successor."""
         world, server = world_of(partitions=1, auto_commit_interval=1000.0)
         first = member(world)
@@ -268,8 +269,8 @@ class GroupTests(SynchronousTestCase):
         self.assertEqual(take(world, first, 1), [(0, 0)])
 
     def test_a_commit_from_before_a_rebalance(self) -> None:
-        """If this failed, a commit that waits for the coordinator would undo what was committed after a rebalance,
-        by whoever read on."""
+        """If this failed, a commit that waits for the coordinator would overwrite the next owner's commit after a
+        rebalance."""
         world, server = world_of(partitions=1)
         first = member(world, auto_commit=False)
         take(world, first, 3)
@@ -318,7 +319,7 @@ class GroupTests(SynchronousTestCase):
         self.assertEqual((first.rebalances, list(first.positions)), (1, [TopicPartition("stars", 0)]))
 
     def test_nobody_coordinates(self) -> None:
-        """If this failed, a program would wait for a group that nobody coordinates silently, or give up."""
+        """If this failed, a program would wait silently for a group without a coordinator, or give up."""
         world, server = world_of(partitions=1)
         real = server.request
 
@@ -408,11 +409,11 @@ class GroupTests(SynchronousTestCase):
 
 
 class OutsiderTests(SynchronousTestCase):
-    """Programs that look at groups, and are members of none."""
+    """Programs that inspect groups without being members."""
 
     def test_connections(self) -> None:
-        """If this fails, whoever looks at a thousand groups logs in two thousand times,
-        and keeps a thousand connections."""
+        """If this failed, inspecting a thousand groups would authenticate two thousand times,
+        and keep a thousand connections."""
         world, _coordinator = world_of()
         coordinators = [NonMemberCoordinator(world.core.cluster, name) for name in ("a", "b", "c")]
         used = {

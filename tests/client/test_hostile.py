@@ -164,7 +164,7 @@ class WrongAnswerTests(Base, SynchronousTestCase):
 
 
 class LostAnswerTests(Base, SynchronousTestCase):
-    """Answers that do not come, or too late, to what was carried out."""
+    """Missing or late responses to requests that were executed."""
 
     def test_a_connection_for_each_request(self) -> None:
         """If this failed, a node that closes after each answer could not be used, or would store records twice."""

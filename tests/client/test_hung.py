@@ -31,7 +31,7 @@ class PublishTests(SynchronousTestCase):
             world.result(world.core.producer.publish("stars", None, b"before", partition=index))
         return world
 
-    def test_goes_on_elsewhere(self) -> None:
+    def test_the_client_fails_over(self) -> None:
         """If this failed, a node that hangs would silence its partitions for one or more whole request timeouts."""
         for seed in range(10):
             world = self.world(seed=seed)

@@ -1,4 +1,4 @@
-"""Nebula's own clients while the leader of what they publish and read is killed."""
+"""The Python clients while the leader of their partitions is killed."""
 
 from __future__ import annotations
 

@@ -32,7 +32,7 @@ def client(cluster: ProcessCluster | None = None, **settings: Any) -> NebulaClie
 class PublishTests(SynchronousTestCase):
     """Publishing, with real sockets and real deaths."""
 
-    def test_as_the_readme_has_it(self) -> None:
+    def test_the_readme_example(self) -> None:
         """If this failed, a newcomer's first lines would not work: a topic that nobody knows, one call, an offset."""
         topic = fresh("alerts")
         with client() as nebula:
@@ -106,8 +106,8 @@ class ConsumeTests(ConsumeCase):
             self.assertEqual((first.headers, first.offset), ((("a", b"1"), ("b", None)), 0))
             self.assertEqual((second.key, second.value, second.headers), (None, None, ()))
 
-    def test_every_codec_there_and_back(self) -> None:
-        """If this failed, what one client compresses another could not read."""
+    def test_round_trip_with_every_codec(self) -> None:
+        """If this failed, one client could not read the records that another compresses."""
         for codec in ("gzip", "snappy", "lz4", "zstd"):
             with client(compression=codec) as nebula:
                 topic = self.filled(nebula, 500, b"y" * 100)
@@ -127,7 +127,7 @@ class ConsumeTests(ConsumeCase):
             self.assertEqual((caught.exception.low, caught.exception.high), (0, 10))
             self.assertRaises(NoSuchTopic, nebula.consume, topic, 99)
 
-    def test_group_commits_and_goes_on(self) -> None:
+    def test_group_commits_and_resumes(self) -> None:
         """If this failed, a group would start over, or skip records, after a restart."""
         with client(heartbeat_interval=0.3) as nebula:
             topic, group = self.filled(nebula, 100), fresh("group")

@@ -31,7 +31,7 @@ class OutageTests(SynchronousTestCase):
     """No node responds for some time."""
 
     @in_tier("gate")
-    def test_reading_goes_on(self) -> None:
+    def test_reading_continues(self) -> None:
         """If this failed, a program that reads without an end would die in an outage, or fill its log."""
         world = filled()
         reader = consumer(world)
@@ -48,7 +48,7 @@ class OutageTests(SynchronousTestCase):
         self.assertRegex(world.log[1], r"^resumed reading stars after 60\d s$")
 
     @in_tier("gate")
-    def test_group_goes_on(self) -> None:
+    def test_a_group_continues(self) -> None:
         """If this failed, a worker in a group would die in an outage, or not read again what it had not committed."""
         world, _server = world_of(partitions=1, heartbeat_interval=3.0)
         reader = member(world)
@@ -90,7 +90,7 @@ class OutageTests(SynchronousTestCase):
             self.assertEqual(world.failure(waiting, 5.0), "ConnectionRefused")
 
     def test_deleted_topic(self) -> None:
-        """If this failed, whoever reads a topic that was deleted would wait indefinitely silently."""
+        """If this failed, a user who reads a topic that was deleted would wait indefinitely silently."""
         world = filled()
         reader = consumer(world)
         drain(world, reader, 30)

@@ -51,7 +51,7 @@ class PublishTests(SynchronousTestCase):
             world.result(promise)
         self.assertEqual([r.api_key for _n, r in world.requests[before:]], [PRODUCE])
 
-    def test_a_partition_that_somebody_added(self) -> None:
+    def test_a_partition_added_by_another_client(self) -> None:
         """If this failed, a client that knows the topic would refuse its new partitions for five minutes."""
         world = World()
         world.topic("stars", 1)
@@ -324,7 +324,7 @@ class FaultTests(SynchronousTestCase):
         world.kill(2)
         self.assertEqual(world.result(world.core.producer.publish("stars", "k", "1"), 2.0)["offset"], 0)
 
-    def test_a_node_that_knows_nobody(self) -> None:
+    def test_a_node_with_empty_metadata(self) -> None:
         """If this failed, a node that has just started would make the client forget the cluster."""
         calls = 0
 

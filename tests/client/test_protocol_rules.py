@@ -144,7 +144,7 @@ class AgainTests(SynchronousTestCase):
         self.answer(world, FETCH, errors.UNKNOWN_SERVER_ERROR, 3, change)
         self.assertEqual(drain(world, consumer(world), 30), list(range(30)))
 
-    def test_a_right_that_comes_later(self) -> None:
+    def test_a_permission_that_is_granted_later(self) -> None:
         """If this failed, a reader that may not read yet would have to be made again when it may."""
         world = filled()
 
@@ -225,7 +225,7 @@ class BadRecordTests(SynchronousTestCase):
         self.assertEqual(world.logs["stars", 0].values(), [b"a", b"b", b"c", b"d", b"e", b"f"])
         return world, ["" if promise.error is None else str(promise.error) for promise in promises]
 
-    def test_only_they_fail(self) -> None:
+    def test_only_the_invalid_records_fail(self) -> None:
         """If this failed, one caller's wrong time would make the records of all others fail,
         with an error that is not about them."""
         for names_records in (True, False):

@@ -44,7 +44,7 @@ class PublisherTests(SynchronousTestCase):
         self.assertEqual(last.value()["offset"], 2)
 
     def test_a_client_that_is_closed(self) -> None:
-        """If this failed, whoever waits for a record that was never taken would wait indefinitely."""
+        """If this failed, a user who waits for a record that was never taken would wait indefinitely."""
         promises = [self.publish(value) for value in (b"a" * 700, b"b" * 600, b"c" * 600)]
         self.world.core.close()
         self.assertEqual([self.world.failure(promise) for promise in promises], ["ClientClosed"] * 3)

@@ -1,4 +1,4 @@
-"""Members of share groups (KIP-932), against the server's own state of what is out to whom."""
+"""Members of share groups (KIP-932), against the server's own state of acquired records."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ TIER = "quick"
 
 
 class LateReceiver:
-    """Passes on what a connection receives a moment later."""
+    """Forwards a connection's received data after a short delay."""
 
     def __init__(self, world, receiver):
         self.received = lambda data: world.loop.at(world.loop.now + 0.01, receiver.received, data)
@@ -369,7 +369,7 @@ class ShareGroupTests(SynchronousTestCase):
         self.assertEqual(len(set(self.work(member))), 30)
 
     def test_arguments(self) -> None:
-        """If this failed, what a queue does not have would be left out silently."""
+        """If this failed, an argument that a queue does not support would be ignored silently."""
         for options in ({"auto_commit": False}, {"instance": "one"}, {"start": 5}, {"assignors": ["range"]}):
             with self.assertRaisesRegex(InvalidArgument, "protocol='share'"):
                 self.member(**options)

@@ -122,7 +122,7 @@ class CoreTests(Case):
         self.assertRaisesRegex(InvalidArgument, f"transaction_timeout=901: .* {limit} seconds", begin, world)
 
     def test_aborted(self) -> None:
-        """If this failed, what an aborted transaction had would enter the next one."""
+        """If this failed, the records of an aborted transaction would enter the next one."""
         world, server = self.world_with()
         transactions = world.core.producer.transactions
         assert transactions is not None
@@ -232,7 +232,7 @@ class CoreTests(Case):
         self.assertEqual(len(server.committed), 8)
 
     def test_certain_or_unknown(self) -> None:
-        """If this failed, a program would repeat what is committed, or believe committed what is not."""
+        """If this failed, a program would repeat a committed transaction, or treat an uncommitted one as committed."""
         for carried_out in (True, False):
             world, server = self.world_with(timeout=3.0, request_timeout=1.0)
             begin(world)

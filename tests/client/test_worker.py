@@ -188,7 +188,7 @@ class Workers(WithBroker):
             self.assertIn(b"in handle", letters[b"a"]["dead.traceback"])
 
     @program
-    async def test_other_errors_stop_it(self):
+    async def test_other_errors_stop_the_worker(self):
         """If this failed, an error that the program wants to see would be swallowed,
         or its record would be committed."""
         self.other.publish_many("in", [("k", "0"), ("k", "1"), ("k", "2")])

@@ -282,8 +282,8 @@ class PermissionTests(WorkerCase):
         return len(list(self.admin.consume("retry.g", until_end=True)))
 
     def test_a_group_with_a_hidden_topic(self):
-        """If this failed, a worker would store retries that it cannot read once the other topic's workers run,
-        or the ACLs that 0.6.0 required would not suffice, whoever creates the retry topic."""
+        """If this failed, a worker would store retries that it cannot read once the other topic's workers run, or the
+        ACLs that 0.6.0 required would not suffice, a user who creates the retry topic."""
         admin = self.admin
         admin.publish("in", None, "v")
         admin.create_topic("hidden", 1)

@@ -1,4 +1,4 @@
-"""Transactions for `World`: the server's own transitions behind the calls, and a judge of what was committed."""
+"""Transactions for `World`: the server's own state transitions, and a check of the committed records."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.support.apis import Api
 
 
 class Transactor:
-    """Every transactional id of a world. It takes the place of `World.body`, and hands on what it does not know."""
+    """All transactional IDs of a world. It replaces `World.body`, and delegates other requests to it."""
 
     def __init__(self, world: World, groups: Coordinator | None = None) -> None:
         self.world, self.groups = world, groups

@@ -150,6 +150,6 @@ class ConsumerStory(SynchronousTestCase):
         self.group.tick(self.host.time)
 
     def restart(self) -> None:
-        """The coordinator dies, and the next one takes over what is committed."""
+        """Crash the coordinator, and start the next one from the committed records."""
         self.host.in_flight = []
         self.group = self.host.load(self.settings)

@@ -143,7 +143,7 @@ class WorkTests(SynchronousTestCase):
         self.assertGreater(counts[0], 0)
 
     def test_versions(self) -> None:
-        """If this failed, a user would keep a right that was taken away,
+        """If this failed, a user would keep a permission that was taken away,
         or all answers would be forgotten needlessly."""
         acls = of(rule(READ, "a"))
         before = acls.version
@@ -198,7 +198,7 @@ class RegisterTests(SynchronousTestCase):
     """Rules in the cluster's state."""
 
     def test_rules_survive_a_snapshot(self) -> None:
-        """If this fails, after a restart somebody has lost a right, or is no more denied."""
+        """If this failed, a restart would lose an ACL that allows or denies."""
         state = ClusterState()
         deny = rule(ALL, "pay", allow=False, pattern=PREFIXED)
         self.assertEqual(state.apply(encode(AddRules((rule(READ, "orders"), deny)))), {})

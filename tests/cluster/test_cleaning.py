@@ -69,7 +69,7 @@ class LimitTests(SynchronousTestCase):
             self.assertEqual(new_start(rows, 40, NOW, policy(nebula_retention_segments=limit), NOBODY), start, limit)
 
     def test_never_above_the_high_watermark(self) -> None:
-        """If this fails, what no majority has is deleted (scenario 64)."""
+        """If this failed, records that no majority has would be deleted (scenario 64)."""
         rows = pieces(0, 0, 0, 0)
         self.assertEqual(new_start(rows, 25, NOW, policy(retention_ms=0), NOBODY), 20)
 
@@ -93,7 +93,7 @@ class GroupTests(SynchronousTestCase):
         off = policy(retention_ms=0, nebula_retention_groups="false")
         self.assertEqual(new_start(self.rows, 40, NOW, off, NeededOffsets(True, 0, 0)), 30)
 
-    def test_but_no_more_than_the_cap(self) -> None:
+    def test_the_cap_limits_what_groups_retain(self) -> None:
         """If this fails, a group that stopped reading fills the disk."""
         for cap, start in ((300, 0), (299, 10), (100, 20), (0, 30), (-1, 0)):
             capped = policy(retention_ms=0, nebula_retention_group_bytes=cap)

@@ -1,4 +1,4 @@
-"""The page of configs says what the code does."""
+"""The reference page of configs matches the code."""
 
 from __future__ import annotations
 

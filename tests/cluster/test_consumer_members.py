@@ -117,7 +117,7 @@ class World:
         return member.heard_at if member is not None else self.host.time
 
     def settle(self) -> None:
-        """A client gives up what it shall not read, and begins with what is new."""
+        """Release the revoked partitions, and start reading the newly assigned ones."""
         if self.readers:
             reader = self.rng.choice(self.readers)
             reader.reads = reader.wanted

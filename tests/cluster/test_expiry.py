@@ -44,7 +44,7 @@ class ExpiryTests(Story):
         self.sync(joined, {joined.member_id: b""})
         self.assertEqual(self.gone(), {("left", 0)})
 
-    def test_members_that_nobody_understands(self) -> None:
+    def test_members_with_an_unknown_subscription_format(self) -> None:
         """If this failed, offsets of members with another kind of subscription would go while they are in use."""
         (joined,) = self.join(metadata=b"\xff")
         self.sync(joined, {joined.member_id: b""})

@@ -45,7 +45,7 @@ class MemberTests(Story):
     """A group with members."""
 
     def test_members_keep_a_group_live(self) -> None:
-        """If this fails, what a slow but running consumer has not read is deleted."""
+        """If this failed, the unread records of a slow but running consumer would be deleted."""
         self.stable(1)
         self.group.offsets["t", 0] = Committed(4, -1, "", 0)
         self.assertEqual(consumed_floors([self.group], 10**12), {("t", 0): Floor(4, 4)})

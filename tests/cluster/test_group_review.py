@@ -97,7 +97,7 @@ class BadMemberTests(Story):
         self.assertEqual((code(third[0]), set(self.group.members)), (0, {first.member_id, third[0].member_id}))
         self.assertIn(f"member {second.member_id} sent no heartbeat for 10.1 s", self.rebalances.newest()[0].notes)
 
-    def test_an_id_that_nobody_uses(self) -> None:
+    def test_an_unused_member_id(self) -> None:
         """If this fails, a client that dies after it was given an id holds everybody's rebalance up for its whole
         session."""
         (first,) = self.stable(1)
@@ -158,7 +158,7 @@ class CommitTests(Story):
         self.assertEqual(self.code("", -1), 0)
         self.assertEqual(self.code(member.member_id, 1), errors.UNKNOWN_MEMBER_ID)
 
-    def test_while_it_is_deleted(self) -> None:
+    def test_joining_during_a_deletion(self) -> None:
         """If this fails, a member joins a group in the moment of its deletion, and is lost with it."""
         (member,) = self.stable(1)
         self.assertFalse(self.group.seal())
@@ -179,7 +179,7 @@ class StaticTests(Story):
         self.sync(first, {first.member_id: b"mine"}, instance="i1")
         return first
 
-    def test_back_without_what_it_owned(self) -> None:
+    def test_rejoining_without_owned_partitions(self) -> None:
         """If this failed, cooperative members say what they own,
         so every restart of one would be a rebalance of all."""
         self.settled(subscription("t", rest=b"owned partitions"))

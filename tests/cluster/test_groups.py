@@ -313,7 +313,7 @@ class FormatTests(SynchronousTestCase):
             with self.assertRaises(DecodeError):
                 formats.read_group(value)
 
-    def test_partitions_as_java_says(self) -> None:
+    def test_group_partitions_match_java(self) -> None:
         """If this fails, tools that compute a group's partition look in the wrong one."""
         self.assertEqual([coordinating_partition(g, 50) for g in ("", "a", "abc", "my-group")], [0, 47, 4, 12])
 

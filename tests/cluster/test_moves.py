@@ -45,7 +45,7 @@ class StateTests(SynchronousTestCase):
     def info(self, index: int = 0) -> PartitionPlacement:
         return self.state.topics.topics["t"].partitions[index]
 
-    def test_there(self) -> None:
+    def test_a_completed_move(self) -> None:
         """If this failed, a replica that was moved would be forgotten by somebody,
         or its old files kept indefinitely."""
         self.assertEqual(self.info().founders, (Voter("n1", "i"), Voter("n2", "i"), Voter("n3", "i")))

@@ -259,7 +259,7 @@ class PartitionTests(SynchronousTestCase):
 class EndTests(SynchronousTestCase):
     """The batch that ends a transaction."""
 
-    def test_as_kafka_writes_it(self) -> None:
+    def test_markers_match_kafkas(self) -> None:
         """If this failed, clients would not know that a transaction is over,
         and leave out what its producer writes then."""
         batch = end_batch(7, 2, TransactionEnd(True, 9), 1234)

@@ -61,7 +61,8 @@ class RackTests(SynchronousTestCase):
         self.assertEqual((moves, stuck), ({("t", 0): ["n1", "n5"]}, []))
 
     def test_existing_clusters(self) -> None:
-        """If this failed, `nebula members spread` would move what is well, leave what is not, or move a leader."""
+        """If this failed, `nebula members spread` would move well-placed replicas, leave misplaced ones,
+        or move a leader."""
         known = {
             ("t", 0): ["n1", "n2", "n3"],
             ("t", 1): ["n1", "n4", "n6"],

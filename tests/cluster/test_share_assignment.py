@@ -23,7 +23,7 @@ def places(topic: str, count: int) -> list[TopicIdPartition]:
 class SimpleTests(SynchronousTestCase):
     """The assignor `simple`."""
 
-    def test_everybody_has_something(self) -> None:
+    def test_every_member_has_a_partition(self) -> None:
         """If this fails, nobody reads some partition of a share group, or a member stands idle."""
         rng = random.Random(4)
         for _ in range(200):

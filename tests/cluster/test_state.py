@@ -94,7 +94,7 @@ class StateTests(SynchronousTestCase):
         self.assertEqual(self.state.nodes["n1"].incarnation, "i2")
         self.assertEqual(self.apply(register("n3")), {"node_id": 3})
 
-    def test_a_node_gets_the_id_it_wishes_for(self) -> None:
+    def test_a_node_gets_its_preferred_id(self) -> None:
         """If this failed, two nodes would have one id; or n3 might be node 1,
         and a user who reads "node 1 is dead" stops n1."""
         state = ClusterState()
@@ -128,7 +128,7 @@ class StateTests(SynchronousTestCase):
         self.assertEqual(self.state.topics.by_id, {})
         self.assertEqual(self.apply(create("a"))["groups"], [3, 4])
 
-    def test_terms_go_on(self) -> None:
+    def test_terms_continue_in_a_recreated_topic(self) -> None:
         """If this failed, librdkafka would not believe who leads a topic that was made again,
         and its records would run out of time."""
         self.apply(create("old"))

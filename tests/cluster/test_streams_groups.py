@@ -79,7 +79,7 @@ class StreamsStory(SynchronousTestCase):
         return [row.status for row in self.group.statuses(self.group.members[member_id])]
 
     def restart(self) -> None:
-        """The coordinator dies, and the next one takes over what is committed."""
+        """Crash the coordinator, and start the next one from the committed records."""
         self.group = StreamsGroup("g", self.settings, self.host)
         for key, value in self.host.records().items():
             decoded = STREAMS_RECORDS.decode_key(key)
@@ -109,7 +109,7 @@ class TaskTests(StreamsStory):
         self.assertEqual(code(self.beat("b", -1)), 0)
         self.assertEqual(self.beat("a", 3), MembershipResult("a", 4, active(0, 1, 2, 3)))
 
-    def test_the_next_coordinator_goes_on(self) -> None:
+    def test_the_next_coordinator_continues(self) -> None:
         """If this fails, the death of a node costs all instances their tasks, or tasks are given out twice."""
         self.join("a", endpoint=StreamsEndpoint("host", 1234), tags=(("zone", "x"),))
         self.join("b")

@@ -98,7 +98,7 @@ class NewerDialectTests(OneId):
         self.marked()
         self.assertEqual(self.end(False, self.first), errors.PRODUCER_FENCED)
 
-    def test_nothing_in_it(self) -> None:
+    def test_an_empty_transaction(self) -> None:
         """If this failed, a client that aborts an empty transaction would continue with an epoch that nobody gave
         it."""
         self.end(True)

@@ -140,7 +140,7 @@ class Strangers(SynchronousTestCase):
         node.receive(encode(message), PEER, 0.0)
         self.assertEqual(set(node.members()), {"n1", "n2"})
 
-    def test_answer_nobody_asked_for(self) -> None:
+    def test_an_unsolicited_response(self) -> None:
         """If this fails, a response to no question counts, if its nonce is guessed."""
         node = make_node()
         node.tick(0.1)

@@ -43,7 +43,7 @@ class Reactor(Clock):
 
 
 class Wire:
-    """A transport that hands what is written to whoever listens at the address."""
+    """A transport that delivers datagrams to the listener at the address."""
 
     def __init__(self, wires: dict[tuple[str, int], GossipProtocol], address: tuple[str, int]) -> None:
         self.wires = wires
@@ -98,7 +98,7 @@ class ProtocolTests(SynchronousTestCase):
         self.assertEqual(self.reactor.getDelayedCalls(), [])
 
     def test_sealed(self) -> None:
-        """If this fails, members of a secured cluster do not find each other, or whoever has no key is answered."""
+        """If this fails, members of a secured cluster do not find each other, or a user who has no key is answered."""
         for number, key in enumerate((b"k", b"k", b"x"), 1):
             self.make(f"n{number}", number, [("10.0.0.1", 1)], seal=Seal([32 * key], f"n{number}", 1, random.Random(1)))
         outsider = self.make("n4", 4, [("10.0.0.1", 1)])

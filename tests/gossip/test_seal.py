@@ -25,7 +25,7 @@ class SealTests(SynchronousTestCase):
     """Sealing and opening datagrams."""
 
     def test_a_modified_datagram_does_not_open(self) -> None:
-        """If this fails, whoever reaches the port of gossip can say that a node is dead, or lives elsewhere."""
+        """If this fails, a user who reaches the port of gossip can say that a node is dead, or lives elsewhere."""
         sender, receiver = seal("n1"), seal("n2")
         sealed = sender.close(b"n3 is dead")
         self.assertNotIn(b"n3", sealed)
@@ -60,8 +60,8 @@ class SealTests(SynchronousTestCase):
         self.assertFalse(HeardSender(100, 2**64 - 1, 1, 0.0).take(1))
 
     def test_restarts(self) -> None:
-        """If this fails, what a node said before its restart is believed again,
-        or a node whose clock was set back is ignored indefinitely."""
+        """If this failed, a datagram from before a node's restart would be accepted, or a node whose clock was set back
+        would be ignored indefinitely."""
         receiver = seal("n2")
         before, after = seal("n1", began=100), seal("n1", began=200)
         self.assertEqual(receiver.open(before.close(b"1"), 0.0), b"1")

@@ -77,7 +77,7 @@ KINDS = {DATA: "batch", TERM_MARKER: "marker"}
 
 
 class Worst(random.Random):
-    """A power cut that keeps nothing of what was not synced."""
+    """A power cut that loses all unsynced data."""
 
     def random(self) -> float:
         return 1.0

@@ -58,7 +58,7 @@ class FillerTests(SynchronousTestCase):
         self.assertEqual((header.base_offset, header.end_offset, header.count), (6, 9, 0))
         self.assertEqual(follower.commit, Position(1, 9))
 
-    def test_a_filler_that_is_here_already(self) -> None:
+    def test_a_duplicate_filler(self) -> None:
         """If this fails, a late message with a filler cuts what a follower has of the same entries."""
         follower = a_follower(Position(1, 6))
         filled(follower, Position(1, 1), 1, 5)

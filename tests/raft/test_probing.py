@@ -1,5 +1,5 @@
-"""A leader sends little, and with pauses, to a follower that is silent or refuses what arrives.
-And what it sends when it stops."""
+"""A leader throttles its messages to a follower that is silent or rejects them.
+Also the messages of a leader that stops."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class ProbingTests(SynchronousTestCase):
         self.patch(log, "read", read)
 
     def sent(self, change: Any = lambda message: message) -> list[m.RaftMessage]:
-        """All messages to n3 from now on. `change` may alter each on its way."""
+        """Collect all messages to n3 from now on. `change` may alter each in transit."""
         sent: list[m.RaftMessage] = []
         plain = self.script.send
 

@@ -116,7 +116,7 @@ class RepairTests(SynchronousTestCase):
         self.assertLessEqual(len(sent), 45)
 
     def test_an_older_answer_does_not_end_a_probe(self) -> None:
-        """If this fails, each answer that was under way when a probe began sends the whole window again,
+        """If this fails, each answer that was in progress when a probe began sends the whole window again,
         and so on indefinitely."""
         leader = a_leader()
         for _ in range(9):

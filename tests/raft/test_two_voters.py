@@ -38,7 +38,7 @@ class TakenBackTests(SynchronousTestCase):
         self.assertEqual((leader.commit, leader.voters), (leader.end(), (N1,)))
 
     def test_nobody_else_takes_a_change_back(self) -> None:
-        """If this failed, two changes could be under way at once,
+        """If this failed, two changes could be in progress at once,
         and two majorities without a common member could decide."""
         script = played(
             "cluster n1 n2",
@@ -59,7 +59,7 @@ class TakenBackTests(SynchronousTestCase):
 class OutliveTests(SynchronousTestCase):
     """The second voter's disk is gone for good, and nobody leads."""
 
-    def test_the_one_that_is_left_goes_on(self) -> None:
+    def test_the_remaining_voter_continues(self) -> None:
         """If this failed, a partition with two replicas would be lost with one disk, though the other has all of it."""
         script = played(*MOVING, "change n1 voters n1 n2", "tick 1", "propose n1 both", "settle", "crash n2", "tick 10")
         left = script.members["n1"]

@@ -29,7 +29,7 @@ class WorkerSettingsTests(SynchronousTestCase):
         return load_settings(flags, {})
 
     def join_cluster(self, number: int) -> None:
-        """Leave what a worker leaves that belongs to a cluster."""
+        """Create the files of a worker node that belongs to a cluster."""
         folder = self.directory if number == 1 else os.path.join(self.directory, f"w{number}")
         os.makedirs(folder, exist_ok=True)
         with open(os.path.join(folder, "identity.json"), "w") as file:

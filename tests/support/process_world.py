@@ -108,8 +108,8 @@ class Load:
             raise AssertionError(f"{left} records unanswered after {seconds} s, errors: {self.errors[:3]}")
 
     def abandon(self) -> None:
-        """Drop what is unanswered: the next test's cluster may have the same ports,
-        and must not get this one's records."""
+        """Drop the unacknowledged records, because the next test's cluster may have the same ports and must not get
+        them."""
         self._producer.purge()
         self._producer.flush(5)
 

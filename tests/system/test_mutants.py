@@ -12,7 +12,7 @@ TIER = "gate"
 
 
 class MutantTests(SynchronousTestCase):
-    """The tests and the simulated worlds see what they are there to see."""
+    """The tests and simulations catch the mutants that they are meant to catch."""
 
     def assert_caught(self, pairs):
         survivors = []

@@ -1,4 +1,4 @@
-"""Style is a test: sizes, docstrings, leftovers, paths of one machine, references to what is not there."""
+"""Style checks: sizes, docstrings, leftovers, paths of one machine, and broken references."""
 
 from __future__ import annotations
 

@@ -118,7 +118,8 @@ class ReadingTests(SynchronousTestCase):
         self.assertEqual([n for batch in batches for n in batch["n"].to_pylist()], list(range(250, 500)))
 
     def test_a_rare_field(self) -> None:
-        """If this failed, what only a record in the middle has would be lost, or that record would be skipped."""
+        """If this failed, a field that only a record in the middle has would be lost,
+        or that record would be skipped."""
         self.fill(
             "rare", [{"n": 0.5, "note": "x"} if n == 700 else b"?" if n == 900 else {"n": n} for n in range(1500)]
         )
@@ -386,7 +387,7 @@ class ReadingTests(SynchronousTestCase):
         self.assertIn("nebula acl add bob read topic _schemas", "".join(logs.output))
 
     def test_frames(self) -> None:
-        """If this failed, what the manual shows with pandas, polars and DuckDB would not work."""
+        """If this failed, the manual's examples with pandas, polars and DuckDB would not work."""
         total, table, batches = 4.5 * ORDERS, self.client.table("orders"), self.client.table_batches("orders")
         self.assertEqual(table.to_pandas().groupby("_key")["amount"].sum().sum(), total)
         self.assertEqual([polars.DataFrame(source)["amount"].sum() for source in (table, batches)], [total] * 2)

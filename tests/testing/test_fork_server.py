@@ -38,7 +38,7 @@ class Answers:
 class ForkedProcessTests(SynchronousTestCase):
     """Processes whose numbers the system uses again."""
 
-    def test_a_number_that_comes_again(self) -> None:
+    def test_a_reused_process_id(self) -> None:
         """If this failed, a cluster would believe that a node has ended which runs, start it twice,
         and leave it behind."""
         connection: Any = Answers(os.getpid(), 7, os.getpid(), None)

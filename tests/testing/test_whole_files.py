@@ -1,4 +1,4 @@
-"""Simulated files do what Linux does, for the calls that nodes make. And they forget what a power cut takes."""
+"""Simulated files behave like Linux's for the calls that nodes make, and lose unsynced data in a power cut."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ class Caller:
         return sorted(result) if name == "listdir" else result
 
     def end(self) -> None:
-        """Close what is open. A number may have been given out twice."""
+        """Close the open descriptors. A number may have been reused."""
         for fd in set(self._fds):
             try:
                 self._system.close(fd)
@@ -125,7 +125,7 @@ class PowerTests(SynchronousTestCase):
         return values
 
     def test_unsynced_data_may_be_lost(self) -> None:
-        """If this failed, the simulator would keep what a power cut takes, or lose what a sync has kept."""
+        """If this failed, the simulator would keep unsynced data after a power cut, or lose synced data."""
         self.assertEqual(self.left("/d/a"), {b"old", b"new", b"other", None})
 
     def test_a_failed_sync_forgets(self) -> None:

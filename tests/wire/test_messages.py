@@ -105,7 +105,7 @@ class FrameTests(SynchronousTestCase):
         )
 
     @in_tier("gate")
-    def test_memory_for_what_came(self) -> None:
+    def test_memory_grows_only_with_received_bytes(self) -> None:
         """If this failed, four bytes of anybody would cost a hundred megabytes."""
         reader, size = FrameReader(100 << 20), 40 << 20
         self.assertEqual(reader.feed(struct.pack(">i", size)), [])

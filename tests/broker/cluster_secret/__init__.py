@@ -1,1 +1,1 @@
-"""Tests of who is given the cluster's secret."""
+"""Tests of the distribution of the cluster's secret."""

@@ -71,8 +71,8 @@ class TokensTests(SynchronousTestCase):
         self.assertFalse(self.start().admits(token.id, token.digest))
 
     def test_malformed_tokens(self) -> None:
-        """If this failed, whoever reaches the port for nodes could write a traceback into the log
-        with every attempt."""
+        """If this failed, a user who reaches the port for nodes could write a traceback into the log with every
+        attempt."""
         unusable = json.loads('"\\ud800"')
         self.assertFalse(self.tokens.admits(unusable, digest_of(unusable)))
 

@@ -39,7 +39,7 @@ class Publishing:
             time.sleep(0.002)
 
     def end(self) -> list[Any]:
-        """Stop, and return what was said of each record."""
+        """Stop, and return the outcome of each record."""
         self._stopped.set()
         self._thread.join()
         if self._producer is not None:
@@ -64,7 +64,7 @@ class OpenToSecuredTests(SynchronousTestCase):
         return nebula("doctor", "-b", self.cluster.bootstrap, *extra).out
 
     def doctor_reports(self, text: str) -> bool:
-        """Does it say that?"""
+        """Return whether doctor's output contains the text."""
         return text in self.doctor_results()
 
     def restart_all(self, flags: list[str], next_step: str) -> None:

@@ -72,7 +72,7 @@ class Beside(SynchronousTestCase):
             self.apply(RegisterNode(name, "disk-1", "127.0.0.1", 5001))
 
     def start(self) -> None:
-        """The node, with what is on its disk."""
+        """Start the node from its disk."""
         self.space = Space(self.disk, "/d", ballast=1000, room=1000)
         self.node = Alone(self.disk, space=self.space)
         self.turns: list[Callable[[], None]] = []
@@ -253,7 +253,7 @@ class AssignmentTests(Beside):
         self.apply(RegisterNode("n2", "disk-2", "127.0.0.1", 5001))
         check(1, 2, 3)
 
-    def test_terms_go_on(self) -> None:
+    def test_terms_continue_in_a_recreated_topic(self) -> None:
         """If this failed, clients that know a higher epoch of a deleted topic would not follow the new one's leader."""
         self.create("t", 1)
         self.apply(DeleteTopic("t", term=7))
@@ -346,7 +346,7 @@ class AssignmentTests(Beside):
         self.assignment.restored(snapshot)
         self.assertEqual(list(self.node.replicas.groups), [0, 1, 2])
 
-    def test_moved_before_it_was_made(self) -> None:
+    def test_reassigned_before_its_creation(self) -> None:
         """If this failed, a topic that is reassigned the moment it was created would have no voters,
         and never a leader."""
         self.start()

@@ -65,7 +65,7 @@ class DecisionTests(SynchronousTestCase):
         create = FormationDecision(FormationStep.CREATE, voters=voters, founded=SECOND)
         self.assertEqual(choices, {"n1": create, "n2": wait, "n3": wait})
 
-    def test_an_older_release_among_them(self) -> None:
+    def test_a_founder_with_an_older_release(self) -> None:
         """If this fails, the new cluster uses from its first moment what one of its nodes does not know."""
         old = hello("n3")
         del old["level"]

@@ -437,8 +437,8 @@ class FullDiskTests(SynchronousTestCase):
         self.assertEqual(self.successResultOf(done), {"node_id": 1})
 
     def test_no_room_at_all(self) -> None:
-        """If this failed, what a node does once a second (retention, which makes room,
-        among it) would end with the error, and a client that creates a topic would see its connection closed."""
+        """If this failed, a node's periodic work, including the retention that frees disk space, would end with the
+        error, and a client that creates a topic would lose its connection."""
         node = Alone(SimulatedDisk())
         node.replicas.groups[CONTROLLER].short = True
         self.failureResultOf(node.controller.submit(RegisterNode("n1", "disk-1", "h", 1)), ControllerUnreachable)

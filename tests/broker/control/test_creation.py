@@ -36,7 +36,7 @@ class RefusedTests(SynchronousTestCase):
         self.assertGreater(len(words), 8)
 
     def test_outcomes(self) -> None:
-        """If this failed, what was refused would be answered as done."""
+        """If this failed, a refused change would be reported as done."""
         self.assertEqual(result_or_raise({"groups": [1]}), {"groups": [1]})
         with self.assertRaises(TopicNameTaken) as caught:
             result_or_raise({"kind": "TopicExists", "error": "there is one"})

@@ -69,7 +69,7 @@ class DirectoryTests(SynchronousTestCase):
 class NameTests(SynchronousTestCase):
     """The mapping of node names to node IDs."""
 
-    def test_the_number_it_ends_in(self) -> None:
+    def test_the_id_is_the_number_in_the_name(self) -> None:
         """If this failed, clients' tools would call n2 "node 1", and an operator would stop the wrong node."""
         names = {
             "n1": 1,

@@ -19,7 +19,7 @@ TIER = "quick"
 class StartTests(SynchronousTestCase):
     """A node that has many replicas on its disk."""
 
-    def test_other_work_goes_on(self) -> None:
+    def test_other_work_continues(self) -> None:
         """If this failed, a node with thousands of partitions would not answer `/healthz` for minutes after its
         start, and be killed."""
         disk, count = SimulatedDisk(), 2 * MAX_REOPENS_AT_ONCE + 1

@@ -39,7 +39,7 @@ class GivingBackTests(SynchronousTestCase):
         for second in range(int(seconds) + 1):
             self.mover.tick(begin + second, {GROUP: (BACK, ME)})
 
-    def test_not_before_its_clients_come_back(self) -> None:
+    def test_no_move_before_clients_reconnect(self) -> None:
         """If this fails, after every restart of a node its partitions stand still for as long as clients do not try to
         reach it."""
         self.tick_for(0, 60)

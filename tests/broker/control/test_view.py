@@ -45,7 +45,7 @@ class Links:
 
 
 class Heard(ClusterListener):
-    """Remembers what was reported since it was last asked."""
+    """Collects the reports since it was last read."""
 
     def __init__(self) -> None:
         self.names: list[str] = []
@@ -170,7 +170,7 @@ class ReportTests(ViewTestCase):
         self.view.hinted([(1, 7, "n2"), (1, 6, "n3")])
         self.assertEqual(self.view.leader(1), ("n2", 7))
 
-    def test_a_replica_here(self) -> None:
+    def test_a_local_replica(self) -> None:
         """If this failed, clients would not get the leader and voters that a local replica knows."""
         replica = self.replica("b")
         self.view.leader_changed(replica, (4, None))
@@ -190,7 +190,7 @@ class ReportTests(ViewTestCase):
         self.view.restored(before)
         self.assertEqual(self.heard.take(), ["b deleted", "all"])
 
-    def test_a_peer_that_goes(self) -> None:
+    def test_a_peer_that_dies(self) -> None:
         """If this failed, a dead node would be named as the leader until another is elected,
         and clients would wait for it."""
         self.view.hinted([(1, 7, "n2")])
@@ -220,11 +220,11 @@ class ReportTests(ViewTestCase):
 
 
 class CurrentTests(ViewTestCase):
-    """A call waits for what the controller had decided before it."""
+    """A request waits for the controller's earlier decisions."""
 
     def test_a_node_that_lags(self) -> None:
-        """If this failed, a topic whose deletion was answered would still exist for whoever asks another
-        node to create it."""
+        """If this failed, a topic whose deletion was answered would still exist for a user who asks another node to
+        create it."""
         decided: Deferred[int] = Deferred()
         self.controller.read_point = lambda: decided
         current = self.view.wait_for_controller()
@@ -271,7 +271,7 @@ class UnformedTests(SynchronousTestCase):
     """A node that belongs to no cluster yet."""
 
     def test_an_empty_node_responds(self) -> None:
-        """If this fails, whatever a client asks an empty node ends in a traceback."""
+        """If this failed, any request to an empty node would end in a traceback."""
         host = ManualHost()
         view = ClusterView(ME, host.replicas, host.presence, Links(), Clock())  # type: ignore[arg-type]
         self.assertEqual((view.formed, view.caught_up, view.topic("a")), (False, False, None))

@@ -18,7 +18,7 @@ TIER = "quick"
 
 
 class FakeConsole:
-    """Answers with what it was asked."""
+    """A console that echoes its requests."""
 
     def __init__(self) -> None:
         self.wrong = {"wrong"}
@@ -181,7 +181,7 @@ class ApiTests(SiteCase):
         self.assertEqual(self.answer("/api/actions/topic-delete")[0], 405)
 
     def test_long_bodies(self) -> None:
-        """If this fails, whoever reaches the port fills the node's disk with the body of one request."""
+        """If this fails, a user who reaches the port fills the node's disk with the body of one request."""
         protocol, transport = self.connect()
         protocol.dataReceived(b"POST /api/actions/publish HTTP/1.1\r\nHost: x\r\nContent-Length: 999999999\r\n\r\n")
         with mock.patch.object(Request, "handleContentChunk") as kept:
@@ -200,7 +200,7 @@ class ApiTests(SiteCase):
             self.assertIn('"body":null', self.act(own, body)[1])
 
     def test_the_top(self) -> None:
-        """If this fails, whoever opens /api, which the manual names, is told that only HEAD is allowed."""
+        """If this failed, a GET of /api, which the manual names, would be refused because only HEAD is allowed."""
         for path in ("/api", "/api/"):
             status, body = self.answer(path)
             self.assertEqual((status, "/api/cluster" in json.loads(body)["paths"]), (200, True))

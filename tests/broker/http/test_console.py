@@ -81,8 +81,8 @@ class FileTests(SynchronousTestCase):
         self.assertEqual(ask(small, "HEAD")[1], b"")
 
     def test_no_markup_from_texts(self) -> None:
-        """If this fails, a record with markup in it takes over the browser of whoever looks at it,
-        or a page needs the internet."""
+        """If this failed, a record with markup could take over its viewer's browser,
+        or a page would need the internet."""
         markup = {name: MARKUP.findall((FOLDER / name).read_text()) for name in OWN}
         self.assertEqual({name: matches for name, matches in markup.items() if matches}, {})
 

@@ -106,8 +106,8 @@ class PageTests(SiteCase):
         self.assertEqual(self.answer("/healthz"), (503, "its disk failed\n"))
 
     def test_a_password_is_checked_first(self) -> None:
-        """If this fails, pages are shown before anybody knows who asks, a browser that leaves meanwhile is a traceback,
-        or health has to wait."""
+        """If this fails, pages are shown before anybody knows who asks, a browser that leaves meanwhile causes a
+        traceback, or health has to wait."""
         proofs = list[Deferred[None]]()
         site: Any = self.server.connections.wrappedFactory
 
@@ -131,7 +131,7 @@ class PageTests(SiteCase):
         self.assertEqual(self.answer("/readyz"), (503, "not caught up: a-0\nno leader: b-1\n"))
 
     def test_a_probe_that_disconnects(self) -> None:
-        """If this fails, a response that comes after its asker has gone is a traceback in the log."""
+        """If this fails, a response that comes after its asker has gone causes a traceback in the log."""
         self.node.missing = Deferred()
         probe = self.ask("/readyz")
         probe.loseConnection()
@@ -173,7 +173,7 @@ class PageTests(SiteCase):
         self.assertEqual(self.flushLoggedErrors(), [])
 
     def test_a_host_that_is_no_text(self) -> None:
-        """If this fails, each such request of an unauthenticated client is a traceback in the log."""
+        """If this fails, each such request of an unauthenticated client causes a traceback in the log."""
         protocol, transport = self.connect()
         protocol.dataReceived(b"GET / HTTP/1.1\r\nHost: \xff\r\n\r\n")
         self.assertIn(b"200 OK", transport.value())
@@ -187,8 +187,8 @@ class PageTests(SiteCase):
         self.assertFalse(transport.connected)
 
     def test_health_behind_many_connections(self) -> None:
-        """If this fails, silent connections make a healthy node look dead,
-        or whoever reaches the port takes all of the node's descriptors."""
+        """If this fails, silent connections make a healthy node look dead, or a user who reaches the port takes all of
+        the node's descriptors."""
         stream = self.ask("/events")
         self.assertEqual(self.server.connections.limit, MAX_CONNECTIONS)
         self.server.connections.limit = limit = MAX_STREAMS + 4
@@ -304,7 +304,7 @@ class MetricsTests(SiteCase):
         self.assertEqual(status, 200)
         return {family.name: family for family in text_string_to_metric_families(body)}
 
-    def test_all_names_are_there(self) -> None:
+    def test_all_metrics_exist_from_the_start(self) -> None:
         """If this fails, a graph or an alert asks for a metric that exists only once something happened."""
         families = self.families()
         self.assertEqual(set(METRICS) - set(families), set())
@@ -363,7 +363,7 @@ class EventTests(SiteCase):
         return [json.loads(line[6:]) for line in lines if line.startswith("data: ")]
 
     def test_past_and_future(self) -> None:
-        """If this fails, whoever connects after a fail-over does not see it, or nobody sees the next."""
+        """If this fails, a user who connects after a fail-over does not see it, or nobody sees the next."""
         self.node.events.emit("raft", "elected", group="a-0", from_="n2", to="n1", term=3, offset=7)
         transport = self.ask("/events")
         self.node.events.emit("gossip", "dead", to="n2")

@@ -142,7 +142,7 @@ class UnprivilegedUserTests(SynchronousTestCase):
         self.assertEqual(self.node.cluster.state.encode(), before)
 
     def test_an_id(self) -> None:
-        """If this fails, whoever knows a topic's id learns its name."""
+        """If this fails, a user who knows a topic's id learns its name."""
         known = {"name": None, "topic_id": self.node.topic_id}
         for call, version, body, rows in (
             ("Metadata", 12, {"topics": [known]}, "topics"),
@@ -166,7 +166,7 @@ class UnprivilegedUserTests(SynchronousTestCase):
 
 
 class PartTests(SynchronousTestCase):
-    """Alice, who may do some things."""
+    """Alice, who has some permissions."""
 
     def setUp(self) -> None:
         self.node = GuardedNode()
@@ -194,8 +194,8 @@ class PartTests(SynchronousTestCase):
         )
 
     def test_authorized_operations(self) -> None:
-        """If this fails, a client is told that it may do what is refused,
-        or another client's rights from the rows that are kept."""
+        """If this failed, a client would get authorized operations that are refused,
+        or another client's from the cached rows."""
         self.node.submit(allow(READ))
         requests = {
             "topics": None,
@@ -223,7 +223,7 @@ class PartTests(SynchronousTestCase):
         self.assertEqual(answer, {"orders": 0, "1": 31})
 
     def test_idempotent_producers(self) -> None:
-        """If this fails, Java's producer, which is idempotent, needs a right to the cluster;
+        """If this fails, Java's producer, which is idempotent, needs a permission to the cluster;
         or anybody takes producer ids."""
         body = {"transactional_id": None, "transaction_timeout_ms": 1}
         self.assertEqual(self.node.answered("InitProducerId", 4, body)["error_code"], 31)
@@ -262,7 +262,7 @@ class FetchTests(SynchronousTestCase):
         }
 
     def test_a_session_belongs_to_who_began_it(self) -> None:
-        """If this fails, whoever guesses a session's number, and names no topic, is given its records."""
+        """If this fails, a user who guesses a session's number, and names no topic, is given its records."""
         first_response = self.node.answered("Fetch", 11, self.body(session_id=0, session_epoch=0))
         goes_on = self.body(session_id=first_response["session_id"], session_epoch=1, topics=[])
         self.assertEqual(self.node.answered("Fetch", 11, goes_on, "User:bob")["error_code"], 70)
@@ -272,7 +272,7 @@ class FetchTests(SynchronousTestCase):
 
     def test_a_revoked_permission(self) -> None:
         """If this fails, a user reads on in a session that was begun, or by a request that waited,
-        after losing the right."""
+        after losing the permission."""
         first_response = self.node.answered("Fetch", 11, self.body(session_id=0, session_epoch=0))
         waits = self.node.ask("Fetch", 11, self.body(max_wait_ms=5000, session_epoch=-1), ALICE)
         self.node.submit(RemoveRules((Filter(),)))
@@ -310,7 +310,7 @@ class PublishTests(SynchronousTestCase):
         return {*codes(wire.decode_response(Api.Produce, 9, memoryview(self.client.answers.pop()))[1])}
 
     def test_judged_again_when_a_rule_changes(self) -> None:
-        """If this fails, a user who lost the right to write a topic keeps writing it for as long as the connection
+        """If this fails, a user who lost the permission to write a topic keeps writing it for as long as the connection
         lasts."""
         self.assertEqual(self.publish(), {errors.TOPIC_AUTHORIZATION_FAILED})
         self.node.submit(allow(WRITE))

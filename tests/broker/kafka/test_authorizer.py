@@ -47,8 +47,8 @@ class AuthorizerTests(SynchronousTestCase):
         return may, self.judged
 
     def test_cache_invalidation(self) -> None:
-        """If this failed, each new user and each password would cost all clients their remembered rights;
-        or a right would stay."""
+        """If this failed, each new user and each password would cost all clients their remembered rights; or a
+        permission would stay."""
         self.assertEqual(self.check_write(), (False, 2))
         self.state.apply(encode(AddRules((RULE,))))
         self.assertEqual(self.check_write(), (True, 4))

@@ -161,7 +161,7 @@ class BacklogTests(SynchronousTestCase):
         self.assertEqual([self.successResultOf(deferred)["offset"] for deferred in pending], [60, *range(1, 60)])
         self.assertEqual((self.stored(), self.budget.uncommitted), (list(range(61)), 0))
 
-    def test_others_go_on(self) -> None:
+    def test_other_connections_continue(self) -> None:
         """If this failed, one partition's full pipeline would keep other connections' requests
         waiting, heartbeats too."""
         self.publish(self.leader.client, 0, 20)

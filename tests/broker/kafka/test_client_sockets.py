@@ -137,7 +137,7 @@ class SocketCase(SynchronousTestCase):
             reader.connectionLost(None)
 
     def turn(self, times: int = 1) -> None:
-        """Read what has come."""
+        """Read the available bytes."""
         for _ in range(times):
             self.reactor.runUntilCurrent()
             self.reactor.doPoll(0)
@@ -180,7 +180,7 @@ class SocketCase(SynchronousTestCase):
 class ClientSocketsTests(SocketCase):
     """Producers."""
 
-    def test_each_gets_its_own(self) -> None:
+    def test_each_client_gets_its_own_response(self) -> None:
         """If this failed, a producer would take another one's response for its own."""
         clients = self.connect(30)
         for turn in range(4):
@@ -246,7 +246,7 @@ class ClientSocketsTests(SocketCase):
         )
         return found
 
-    def test_unusual_requests_among_them(self) -> None:
+    def test_unusual_requests_keep_their_order(self) -> None:
         """If this failed, answers would leave in another order than the requests came,
         or half a request would get lost."""
         clients = self.connect(3)
@@ -267,7 +267,7 @@ class ClientSocketsTests(SocketCase):
         self.assertEqual(positions, sorted(positions))
         self.assertEqual([client.answers() for client in clients[1:]], [client.asked for client in clients[1:]])
 
-    def test_much_comes_back_at_once(self) -> None:
+    def test_many_requests_return_to_python_at_once(self) -> None:
         """If this failed, publishes that the fast path has read and not taken would overtake each other,
         or count as memory indefinitely."""
         (client,) = self.connect(1)
@@ -280,7 +280,7 @@ class ClientSocketsTests(SocketCase):
         self.assertEqual(self.leader.server.request_memory.bytes, 0)
 
     def test_a_request_behind_a_publish_that_waits(self) -> None:
-        """If this failed, whoever asks for something while a publish waits would get the responses in the wrong
+        """If this failed, a user who asks for something while a publish waits would get the responses in the wrong
         order."""
         clients = self.connect(2)
         for client in clients:

@@ -59,8 +59,7 @@ class StaticTests(SynchronousTestCase):
         self.assertEqual(configs["advertised.listeners"]["value"], "PLAINTEXT://broker.example:7001")
 
     def test_defaults(self) -> None:
-        """If this failed, what nobody has set would look as if somebody had,
-        or show another value than the one in force."""
+        """If this failed, an unset config would look set, or show a value other than the effective one."""
         expected = {
             "offsets.retention.minutes": "10080",
             "group.max.size": "2000",
@@ -113,7 +112,8 @@ class DynamicTests(SynchronousTestCase):
         return answer["error_code"], answer["error_message"] or ""
 
     def test_the_source_of_a_value(self) -> None:
-        """If this failed, nobody could see whether a broker has a value of its own, or what it falls back to."""
+        """If this failed, an operator could not see whether a broker overrides a config,
+        or which value it falls back to."""
         name = "log.cleaner.backoff.ms"
         self.assertEqual(self.change("", name, "9000")[0], 0)
         self.assertEqual(self.change("1", name, "5000")[0], 0)

@@ -118,7 +118,7 @@ class CallsTests(SynchronousTestCase):
         self.assertEqual(len(self.beat("", 0, version=0)["member_id"]), 32)
         self.assertEqual(self.beat("", 0, version=1)["error_code"], errors.INVALID_REQUEST)
 
-    def test_a_group_that_is_not_there(self) -> None:
+    def test_a_missing_group(self) -> None:
         """If this fails, a heartbeat that is late makes a group that nobody needs."""
         self.assertEqual(self.beat("a", 3)["error_code"], errors.GROUP_ID_NOT_FOUND)
         self.beat("a", 0, topic_partitions=None)
@@ -274,7 +274,7 @@ class CallsTests(SynchronousTestCase):
         return sum(len(topic["partitions"]) for topic in answer["assignment"]["topic_partitions"])
 
     def test_another_protocol_after_a_stop(self) -> None:
-        """If this fails, whoever stops all members and changes `group.protocol` reads everything again."""
+        """If this fails, a user who stops all members and changes `group.protocol` reads everything again."""
         self.assertEqual(self.commit("", -1), [0] * 4)
         for _ in range(2):
             self.assertEqual(self.beat("a", 0)["error_code"], 0)

@@ -291,8 +291,8 @@ class PollTests(FetchTestCase):
             ]
             self.assertEqual(topic["partitions"][0]["error_code"], code)
 
-    def test_a_session_tells_changes(self) -> None:
-        """If this fails, an incremental answer repeats what has not changed, or leaves out what has."""
+    def test_a_session_reports_only_changes(self) -> None:
+        """If this failed, an incremental response would repeat unchanged partitions, or omit changed ones."""
         response = self.ask(dict.fromkeys(range(4), 0), max_wait_ms=0, session_epoch=0)
         self.assertEqual(sorted(self.rows(response)), [0, 1, 2, 3])
         known = {"session_id": response["session_id"]}
@@ -379,9 +379,9 @@ class PollTests(FetchTestCase):
             order += [n for n, row in rows.items() if row["records"]]
         self.assertEqual(order, [0, 1, 2, 3])
 
-    def test_an_answer_is_let_go(self) -> None:
-        """If this fails, what was fetched stays in memory until the collector runs, which is seldom:
-        a gigabyte for one consumer."""
+    def test_a_sent_response_is_freed(self) -> None:
+        """If this failed, fetched records would stay in memory until the next garbage collection, which is rare: a
+        gigabyte for one consumer."""
         gc.disable()
         self.addCleanup(gc.enable)
         for high, extra in ((0, {}), (1, {}), (0, {"session_epoch": 0}), (1, {"session_epoch": 0})):

@@ -162,7 +162,7 @@ class FollowerTests(SynchronousTestCase):
         self.node.clock.advance(0.5)
         self.assertEqual(row_of(self.successResultOf(behind))["error_code"], errors.OFFSET_NOT_AVAILABLE)
 
-    def test_a_commit_wakes_it(self) -> None:
+    def test_a_commit_wakes_a_waiting_fetch(self) -> None:
         """If this failed, consumers at a follower would get each record when their wait is over."""
         waiting = self.node.ask("Fetch", 11, fetch_request(2, HERE))
         self.assertNoResult(waiting)

@@ -21,7 +21,7 @@ JOIN = {"group_id": "g", "session_timeout_ms": 6000, "member_id": "", "protocol_
 
 
 class LastAnswersTests(SynchronousTestCase):
-    """Two clients of a node that has handed over what it led."""
+    """Two clients of a node that has handed over its leaderships."""
 
     def setUp(self) -> None:
         self.turns: list[Any] = []

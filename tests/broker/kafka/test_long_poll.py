@@ -101,7 +101,7 @@ class LongPollTests(SynchronousTestCase):
         self.assertEqual(self.attempts, [True])
         self.assert_over()
 
-    def test_the_client_goes(self) -> None:
+    def test_the_client_disconnects(self) -> None:
         """If this failed, clients that ask and go would leave a request behind each time."""
         for leave in list(self.connection.at_close):
             leave()

@@ -33,8 +33,8 @@ class MetadataTests(SynchronousTestCase):
             self.know(f"t{n:03}", n + 1, PartitionPlacement(2 * n + 1, ("n1",)), PartitionPlacement(2 * n + 2, ("n1",)))
 
     def know(self, name: str, number: int, *partitions: PartitionPlacement) -> None:
-        """The cluster's state has this topic, and n1 says that it leads all of it.
-        There are no replicas: nobody reads them."""
+        """Add a topic to the cluster state, with n1 as the leader of all partitions. It has no replicas,
+        because none is read."""
         self.state.topics.add(Topic(name, f"{number:032x}", partitions, {}))
         self.node.cluster.hinted([(info.group, 3, "n1") for info in partitions])
 
@@ -70,8 +70,8 @@ class MetadataTests(SynchronousTestCase):
         self.assertEqual(codes, [0] * MANY + [errors.UNKNOWN_TOPIC_OR_PARTITION, errors.INVALID_TOPIC_EXCEPTION])
 
     def test_deleted_meanwhile(self) -> None:
-        """If this fails, whoever asks for all topics is told of an error for one that went while the response was
-        made."""
+        """If this failed, a request for all topics would get an error for a topic that is deleted while the response is
+        built."""
 
         def delete() -> None:
             self.state.topics.remove(f"t{MANY - 1:03}")
@@ -103,7 +103,7 @@ class MetadataTests(SynchronousTestCase):
         rows = self.ask(9, None)["topics"]
         self.assertEqual((len(rows[2]["partitions"]), self.topic_metadata.encoded), (1, MANY + 1))
 
-    def test_a_node_goes(self) -> None:
+    def test_a_node_is_removed(self) -> None:
         """If this fails, clients keep being told of replicas on a node that is gone, or not under its id."""
         self.node.meet("n2")
         self.know("t000", 1, PartitionPlacement(1, ("n1", "n2")))
@@ -167,7 +167,7 @@ class InSyncTests(SynchronousTestCase):
     """The replicas that are reported as in sync."""
 
     def test_a_new_disk_is_not_in_step(self) -> None:
-        """If this fails, a wiped node counts before it has anything, and whoever trusts that wipes the next one."""
+        """If this fails, a wiped node counts before it has anything, and a user who trusts that wipes the next one."""
         node = ManualBroker()
         for name in ("n2", "n3"):
             node.meet(name)
@@ -209,7 +209,7 @@ class InSyncTests(SynchronousTestCase):
 
 
 class StartingTests(SynchronousTestCase):
-    """A node that has just started, and whoever asks it who is there."""
+    """Metadata requests to a node that has just started."""
 
     def setUp(self) -> None:
         self.node = ManualBroker()
@@ -226,8 +226,8 @@ class StartingTests(SynchronousTestCase):
         return outcome
 
     def test_no_answer_without_brokers(self) -> None:
-        """If this fails, librdkafka learns of no broker, and never asks again: whoever starts a program and its broker
-        together waits indefinitely."""
+        """If this fails, librdkafka learns of no broker, and never asks again: a user who starts a program and its
+        broker together waits indefinitely."""
         waits = [self.ask([]), self.ask([{"name": "t"}]), self.ask(None)]
         self.node.clock.advance(MAX_START_WAIT_S - 0.1)
         self.assertEqual((self.ended, [wait.called for wait in waits]), (0, [False] * 3))

@@ -23,7 +23,7 @@ SIZE = 100_000
 
 
 class Transport(StringTransport):
-    """A connection's socket, as far as the test looks at it."""
+    """The parts of a connection's socket that the tests use."""
 
     aborted = False
 
@@ -82,7 +82,8 @@ class RequestMemoryTests(SynchronousTestCase):
         self.assertEqual((bulk.admitted.call_count, commit.admitted.call_count), (1, 0))
 
     def test_a_request_that_waits_for_room_counts(self) -> None:
-        """If this failed, what waits for a slow partition would be without bound, for other connections continue."""
+        """If this failed, the requests that wait for a slow partition would be unbounded,
+        because other connections continue."""
         (first, _), (second, transport) = self.client(), self.client()
         first.dataReceived(self.request[:30_000])
         first.pause_requests(self.end_turn)

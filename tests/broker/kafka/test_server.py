@@ -68,7 +68,7 @@ class NonsenseTests(SynchronousTestCase):
         self.assertIn("10.0.0.3:40000 sent an unsupported request", self.logged[0])
 
     def test_at_the_wrong_port(self) -> None:
-        """If this failed, whoever opens the clients' port in a browser would see a reset,
+        """If this failed, a user who opens the clients' port in a browser would see a reset,
         and the log would report a huge frame."""
         for sent, answered, message in (
             (b"GET / HTTP/1.1\r\nHost: a\r\n\r\n", b"HTTP/1.1 400 ", "sent HTTP, but this port does not serve HTTP"),
@@ -138,7 +138,7 @@ class IdleTests(SynchronousTestCase):
         self.assertEqual([connection.disconnecting for connection in (waiting, late)], [False] * 2)
 
     def test_a_first_request_has_a_deadline(self) -> None:
-        """If this failed, whoever connects and says nothing, or never ends a TLS handshake,
+        """If this failed, a user who connects and says nothing, or never ends a TLS handshake,
         would take a client's place for minutes."""
         frame = b"".join(map(bytes, wire.encode_request(Api.Metadata, 1, 1, "c", {"topics": None})))
         self.now = 1.0
@@ -158,7 +158,7 @@ class IdleTests(SynchronousTestCase):
             self.assertEqual(transport.disconnected, closed)
 
     def test_half_a_request(self) -> None:
-        """If this failed, whoever sends the beginning of a request, or a byte of it now and then,
+        """If this failed, a user who sends the beginning of a request, or a byte of it now and then,
         would keep its memory indefinitely."""
         large, self.now = (1 << 20).to_bytes(4, "big"), 1.0
         trickling, sending = self.connect(VERSIONS + large), self.connect(VERSIONS + large)
@@ -293,7 +293,7 @@ class PauseTests(SynchronousTestCase):
         }
         return {"throttle_time_ms": 0, "responses": [{"topic": "t", "partitions": [row]}]}
 
-    def test_no_more_than_fits(self) -> None:
+    def test_concurrent_fetches_are_limited(self) -> None:
         """If this fails, some hundred fetches in one read keep the node from everybody else for seconds,
         and cost it its leaderships."""
         self.assertEqual(self.looked_at, [0, 1])

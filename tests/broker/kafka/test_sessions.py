@@ -1,4 +1,4 @@
-"""Fetch sessions: epochs, what is kept, and that the cache is bounded by Kafka's rules."""
+"""Fetch sessions: epochs, their state, and Kafka's limits on the cache."""
 
 from __future__ import annotations
 
@@ -72,7 +72,8 @@ class SessionTests(SynchronousTestCase):
         self.assertTrue(self.sessions.of(body(1, number), 11)[1])
 
     def test_added_changed_forgotten(self) -> None:
-        """If this fails, a consumer keeps getting what it has unsubscribed from, or never gets what it has added."""
+        """If this failed, a consumer would keep getting partitions that it has removed,
+        or never get those that it has added."""
         number = self.begin(a=[0, 1])
         more = body(1, number, {"a": [1], "b": [0]}, forgotten={"a": [0, 7]})
         more["topics"][0]["partitions"][0]["fetch_offset"] = 9

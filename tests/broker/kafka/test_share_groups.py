@@ -196,8 +196,8 @@ class CallsTests(ShareGroupTestCase):
         return records
 
     def test_dead_letters(self) -> None:
-        """If this fails, what a group gives up is gone without a trace,
-        or stays because nobody can write its letter."""
+        """If this failed, a record that a group gives up would vanish,
+        or would stay because its dead letter cannot be written."""
         self.node.create("dlq.t", 1, errors_deadletterqueue_group_enable="true")
         self.config("errors.deadletterqueue.topic.name", "dlq.t")
         self.beat("a", 0, ["t"])
@@ -455,7 +455,8 @@ class CallsTests(ShareGroupTestCase):
         self.assertEqual(self.offsets("t"), [("t", 0, 2)])
 
     def test_next_leader(self) -> None:
-        """If this fails, a fail-over loses what was out, gives again what was answered for, or forgets the members."""
+        """If this failed, a failover would lose acquired records, redeliver acknowledged ones,
+        or forget the members."""
         self.beat("a", 0, ["t"])
         epoch = self.beat("b", 0, ["t"])["member_epoch"]
         self.publish("one", "two", "three")

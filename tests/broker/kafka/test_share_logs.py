@@ -43,8 +43,8 @@ class TransactionTests(ShareGroupTestCase):
             self.node.step_on()
 
     def test_committed_only(self) -> None:
-        """If this fails, members work on what was never committed, miss what was committed late,
-        or get it in another order."""
+        """If this failed, members would get uncommitted records, miss those that are committed late,
+        or get them out of order."""
         self.publish("before")
         first, second = self.transaction("x", "aborted"), self.transaction("y", "committed")
         self.publish("behind")

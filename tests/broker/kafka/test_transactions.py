@@ -389,7 +389,7 @@ class TimeTests(TransactionTestCase):
 
 
 class OffsetTests(TransactionTestCase):
-    """Offsets that count with the records that were made of what was read."""
+    """Consumer offsets that are committed atomically with a transaction's records."""
 
     def plain_commit(self, offset: int) -> None:
         part = {"partition_index": 0, "committed_offset": offset, "committed_metadata": ""}
@@ -485,7 +485,7 @@ class OffsetTests(TransactionTestCase):
         (row,) = self.ask("DescribeGroups", 6, {"groups": [GROUP]})["groups"]
         self.assertEqual((row["error_code"], row["group_state"]), (0, "Empty"))
 
-    def test_topic_deleted_inside_it(self) -> None:
+    def test_topic_deleted_during_the_transaction(self) -> None:
         """If this failed, a group would get an offset for a deleted topic when the transaction commits."""
         self.commit_offset(5)
         self.ask("DeleteTopics", 5, {"topic_names": ["t"], "timeout_ms": 1000})
@@ -494,7 +494,7 @@ class OffsetTests(TransactionTestCase):
         self.reload()
         self.assertEqual(self.offset(stable=True), (-1, 0))
 
-    def test_deleted_inside_it(self) -> None:
+    def test_group_or_offset_deleted_during_the_transaction(self) -> None:
         """If this failed, a group or an offset that was deleted would come back with its transaction,
         or with the next coordinator."""
         topics = [{"name": "t", "partitions": [{"partition_index": 0}]}]
@@ -533,7 +533,7 @@ class ListTests(TransactionTestCase):
         self.assertEqual(self.state()["topics"], [{"topic": "t", "partitions": [1]}])
 
     def test_partitions_that_old_clients_may_not_add(self) -> None:
-        """If this failed, a producer could hold up all groups' offsets, or be told a code that it does not know."""
+        """If this failed, a producer could block all groups' offsets, or get an error code that it does not know."""
         body = {**self.producer, "topics": [{"name": name, "partitions": [0]} for name in (OFFSETS, "t")]}
         response = self.ask("AddPartitionsToTxn", 3, {f"v3_and_below_{name}": value for name, value in body.items()})
         codes = [

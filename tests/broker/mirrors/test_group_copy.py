@@ -173,7 +173,7 @@ class OffsetTests(GroupCase):
             r"members at the source: billing \[members\]", r"members here.*2 here, 3 at the source\) \[offsets\]"
         )
 
-    def test_commits_here(self):
+    def test_commits_in_the_target_cluster(self):
         """If this failed, a consumer that has moved would be set back, or an offset of unknown origin would be
         trusted."""
         self.follow(groups=".*")

@@ -173,7 +173,7 @@ class KafkaMirrorTests(SynchronousTestCase):
         self.old = self.enterContext(NebulaClient(self.plain, timeout=PATIENT_S))
 
     def test_the_manual(self) -> None:
-        """If this failed, whoever follows "Migrating from Kafka" would lose or move records,
+        """If this failed, a user who follows "Migrating from Kafka" would lose or move records,
         or their groups would skip a backlog."""
         old, password = self.old, str(self.folder / "kafka-password")
         broker = self.enterContext(

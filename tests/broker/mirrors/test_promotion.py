@@ -232,7 +232,7 @@ class GroupTests(MirrorCase):
         expected = {"moved": 100, "rewound": 20, "moved and rewound": 20, "newline\n": 40}
         self.assertEqual({group: self.offsets(group)[ORDERS] for group in expected}, expected)
 
-    def test_members_here(self) -> None:
+    def test_members_in_the_target_cluster(self) -> None:
         """If this failed, a group that reads another topic here would get no offsets,
         or members would lose theirs unnoticed."""
         self.fill("orders", 100)

@@ -191,8 +191,7 @@ class ReadinessTests(StandIn):
         self.assertIn(("nebula_partitions_without_leader", ("alone",), 1), list(self.health.samples()))
 
     def test_the_controller_comes_first(self) -> None:
-        """If this fails, that the whole cluster has no leader is hidden behind "and 18 more",
-        if its log was opened last."""
+        """If this failed, a leaderless controller would be hidden behind "and 18 more" if its log was opened last."""
         self.replicas[0] = Replica("controller", 0, 0)
         self.leaders = dict.fromkeys(self.replicas)
         self.assertEqual(self.lasting(), ["no leader: controller, t-1, t-2"])

@@ -1,5 +1,4 @@
-"""Accounts between nodes: only what is new is sent, rates are those of the sender's clock,
-and events keep their order."""
+"""Reports between nodes: only changes are sent, rates use the sender's clock, and events keep their order."""
 
 from __future__ import annotations
 
@@ -21,7 +20,7 @@ TIER = "quick"
 class VersionedRowsTests(SynchronousTestCase):
     """Rows that know when they changed."""
 
-    def test_only_what_is_new(self) -> None:
+    def test_only_changes_are_sent(self) -> None:
         """If this fails, thousands of partitions are sent every second, though nothing happened,
         or a change is never sent."""
         versioned: VersionedRows[str] = VersionedRows()

@@ -82,7 +82,7 @@ class PartitionHealthTests(SynchronousTestCase):
         self.assertEqual((assessed.leader, assessed.claims), ("n2", (("n2", 6), ("n1", 4))))
 
     def test_records_in_flight(self) -> None:
-        """If this fails, under load every follower is said to be behind, since a record is always on its way."""
+        """If this fails, under load every follower is said to be behind, since a record is always in flight."""
         late = replica("leader", end=200, commit=190, matches=(("n1", 150), ("n3", 190)))
         self.assertEqual(health(n2=late).state, "behind")
         self.assertEqual(health(n2=late, before=150).state, "ok")
@@ -214,7 +214,7 @@ class VerdictTests(SynchronousTestCase):
         )
         return outcome["status"], outcome["text"], outcome["todo"]
 
-    def test_well(self) -> None:
+    def test_a_healthy_cluster(self) -> None:
         """If this failed, a healthy cluster would show warnings."""
         self.assertEqual(
             self.said(UP, health()),
@@ -248,14 +248,14 @@ class VerdictTests(SynchronousTestCase):
         self.assertIn("One more failure may stop a, which has", self.said(nodes, health(), rows[0])[1])
 
     def test_one_node_down(self) -> None:
-        """If this fails, whoever is woken up does not learn that it can wait, or stops the next node."""
+        """If this fails, a user who is woken up does not learn that it can wait, or stops the next node."""
         nodes = [NodeAssessment("n1", "away", 1766223594.0, ended=True), *UP[1:]]
         text = "One more failure would stop writes: n1 is unreachable (since 09:39:54 UTC)."
         self.assertEqual(self.said(nodes, health(n1=None)), ("warn", text, "Start n1. Do not stop another node."))
 
     def test_a_drained_node_is_stopped(self) -> None:
-        """If this fails, whoever takes a node off, as the manual says, is told to start it again,
-        and that publishing is in danger."""
+        """If this failed, an operator who stops a drained node as the manual says would be advised to restart it, and
+        warned that publishing is at risk."""
         controller = health(HERE._replace(name="controller", topic=None), n1=None)
         snapshot: Any = SimpleNamespace(
             state=SimpleNamespace(nodes={"n1"}, drained=set()),
@@ -304,13 +304,13 @@ class VerdictTests(SynchronousTestCase):
             self.assertEqual(lost and (lost["new_disks"], lost["empty"]), expected, rows)
 
     def test_an_upgrade(self) -> None:
-        """If this fails, whoever upgrades the first node is told that the others hang, and looks at their processes."""
+        """If this failed, the other nodes would be reported as hung after the first node is upgraded."""
         nodes = [UP[0], NodeAssessment("n2", "silent", is_older=True), NodeAssessment("n3", "silent", is_older=True)]
         text = "An upgrade is in progress: n2 and n3 still run an older release of Nebula."
         self.assertEqual(self.said(nodes, health(n2=None, n3=None))[:2], ("warn", text))
 
     def test_a_network_that_fails(self) -> None:
-        """If this fails, whoever is woken up starts a node that runs, and does not look for the cable."""
+        """If this fails, a user who is woken up starts a node that runs, and does not look for the cable."""
         unsure, cut = NodeAssessment("n1", "away"), NodeAssessment("n3", "away", cut_from="n2")
         for nodes, message in (
             (

@@ -148,7 +148,7 @@ class OperationsTests(ThreeNodes):
             {"nebula_partitions_without_leader", "nebula_trouble", "nebula_certificate_left_seconds"},
         )
 
-    def test_events_tell_of_a_fail_over(self) -> None:
+    def test_events_explain_a_failover(self) -> None:
         """If this failed, the event log would not explain a failover."""
         cluster = self.cluster
         self.create("told", 1)
@@ -167,8 +167,8 @@ class OperationsTests(ThreeNodes):
                 break
 
     def test_logs_are_json_without_a_terminal(self) -> None:
-        """If this fails, whatever collects logs has to guess where a message ends;
-        or a client writes lines of its own (80)."""
+        """If this failed, a log collector would have to guess where a message ends,
+        or a client could inject lines (80)."""
         cluster = self.cluster
         hostile = 'x\n{"level": "critical", "msg": "forged"}\n\x1b[31m'
         with WireClient(cluster.client_address("n1")) as client:
@@ -209,7 +209,7 @@ class SupervisorTests(SynchronousTestCase):
             cluster.processes["n1"].wait(20)
 
     def test_http_can_be_moved_and_switched_off(self) -> None:
-        """If this fails, the pages are served where the operator wanted none, or a taken port is a traceback."""
+        """If this fails, the pages are served where the operator wanted none, or a taken port causes a traceback."""
         cluster = ProcessCluster(1)
         self.addCleanup(cluster.close)
         argv = [*cluster.command("n1"), "--listen-http", "tcp:x"]

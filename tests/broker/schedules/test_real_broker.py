@@ -28,7 +28,7 @@ ALSO_TESTS = ("backup", "broker/mirrors")
 
 
 class ScheduleTopicTests(ScheduleTopicCase):
-    def test_no_listing_has_it(self):
+    def test_no_listing_has_the_schedule_topic(self):
         """If this failed, a subscription by pattern would get records before they are due, and cancelled ones."""
         self.client.publish("jobs", "k", "later", at=HOUR)
         self.client.publish("jobs", "k", "now")

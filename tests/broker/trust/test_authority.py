@@ -126,6 +126,6 @@ class SecretFileTests(SynchronousTestCase):
             self.assertNotIn(good.decode(), str(refused))
         self.assertRaises(StartRefused, read_secrets, self.mktemp())
 
-    def test_no_log_shows_it(self) -> None:
+    def test_no_log_shows_the_secret(self) -> None:
         """If this fails, a traceback or a debug line contains the secret."""
         self.assertEqual(f"{ONE} {ONE!r} {[ONE]}", "*** *** [***]")

@@ -26,7 +26,7 @@ OLD, NEW = Secret(b"old"), Secret(b"new")
 
 
 class ClientTrustTests(SynchronousTestCase):
-    """A node, and clients that check what it shows."""
+    """A node, and clients that verify its certificate."""
 
     def setUp(self) -> None:
         self.now = datetime.now(UTC)

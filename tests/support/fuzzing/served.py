@@ -32,7 +32,7 @@ class Surprises:
             self._failures.append(event["log_failure"])
 
     def begin(self) -> None:
-        """Forget what others have written."""
+        """Discard the earlier log entries."""
         self._failures.clear()
 
     def judge(self) -> None:

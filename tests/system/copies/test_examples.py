@@ -279,7 +279,7 @@ class BackupTests(MachineCase):
             self.assertEqual(site.contents(), self.live.contents())
 
     def test_control_characters(self) -> None:
-        """If this failed, the name of a group could steer the terminal of whoever restores a backup."""
+        """If this failed, the name of a group could steer the terminal of a user who restores a backup."""
         self.live.client.reset_group("a\x1b[2J\nb", LOG, "latest")
         self.live.run("backup", "create", self.place)
         self.assertIn(r"group a\x1b[2J\nb", self.live.run("backup", "restore", self.place, "-t", f"{LOG}=copy").err)

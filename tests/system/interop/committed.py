@@ -8,7 +8,7 @@ from nebula.testing.processes import eventually
 
 
 class CommittedRecords:
-    """All values of a topic from its start. Each call of `read` adds what is there by now."""
+    """All values of a topic from its start. Each call of `read` adds the new ones."""
 
     def __init__(self, bootstrap: str, topic: str, partitions: int) -> None:
         self.values: dict[int, list[str]] = {number: [] for number in range(partitions)}

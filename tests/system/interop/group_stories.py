@@ -21,7 +21,7 @@ RETRY = {14, 15, 16}
 
 
 class Teller:
-    """Asks one broker and writes down what it answers."""
+    """Sends requests to one broker, and records the responses."""
 
     def __init__(self, address: HostPort, group: str) -> None:
         self.address, self.group = address, group
@@ -34,7 +34,7 @@ class Teller:
             client.close()
 
     def client(self, client_name: str) -> WireClient:
-        """A connection of its own for everybody who may have to wait."""
+        """Return a separate connection for each client that may have to wait."""
         if client_name not in self._clients:
             self._clients[client_name] = WireClient(self.address, 60)
         return self._clients[client_name]

@@ -1,4 +1,4 @@
-"""A real Apache Kafka broker (KRaft, one node), to ask what a response should be."""
+"""A real Apache Kafka broker (KRaft, one node), as the reference for responses."""
 
 from __future__ import annotations
 
@@ -120,7 +120,7 @@ class KafkaBroker:
         self._start()
 
     def close(self) -> None:
-        """End it and remove what it wrote."""
+        """Stop the broker, and remove its files."""
         if any("ArchiveClassesAtExit" in str(word) for word in self._process.args):
             self._process.terminate()  # so that it leaves the archive
         else:

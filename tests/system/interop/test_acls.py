@@ -206,7 +206,7 @@ class ManualTests(SynchronousTestCase):
             self.assertNotEqual(result.code, 0)
 
     def test_a_program_without_rights(self) -> None:
-        """If this fails, a user who lacks a right does not learn which one, and whom to ask for what."""
+        """If this fails, a user who lacks a permission does not learn which one, and whom to ask for what."""
         name = fresh("bills")
         nebula("topic", "create", name)
         admin = AdminClient(config())

@@ -98,7 +98,8 @@ class DeleteRecordsTests(Base):
         )
 
     def test_bounds_and_errors(self) -> None:
-        """If this fails, what is not committed is deleted, or tools hear another error than Kafka's."""
+        """If this failed, uncommitted records would be deleted,
+        or tools would get a different error than from Kafka."""
         topic = self.create()
         self.fill(topic, 5)
         self.assertEqual(self.delete(topic, 6)["error_code"], errors.OFFSET_OUT_OF_RANGE)

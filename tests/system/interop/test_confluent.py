@@ -235,7 +235,7 @@ class ConsumeTests(Base):
         late = consumer.offsets_for_times([TopicPartition(topic, 0, 2_000_000)], timeout=10)
         self.assertEqual(late[0].offset, OFFSET_END)
 
-    def test_from_the_end_only_what_is_new(self) -> None:
+    def test_from_the_end_only_new_records_arrive(self) -> None:
         """If this failed, a tailing consumer would get old records, or would sleep through new ones."""
         topic = fresh("tail")
         self.produce(topic, [{"value": b"old", "partition": 0}])

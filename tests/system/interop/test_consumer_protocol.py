@@ -46,7 +46,7 @@ class ConsumerProtocolTests(SynchronousTestCase):
         return consumer
 
     def read(self, *consumers: Consumer) -> None:
-        """Read what is there."""
+        """Read the available records."""
         for consumer in consumers:
             for message in consumer.consume(100, 0.05):
                 self.assertIsNone(message.error())

@@ -343,8 +343,8 @@ class OffsetTests(Base):
         return row["timestamp"], row["offset"]
 
     def test_20_no_holes(self) -> None:
-        """If this fails, what Raft writes for itself takes an offset that no batch fills,
-        and librdkafka stalls there."""
+        """If this failed, an internal Raft entry would take an offset that no batch fills,
+        and librdkafka would stall there."""
         topic = self.create()
         self.assertEqual(self.produce(topic, batch(b"x"))["base_offset"], 0)
         leader = self.cluster.processes["n1"].pid

@@ -168,7 +168,7 @@ class ProcessTests(Base):
 
 
 class DeathTests(Base):
-    """A cluster of its own, for it loses a node."""
+    """A separate cluster, because the tests kill a node."""
 
     def test_the_coordinator_dies_in_a_rebalance(self) -> None:
         """If this fails, a rebalance that loses its coordinator is never finished,

@@ -108,8 +108,7 @@ class ConfluentTests(Base):
             first.close()
 
     def test_metadata_and_offsets_of_nobody(self) -> None:
-        """If this fails, a commit's metadata changes on its way,
-        or a group without offsets looks broken (gotcha 30)."""
+        """If this fails, a commit's metadata changes in flight, or a group without offsets looks broken (gotcha 30)."""
         consumer = Consumer({"bootstrap.servers": self.cluster.bootstrap, "group.id": self.group, "log_level": 0})
         self.addCleanup(consumer.close)
         tp = TopicPartition(self.topic, 0, 7, metadata="note \N{SNOWMAN}")
@@ -354,7 +353,7 @@ class FaultTests(SynchronousTestCase):
         self.assertEqual(self.committed(), [20, 20, 20])
         self.assertEqual(sorted(values, key=int), [b"%d" % count for count in range(60)])
 
-    def test_everybody_dies(self) -> None:
+    def test_all_nodes_are_killed(self) -> None:
         """If this fails, committed offsets are only in memory."""
         consumer = self.consumer()
         consumer.commit(offsets=[TopicPartition("t", index, index + 1) for index in range(3)], asynchronous=False)

@@ -91,7 +91,7 @@ class RecordTests(Base):
             self.assertEqual(self.read(topic, "earliest", 2, *flags), expected, codec)
             self.assertEqual({header.codec for header in stored(self.cluster, topic)}, {number}, codec)
 
-    def test_a_topic_nobody_made(self) -> None:
+    def test_a_new_topic(self) -> None:
         """If this failed, the Java producer's default config (idempotent, acks=all) would not work on a new topic."""
         self.produce("alerts", b"one\n")
         partitions = range(self.topics("--describe", "--topic", "alerts").count("\tPartition: "))

@@ -42,7 +42,7 @@ class KcatTests(SynchronousTestCase):
         self.assertEqual(self.kcat(topic, "-C", "-o", "end", "-e", "-q"), b"")
 
     def test_keys_headers_nulls_and_newlines(self) -> None:
-        """If this failed, what is between the records would be taken for what is in them."""
+        """If this failed, delimiters between records would be confused with their contents."""
         topic = fresh("shapes")
         rows = b"k1:a\nb|k2:|:v3|"
         self.kcat(topic, "-P", "-D", "|", "-K", ":", "-Z", "-H", "h=1", "-X", "acks=all", given=rows)

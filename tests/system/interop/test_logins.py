@@ -72,7 +72,7 @@ class LoginTests(Base):
 
 
 class ToolTests(Base):
-    """Kafka's tools, used by an administrator and by alice, who may do little."""
+    """Kafka's tools, used by an administrator and by alice, who has few permissions."""
 
     def setUp(self) -> None:
         login = the_node().login

@@ -39,7 +39,7 @@ class MigrationTests(SynchronousTestCase):
         eventually("the transactions have ended", lambda: not client.open_transactions())
 
     def test_as_printed(self) -> None:
-        """If this failed, whoever follows the manual would lose or move records,
+        """If this failed, a user who follows the manual would lose or move records,
         or their groups would skip a backlog."""
         folder = Path(self.mktemp()).absolute()
         folder.mkdir()

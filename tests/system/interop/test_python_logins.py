@@ -67,7 +67,7 @@ class NebulaTests(SynchronousTestCase):
     """Our own client."""
 
     def test_blocking(self) -> None:
-        """If this fails, programs with Nebula's client cannot log in, or are not told what is wrong."""
+        """If this failed, programs with the Python client could not authenticate, or would not learn the reason."""
         broker = the_node().bootstrap
         with NebulaClient(broker, user="admin", password=PASSWORD) as client:
             client.publish("t", "k", "v")

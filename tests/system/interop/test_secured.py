@@ -87,7 +87,7 @@ class SecuredTests(SecuredCase):
             self.assertEqual(nebula("members").code, 0)
 
     def test_responses_to_unauthenticated_clients(self) -> None:
-        """If this fails, whoever reaches a port of a secured cluster learns its id, its nodes or its topics."""
+        """If this fails, a user who reaches a port of a secured cluster learns its id, its nodes or its topics."""
         cluster = the_cluster()
         port = Ports.of(cluster.port("n1"))
         hello = b'H{"node":"n2","incarnation":"i","host":"127.0.0.1","port":5002,"cluster":"","voters":[],"members":[]}'

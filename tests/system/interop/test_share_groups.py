@@ -74,7 +74,7 @@ class Workers:
 
 
 def from_start(cluster: ProcessCluster) -> None:
-    """Let the group begin with what is there already."""
+    """Make the group start at the earliest record."""
     edit = {"name": "share.auto.offset.reset", "config_operation": 0, "value": "earliest"}
     resource = {"resource_type": 32, "resource_name": "g", "configs": [edit]}
     with cluster.any_client() as wire:

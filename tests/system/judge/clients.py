@@ -101,7 +101,7 @@ def _command(language: str) -> list[str]:
 
 
 class User:
-    """Gives one client its orders for one step, and keeps what it saw. An error ends the step."""
+    """Sends one client its orders for one step, and keeps the results. An error ends the step."""
 
     def __init__(self, stage: Stage, client: str, topic: str) -> None:
         self.seen: list[Any] = []

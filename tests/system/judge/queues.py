@@ -94,8 +94,8 @@ async def take(
 async def answer(
     stage: Stage, who: str = "w1", group: str = "q", hows: Sequence[str] = ("accept",), only: Any = None
 ) -> Any:
-    """A worker answers for what it was given last, or `only` for a slice of it, with `hows` in turns.
-    Or it does "close" or "die"."""
+    """Acknowledge a worker's last jobs, or `only` a slice of them, cycling through `hows`.
+    "close" and "die" end the worker instead."""
     worker = stage.members.get((group, who))
     if worker is None or worker.queue is None or not hows:
         return None

@@ -111,7 +111,7 @@ class Stage:
     """A program's state on one broker. Its names are unique, so that many programs can share the broker."""
 
     def __init__(self, address: HostPort, drivers: Any, careful: bool) -> None:
-        """A `careful` play leaves the broker time for what it does after it has answered."""
+        """A `careful` play leaves the broker time for the work that follows a response."""
         self.address, self.drivers, self.careful = address, drivers, careful
         self.prefix = f"j{secrets.token_hex(5)}-"
         self.began_ms = int(time.time()) * 1000 - AGE_MS

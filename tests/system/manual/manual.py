@@ -77,7 +77,7 @@ def blocks(text: str) -> list[Block]:
 
 
 def commands(block: Block) -> list[tuple[str, list[str]]]:
-    """The lines to type of a ``console`` block, each with what it should print."""
+    """Return the commands of a ``console`` block, each with its expected output."""
     rows: list[tuple[str, list[str]]] = []
     for line in block.text.splitlines():
         if line.startswith("$ "):

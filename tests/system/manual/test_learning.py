@@ -1,4 +1,4 @@
-"""The manual's page for learners: its program and its commands do what it says."""
+"""The program and the commands of the manual's page for learners work as described."""
 
 import contextlib
 import io

@@ -1,5 +1,5 @@
-"""Clients that look at every response: is it the next one that this connection waits for,
-and does its offset belong to this publish?"""
+"""Clients that verify every response: it must be the connection's next one,
+and its offset must belong to that request."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ SIZES = (20, 20, 20, 20_000)
 
 
 class Publish(NamedTuple):
-    """A request on its way."""
+    """A produce request in flight."""
 
     serial: int
     """Its correlation id, which no other request of the test has."""
@@ -109,7 +109,7 @@ class Connection:
         return build_batch(records, producer_id=self.number, producer_epoch=0, base_sequence=sequence)
 
     def receive(self) -> bool:
-        """Look at what has come. False: the connection has ended."""
+        """Verify the received responses. Return False if the connection has ended."""
         try:
             data = self.socket.recv(1 << 16)
         except OSError:

@@ -18,7 +18,7 @@ ROUNDS = ((1, 1, 50), (30, 1, 8), (30, 5, 15))
 
 
 class AnswerTests(ThreeNodes):
-    """Three nodes, and clients that look at every response."""
+    """Three nodes, and clients that verify every response."""
 
     def setUp(self) -> None:
         super().setUp()
@@ -27,7 +27,7 @@ class AnswerTests(ThreeNodes):
         self.tick()
 
     def tick(self) -> None:
-        """Wait until every partition has a leader, and remember who leads what."""
+        """Wait until every partition has a leader, and record the leaders."""
 
         def all_led() -> dict[str, list[int]] | None:
             with self.cluster.any_client() as client:

@@ -1,4 +1,4 @@
-"""Strangers without keys, who do all at once what they can: a node serves its clients meanwhile, and stays small."""
+"""A node keeps serving its clients, with little memory, while unauthenticated clients attack it concurrently."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class AttackTests(SynchronousTestCase):
             return bool(response.status == 200)
 
     def test_ten_at_once(self) -> None:
-        """If this fails, whoever reaches a node's ports can end it, fill its memory,
+        """If this fails, a user who reaches a node's ports can end it, fill its memory,
         or keep its clients and its supervisor out."""
         cluster = ProcessCluster(1, settings={"GROUP_INITIAL_DELAY": "0"})
         cluster.wrapper = ["sh", "-c", 'ulimit -n 1024 && exec "$@"', "sh"]

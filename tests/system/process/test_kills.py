@@ -18,7 +18,7 @@ PARTITIONS = 3
 
 
 class KillTests(ThreeNodes):
-    """Three nodes that are given back at once what they led."""
+    """Three nodes that get their leaderships back immediately."""
 
     settings = {"LEADER_RETURN": "0"}
 

@@ -1,5 +1,5 @@
-"""A few seeds of each kind of simulated world.
-`tests.system.simulation` has hundreds, and shows what each kind would notice."""
+"""A few seeds of each kind of simulated world. `tests.system.simulation` has hundreds,
+and shows the faults that each kind detects."""
 
 from __future__ import annotations
 
@@ -74,6 +74,6 @@ class SeedTests(SynchronousTestCase):
                 STEADY[f"steady {kind}"](seed).run()
 
     def test_whole_nodes(self) -> None:
-        """If this failed, what clients and operators ask of whole nodes is lost in the middle of ordinary faults."""
+        """If this failed, requests of clients and operators to whole nodes would be lost during ordinary faults."""
         for seed in self.seeds:
             WholeWorld(seed, 3.0).run()

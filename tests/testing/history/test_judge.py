@@ -1,5 +1,5 @@
-"""Histories that are known to be bad, what the judge says of each, and the nearest good ones.
-`stories.py` explains their text."""
+"""Invalid histories, the checker's verdict on each, and the nearest valid ones.
+`stories.py` explains their notation."""
 
 from __future__ import annotations
 

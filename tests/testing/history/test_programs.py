@@ -50,7 +50,7 @@ class TransactionTests(SynchronousTestCase):
         (wrong,) = RecordedTransactions().judge(NONE, still_open=["t is Ongoing"])
         self.assertEqual((wrong.rule, wrong.what), ("left open", "t is Ongoing"))
 
-    def test_records_of_nobody(self) -> None:
+    def test_records_of_no_transaction(self) -> None:
         """If this failed, records could be there that no transaction wrote."""
         (wrong,) = RecordedTransactions().judge([(b"x", 0)])
         self.assertIn("x is no transaction", wrong.what)
@@ -84,7 +84,7 @@ class TaskTests(SynchronousTestCase):
         self.assertFalse(self.tasks.open)
         self.assertEqual(self.rules(), [])
 
-    def test_none_comes_again(self) -> None:
+    def test_no_accepted_task_is_redelivered(self) -> None:
         """If this failed, a queue could give out again what was accepted."""
         self.tasks.accepted([b"a", b"b"])
         self.tasks.unanswered([b"c", b"b"])

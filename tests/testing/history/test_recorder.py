@@ -35,7 +35,7 @@ class RecorderTests(SynchronousTestCase):
         """If this failed, the package's introduction would show something that does not work."""
         self.assertEqual(doctest.testmod(package).failed, 0)
 
-    def test_all_is_well(self) -> None:
+    def test_a_correct_run(self) -> None:
         """If this failed, a correct run would report violations."""
         self.write(4)
         reader, group = self.topic.reader("r", 0, 0), self.topic.group("g")

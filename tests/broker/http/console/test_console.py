@@ -331,7 +331,7 @@ class ConsoleTests(ConsoleCase):
             self.assertEqual(answers.worst()["group"], "a")
 
     def test_unknown_names(self) -> None:
-        """If this fails, a misspelt name is a traceback, or an empty page without a hint."""
+        """If this fails, a misspelt name causes a traceback, or an empty page without a hint."""
         for path, hint in ((("xyz",), "lists"), (("topics", "ordres"), "'orders'"), (("groups", "x"), "")):
             failure = self.failureResultOf(self.fired(*path), BadRequest)
             self.assertEqual((failure.value.status, hint in failure.value.remedy), (404, True))
@@ -619,7 +619,7 @@ class ActionTests(ConsoleCase):
         self.assertEqual(misfits(ActionResponse, json.loads(json.dumps(answer)), "action"), [])
 
     def test_refused(self) -> None:
-        """If this fails, a mistake is a traceback, or an error without a remedy."""
+        """If this fails, a mistake causes a traceback, or an error without a remedy."""
         for name, body in (
             ("topic-creat", {}),
             ("topic-create", {"topic": 5}),
@@ -693,7 +693,7 @@ class RightsTests(ConsoleCase):
         self.me = self.console.reader(self.said, "127.0.0.1")
 
     def test_logins(self) -> None:
-        """If this fails, whoever reaches the port reads everything, though clients have to log in."""
+        """If this fails, a user who reaches the port reads everything, though clients have to log in."""
         for name, password in (("alice", "wrong"), ("nobody", "secret"), ("", "")):
             self.assertRaises(CredentialsRequired, self.enter, name, password)
         for header in ("", "Basic", "Basic !", "Bearer YTpi"):
@@ -716,7 +716,7 @@ class RightsTests(ConsoleCase):
             self.node.submit(credential("alice", "new"))
             self.assertRaises(CredentialsRequired, self.enter, "alice", "secret")
 
-    def test_no_more_than_clients(self) -> None:
+    def test_the_console_allows_no_more_than_clients(self) -> None:
         """If this fails, a user reads in the browser what their programs may not read."""
         self.enter("alice", "secret")
         self.assertEqual([row["topic"] for row in self.get("topics")["rows"]], ["orders"])
@@ -770,7 +770,7 @@ class RightsTests(ConsoleCase):
         self.enter("alice", "secret")
 
     def test_a_revoked_permission(self) -> None:
-        """If this fails, a user continues to see new records and events after losing the right,
+        """If this fails, a user continues to see new records and events after losing the permission,
         for as long as the page is open."""
         rule = Rule("User:alice", "*", Operation.DESCRIBE, Resource.CLUSTER, Pattern.LITERAL, CLUSTER_NAME, True)
         self.node.submit(AddRules((rule,)))

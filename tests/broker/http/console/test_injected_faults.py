@@ -24,7 +24,7 @@ WAIT_S = 50
 
 
 class InjectedFaultTests(TestCase):
-    """Three nodes that look at one file."""
+    """Three nodes that share one file of faults."""
 
     timeout = 240
 
@@ -61,7 +61,7 @@ class InjectedFaultTests(TestCase):
 
     def test_a_node_with_a_full_disk_learns_of_changes(self) -> Deferred[None]:
         """If this fails, a node with a full disk says for minutes that there is no such topic,
-        and lets in who has lost the right."""
+        and lets in who has lost the permission."""
         from twisted.internet import reactor
 
         async def test() -> None:

@@ -1,4 +1,4 @@
-"""Streams: each reader gets what is new to it, once."""
+"""Live streams: each reader gets each update once."""
 
 from __future__ import annotations
 

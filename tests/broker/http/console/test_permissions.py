@@ -53,7 +53,7 @@ class PermissionTests(ConsoleCase):
             self.assertEqual(unlike(path, self.get(path, **query)), [])
 
     def test_unused_acls(self) -> None:
-        """If this fails, a user removes a right that is in use, because the console says that nobody needs it."""
+        """If this fails, a user removes a permission that is in use, because the console says that nobody needs it."""
         reads, writes = "alice may read topic orders", "alice may not write topic ord…"
         self.assertEqual(self.list_acls(), {reads: False, writes: False})
         self.assertEqual([row["topic"] for row in self.topics(self.alice)], ["orders"])
@@ -129,7 +129,7 @@ class PermissionTests(ConsoleCase):
 class OpenTests(ConsoleCase):
     """A cluster whose clients do not log in."""
 
-    def test_everybody(self) -> None:
+    def test_an_open_cluster(self) -> None:
         """If this fails, the page of an open cluster looks as if something were protected."""
         self.assertEqual((self.get("rights")["open"], self.get("cluster")["console"]["open"]), (True, True))
         self.assertEqual(self.get("may", user="alice", name="orders")["allowed"], True)

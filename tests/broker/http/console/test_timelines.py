@@ -119,5 +119,5 @@ class TimelineTests(SynchronousTestCase):
         self.assertEqual(self.steps(events), [expected, "1 member has its partitions"])
 
     def test_forgotten(self) -> None:
-        """If this fails, a link that was sent to a colleague is a traceback a day later."""
+        """If this fails, a link that was sent to a colleague causes a traceback a day later."""
         self.assertRaises(BadRequest, timeline, FAILOVER, {"ts": ["5"], "node": ["n1"]})

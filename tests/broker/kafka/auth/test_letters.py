@@ -56,7 +56,7 @@ class LetterTests(SynchronousTestCase):
             self.assertEqual(self.log_in(text, text), 0, text)
             self.assertNotEqual(self.log_in(text, text + "x"), 0, text)
 
-    def test_two_ways_to_write_it(self) -> None:
+    def test_unicode_normalization(self) -> None:
         """If this failed, a password could be set that some clients send otherwise,
         or one typed on a Mac would be a wrong one."""
         users = UserCalls(Mock(), Mock())

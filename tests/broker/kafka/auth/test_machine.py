@@ -217,8 +217,8 @@ class SessionTests(Base):
             self.assertEqual(self.client.log_in()["error_code"], 0)
             self.assertIn("topics", self.client.ask(METADATA, 1, ALL_TOPICS))
 
-    def test_as_somebody_else(self) -> None:
-        """If this fails, what a connection was allowed for one user is done for another."""
+    def test_reauthentication_as_another_user(self) -> None:
+        """If this failed, a connection could use one user's permissions after authenticating as another."""
         self.client.log_in()
         self.assertEqual(self.client.log_in("bob")["error_code"], errors.SASL_AUTHENTICATION_FAILED)
         self.assertEqual(self.client.ask(METADATA, 1, ALL_TOPICS), {})

@@ -67,7 +67,7 @@ class PasswordTests(SynchronousTestCase):
         for token in (b"\0alice\0wrong", b"\0eve\0secret", b"bob\0alice\0secret", b"\0alice\0", b"alice", b"\0\0\0\0"):
             self.assertEqual(self.code(token), errors.SASL_AUTHENTICATION_FAILED, token)
 
-    def test_a_nonce_that_is_said_twice(self) -> None:
+    def test_a_repeated_nonce(self) -> None:
         """If this fails, kcat and other programs with a librdkafka before 2.6.1 cannot log in, or the node takes a
         nonce that is not its own."""
         for sent, code in (
@@ -86,8 +86,8 @@ class PasswordTests(SynchronousTestCase):
         self.assertEqual(LoginClient(self.node).choose("PLAIN"), errors.UNSUPPORTED_SASL_MECHANISM)
 
     def test_nothing_is_looked_at_meanwhile(self) -> None:
-        """If this fails, what a client sends right behind its password is carried out before anybody has checked
-        that."""
+        """If this failed, a request that directly follows a password would be executed before the password is
+        checked."""
         for password, answers in (("secret", 2), ("wrong", 1), ("secret", 1)):
             self.node.submit(credential("alice", "secret"))  # so that it is not remembered
             client, held = LoginClient(self.node, tls=True), list[Callable[[], object]]()
@@ -185,7 +185,7 @@ class TokenTests(SynchronousTestCase):
         }
 
     def test_each_way_to_forge(self) -> None:
-        """If this fails, whoever writes a token is served."""
+        """If this fails, a user who writes a token is served."""
         now = time.time()
         good, other = {**CLAIMS, "exp": now + 600}, rsa.generate_private_key(65537, 2048)
         public = KEY.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)

@@ -91,7 +91,7 @@ class LoginTests(Base):
         self.assertNotEqual(self.log_in(token["token_id"], token["hmac"])["error_code"], 0)
 
     def test_authentication_without_the_tokens_secret(self) -> None:
-        """If this fails, whoever knows a token's id, or has another token, logs in as its owner."""
+        """If this fails, a user who knows a token's id, or has another token, logs in as its owner."""
         own_token, other = self.make(), self.make(self.client("eve"))
         for token_id, password in (
             (own_token["token_id"], b"wrong"),

@@ -209,7 +209,7 @@ class TimedGroup:
         self.lost |= {(name, m.Append) for name in names}
 
     def do_miss(self, *names: str) -> None:
-        """Append one record, and lose it on its way to these nodes."""
+        """Append one record, and drop its messages to these nodes."""
         before = set(self.lost)
         self.do_lose_appends(*names)
         self.do_publish()

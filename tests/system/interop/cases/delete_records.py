@@ -1,4 +1,4 @@
-"""DeleteRecords, with what is wrong about it."""
+"""DeleteRecords, including invalid requests."""
 
 from __future__ import annotations
 

@@ -66,7 +66,7 @@ def beside(call: Callable[..., Any]) -> Callable[..., Any]:
 
 
 class BrowserTestCase(SynchronousTestCase):
-    """Tests that look at pages. They, their `setUp` and what they clean up run in the browser's thread."""
+    """Tests of pages. The tests, their `setUp` and their cleanups run in the browser's thread."""
 
     def __init_subclass__(cls, **options: Any) -> None:
         super().__init_subclass__(**options)

@@ -41,7 +41,7 @@ class ClusterTests(BrowserTestCase):
 
     def test_from_a_form_to_a_record(self) -> None:
         """If this fails, the pages and the nodes' API do not fit together,
-        or a record takes over the browser of whoever finds it."""
+        or a record takes over the browser of a user who finds it."""
         tab = self.open_tab("n1", f"#/topics/{TOPIC}")
         tab.page.get_by_role("button", name="Publish").first.click()
         tab.page.get_by_label("Value", exact=True).fill('{"order": 7, "note": "<b>now</b>"}')

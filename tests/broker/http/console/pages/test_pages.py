@@ -68,7 +68,7 @@ class PageTests(BrowserTestCase):
         """Wait for a text in the page itself."""
         tab.page.locator("main, dialog").get_by_text(text).first.wait_for()
 
-    def test_for_everybody(self) -> None:
+    def test_accessibility(self) -> None:
         """If this failed, a page would be empty, or unusable with a screen reader, low vision or a phone."""
         for theme, width, scene in (("light", 1280, "three"), ("dark", 400, "three")):
             tab = self.open_tab(scene, theme=theme, width=width)
@@ -81,7 +81,7 @@ class PageTests(BrowserTestCase):
             self.assertEqual(tab.wrong, [])
 
     def test_keyboard(self) -> None:
-        """If this fails, whoever has no mouse, or does not want one, cannot get to a record."""
+        """If this fails, a user who has no mouse, or does not want one, cannot get to a record."""
         tab = self.open_tab("three")
         self.wait_for_text(tab, "What may I stop?")
         press = tab.page.keyboard.press
@@ -111,7 +111,7 @@ class PageTests(BrowserTestCase):
         tab.page.locator(".seen").get_by_text("paused").wait_for()
 
     def test_hostile_record(self) -> None:
-        """If this fails, a record takes over the browser of whoever looks at it, and with it the cluster."""
+        """If this failed, a record could take over its viewer's browser, and with it the cluster."""
         tab = self.open_tab("three", "#/topics/orders?value=onerror")
         self.wait_for_text(tab, NASTY)
         tab.page.get_by_text(NASTY).first.click()
@@ -142,7 +142,8 @@ class PageTests(BrowserTestCase):
         self.assertEqual(change_scene("three", "actions"), [reset, record])
 
     def test_rights(self) -> None:
-        """If this fails, the button beside a right takes away another one, or nobody sees that a cluster is open."""
+        """If this fails, the button beside a permission takes away another one,
+        or nobody sees that a cluster is open."""
         change_scene("three", "reset")
         tab = self.open_tab("three", "#/rights?unused=1")
         page = tab.page
@@ -241,8 +242,8 @@ class PageTests(BrowserTestCase):
         change_scene("three", "reset")
 
     def test_the_range_of_the_history_slider(self) -> None:
-        """If this fails, most of the slider leads to a time that no node remembers,
-        and whoever pulls it sees nothing but question marks."""
+        """If this fails, most of the slider leads to a time that no node remembers, and a user who pulls it sees
+        nothing but question marks."""
         tab = self.open_tab("dying", "#/raft")
         slider = tab.page.get_by_label("Look back, in seconds")
         eventually("the nodes say what they remember", lambda: -900 < int(slider.get_attribute("min") or 0) <= -600)

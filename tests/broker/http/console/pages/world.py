@@ -27,7 +27,7 @@ OPEN = {
 
 
 class World:
-    """One cluster. `down` may be changed while a page looks at it."""
+    """One cluster. `down` may be changed while a page is open."""
 
     def __init__(self, scene: str) -> None:
         """`scene`: three, empty, many, dying, broken, chaos."""
