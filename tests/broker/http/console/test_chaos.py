@@ -112,8 +112,12 @@ class ChaosTests(SynchronousTestCase):
     def test_links_are_cut_in_both_directions(self) -> None:
         """If this failed, only one direction of a link would be cut."""
         link, around = InjectedFault("cut", "n1", "n2", 0), InjectedFault("cut", "n1", "", 0)
-        self.assertEqual([link.unreachable_from(node_name, ["n1", "n2", "n3"]) for node_name in ("n2", "n3")], [{"n1"}, set()])
-        self.assertEqual([around.unreachable_from(node_name, ["n2", "n3"]) for node_name in ("n1", "n3")], [{"n2", "n3"}, {"n1"}])
+        self.assertEqual(
+            [link.unreachable_from(node_name, ["n1", "n2", "n3"]) for node_name in ("n2", "n3")], [{"n1"}, set()]
+        )
+        self.assertEqual(
+            [around.unreachable_from(node_name, ["n2", "n3"]) for node_name in ("n1", "n3")], [{"n2", "n3"}, {"n1"}]
+        )
 
     def test_refused(self) -> None:
         """If this fails, a second click kills what is dead, or a node that is no demo's can be broken."""
