@@ -25,14 +25,14 @@ renamed = []
 def audit(event, arguments):
     if event == "os.rename" and str(arguments[0]).endswith(".cleaned"):
         renamed.append(arguments[0])
-    if renamed and event == {event!r} and str(arguments[0]).endswith({suffix!r}):
+    if renamed and event in ("os.rename", "os.remove") and str(arguments[0]).endswith({suffix!r}):
         os.kill(os.getpid(), signal.SIGKILL)
 
 sys.addaudithook(audit)
 """
 """A `sitecustomize` module. An audit event precedes its system call."""
-MOMENTS = ("os.rename", ".cleaned"), ("os.remove", ".log")
-"""Before the first rewritten segment gets its name, and before the other segments that it replaces are removed."""
+MOMENTS = ".cleaned", ".log"
+"""The suffix of the file that is about to be renamed or removed: a rewritten segment, or one that it replaces."""
 KEYS, RECORDS = 20, 60
 
 
@@ -43,18 +43,18 @@ class KilledNode(MixedCluster):
         super().__init__(release, 1)
         self.add_settings({"RETENTION_CHECK": "0.2"})
         self._forked = False
-        self.moment: tuple[str, str] | None = None
+        self.moment: str | None = None
 
     def environ(self, name: str) -> dict[str, str]:
         environ = super().environ(name)
         if self.moment is not None:
-            folder = Path(self.directory, "".join(self.moment))
+            folder = Path(self.directory, f"kill{self.moment}")
             folder.mkdir(exist_ok=True)
-            (folder / "sitecustomize.py").write_text(KILLER.format(event=self.moment[0], suffix=self.moment[1]))
+            (folder / "sitecustomize.py").write_text(KILLER.format(suffix=self.moment))
             environ["PYTHONPATH"] = os.pathsep.join((str(folder), environ.get("PYTHONPATH", str(ROOT))))
         return environ
 
-    def run_with(self, release: Release | None, moment: tuple[str, str] | None = None) -> None:
+    def run_with(self, release: Release | None, moment: str | None = None) -> None:
         self.releases["n1"], self.moment = release, moment
         self.restart("n1")
 

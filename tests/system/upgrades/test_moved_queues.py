@@ -10,7 +10,7 @@ from pathlib import Path
 
 from nebula import NebulaClient
 from nebula.client import Message
-from nebula.levels import DELAYED_RELEASES, SHARE_SPANS, THIRD, TIER_METADATA
+from nebula.levels import DELAYED_RELEASES, SHARE_SPANS, SIXTH, THIRD, TIER_METADATA
 from nebula.model import TopicPartition
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
@@ -44,6 +44,21 @@ with NebulaClient.at(sys.argv[1], timeout=120) as client:
 print(json.dumps(sorted(seen)))
 """
 """A pause above 10 s, so that a worker of 0.6.0 stores it in the retry topic. Earlier ones delay the job."""
+DELAY = """
+import json, sys
+from nebula.client import NebulaClient
+
+seen = []
+with NebulaClient.at(sys.argv[1], timeout=120) as client:
+    with client.consume("mails", group="mailers", protocol="share") as jobs:
+        while len(seen) < 4:
+            seen.append((job := next(jobs)).value.decode())
+            if job.value in (b"b", b"d"):
+                jobs.release(job, delay=15)
+        jobs.commit()
+print(json.dumps(sorted(seen)))
+"""
+"""The same in a loop, for the releases before 0.4.0."""
 
 
 class MovedQueueTests(UpgradeCase):
@@ -65,7 +80,8 @@ class MovedQueueTests(UpgradeCase):
             self.before = {name: records(client, name) for name in topics}
             if release.level >= DELAYED_RELEASES:
                 client.alter_group_configs("mailers", {"share.auto.offset.reset": "earliest"})
-                self.assertEqual(json.loads(run(release, POSTPONE, self.cluster.bootstrap)), [*"abcd"])
+                program = POSTPONE if release.level >= SIXTH else DELAY
+                self.assertEqual(json.loads(run(release, program, self.cluster.bootstrap)), [*"abcd"])
 
     def move(self, client: NebulaClient, topic: str) -> None:
         def replicas() -> list[int]:
