@@ -287,7 +287,6 @@ def http_server(node: NebulaNode, reactor: Any) -> Any:
     listener = http_listener(node.settings, reactor)
     if listener is None:
         return None
-    from twisted.internet.threads import deferToThreadPool
 
     from nebula.broker.http.server import HttpServer
     from nebula.broker.settings import allowed_origins
@@ -301,7 +300,6 @@ def http_server(node: NebulaNode, reactor: Any) -> Any:
         node.observer,
         listen,
         reactor,
-        lambda work, given: deferToThreadPool(reactor, reactor.getThreadPool(), work, given),
         console=(lambda: node.console) if node.settings.console != "off" else None,
         has_tls=lambda: listener.tls is not None,
         check=lambda option, host, whole: node.console.admit(option, host, whole),

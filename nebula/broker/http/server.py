@@ -12,7 +12,6 @@ from typing import Any
 from prometheus_client import CONTENT_TYPE_LATEST
 from twisted.internet.defer import CancelledError, Deferred, DeferredList, maybeDeferred
 from twisted.internet.interfaces import IListeningPort, IProtocolFactory, IReactorTime
-from twisted.internet.threads import deferToThread
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 from twisted.web.resource import Resource
@@ -35,7 +34,7 @@ from nebula.broker.http.source import (
     retry_stream,
 )
 from nebula.broker.kafka.request_memory import RequestMemory
-from nebula.broker.monitoring.metrics import MetricsSnapshot, render
+from nebula.broker.monitoring.exposition import MetricsSnapshot
 from nebula.broker.monitoring.types import NodeSource
 from nebula.broker.process.memory import MemoryLimits
 from nebula.broker.process.turns import TimedPace, Turns
@@ -279,7 +278,6 @@ class HttpServer(NodeService):
         source: NodeSource,
         listen: Callable[[IProtocolFactory], IListeningPort],
         reactor: IReactorTime,
-        aside: Callable[[Callable[[MetricsSnapshot], bytes], MetricsSnapshot], Deferred[bytes]] = deferToThread,
         console: Callable[[], ConsoleSource] | None = None,
         check: Callable[[str, str, bool], object] | None = None,
         prove: Callable[[str, str], Deferred[None] | None] | None = None,
@@ -296,10 +294,8 @@ class HttpServer(NodeService):
         endpoints.
         :param rest: serves the schema registry and the records API.
         :param request_memory: returns the node's limit for the bodies of these requests.
-        :param aside: calls a function with arguments outside the reactor thread.
         """
         self._source = source
-        self._in_thread = aside
         self._metrics_by = metrics_by
         self._listen = listen
         self.port: IListeningPort | None = None
@@ -329,10 +325,9 @@ class HttpServer(NodeService):
         return root
 
     async def _metrics(self) -> PageResource:
-        """Render the metrics on another thread, because that takes 0.2 s for 5,000 partitions."""
-        snapshot = MetricsSnapshot(self._metrics_by)
-        await snapshot.take(self._source, TimedPace(Turns(self.connections.reactor)))
-        return 200, CONTENT_TYPE_LATEST.encode(), await self._in_thread(render, snapshot)
+        snapshot, pace = MetricsSnapshot(self._metrics_by), TimedPace(Turns(self.connections.reactor))
+        await snapshot.take(self._source, pace)
+        return 200, CONTENT_TYPE_LATEST.encode(), await snapshot.render(pace)
 
     def _health(self) -> PageResource:
         problem = self._source.alive()

@@ -1,4 +1,4 @@
-"""Metrics: their names, meanings and labels, and how they become Prometheus' text.
+"""Metrics: their names, meanings and labels.
 
 `METRICS` is the one table. The docs, the dashboard's test and the renderer go by it,
 and a sample that is not in it is an error. The renderer adds `_total` to the names of counters.
@@ -6,19 +6,7 @@ and a sample that is not in it is an error. The renderer adds `_total` to the na
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
-from operator import add
 from typing import NamedTuple
-
-from prometheus_client import CollectorRegistry, GCCollector, PlatformCollector, ProcessCollector, generate_latest
-from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
-from prometheus_client.registry import Collector
-
-from nebula.broker.monitoring.types import Labels, NodeSource
-from nebula.broker.process.turns import Pace
-
-SAMPLE_COST_US = 20
-"""The cost of one sample, if its replica has traffic."""
 
 
 class MetricInfo(NamedTuple):
@@ -281,97 +269,3 @@ def exposed(name: str) -> list[str]:
     kind = METRICS[name].kind
     suffixes = {"counter": ["_total"], "gauge": [""], "histogram": ["_bucket", "_sum", "_count"]}[kind]
     return [name + suffix for suffix in suffixes]
-
-
-TOPIC_AGGREGATES: dict[str, Callable[[float, float], float] | None] = {
-    "nebula_raft_term": None,
-    "nebula_raft_role": None,
-    "nebula_raft_commit_offset": add,
-    "nebula_raft_elections": add,
-    "nebula_raft_match_lag": max,
-    "nebula_log_bytes": add,
-    "nebula_group_lag_records": add,
-    "nebula_group_lag_seconds": max,
-    "nebula_group_stalled_seconds": max,
-    "nebula_group_stalled_offset": None,
-}
-"""The function that combines the values of a topic's partitions; None omits the metric."""
-
-
-def by_topic(values: Iterable[tuple[str, Labels, float]]) -> list[tuple[str, Labels, float]]:
-    """Aggregate the values of each topic's partitions."""
-    found: dict[tuple[str, Labels], float] = {}
-    for name, labels, value in values:
-        if name not in TOPIC_AGGREGATES:
-            found[name, labels] = value
-        elif (aggregate := TOPIC_AGGREGATES[name]) is not None:
-            if METRICS[name].labels[-1] == "partition":
-                key = name, (*labels[:-1], "")
-            else:  # the first label names a Raft group, such as orders-3
-                topic = labels[0].rpartition("-")[0] or labels[0]
-                key = name, (topic, *labels[1:])
-            found[key] = aggregate(found[key], value) if key in found else value
-    return [(name, labels, value) for (name, labels), value in found.items()]
-
-
-class MetricsSnapshot:
-    """All metrics, at about one moment. They are taken on the reactor's thread, and may become text on any thread."""
-
-    def __init__(self, by: str = "partition") -> None:
-        """:param by: "partition", or "topic" for one value for each topic."""
-        self.by = by
-        self.values: list[tuple[str, Labels, float]] = []
-        self.histograms: list[tuple[str, Labels, list[tuple[str, int]], float]] = []
-
-    async def take(self, source: NodeSource, pace: Pace) -> None:
-        """Collect the samples in slices."""
-        for name, labels, value in source.samples():
-            if isinstance(value, int | float):
-                self.values.append((name, labels, value))
-            else:
-                self.histograms.append((name, labels, value.cumulative(), value.total_s))
-            if pace.spend(SAMPLE_COST_US):
-                await pace.rest()
-
-
-class NodeCollector(Collector):
-    """Presents a snapshot to the Prometheus client library."""
-
-    def __init__(self, snapshot: MetricsSnapshot) -> None:
-        self._snapshot = snapshot
-
-    def collect(self) -> Iterator[Metric]:
-        """All families, also those without samples: a graph should show zero, not nothing.
-
-        Each is built when the previous one has become text, so that garbage collections find few samples.
-        """
-        scalars: dict[str, list[tuple[str, Labels, float]]] = {}
-        histograms: dict[str, HistogramMetricFamily] = {}
-        for name, about in METRICS.items():
-            if about.kind == "histogram":
-                histograms[name] = HistogramMetricFamily(name, about.help, labels=about.labels)
-            else:
-                scalars[name] = []
-        values = self._snapshot.values
-        for sample in by_topic(values) if self._snapshot.by == "topic" else values:
-            scalars[sample[0]].append(sample)
-        for name, samples in scalars.items():
-            about = METRICS[name]
-            kind = CounterMetricFamily if about.kind == "counter" else GaugeMetricFamily
-            family = kind(name, about.help, labels=about.labels)
-            for _name, labels, value in samples:
-                family.add_metric(labels, value)
-            yield family
-        for name, labels, buckets, total_s in self._snapshot.histograms:
-            histograms[name].add_metric(labels, buckets, total_s)
-        yield from histograms.values()
-
-
-def render(snapshot: MetricsSnapshot) -> bytes:
-    """Render the node's metrics, and the standard process and Python metrics, in Prometheus' text format."""
-    registry = CollectorRegistry(auto_describe=False)
-    registry.register(NodeCollector(snapshot))
-    ProcessCollector(registry=registry)
-    PlatformCollector(registry=registry)
-    GCCollector(registry=registry)
-    return generate_latest(registry)

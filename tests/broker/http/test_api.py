@@ -6,7 +6,7 @@ import json
 from typing import Any
 from unittest import mock
 
-from twisted.internet.defer import Deferred, succeed
+from twisted.internet.defer import Deferred
 from twisted.web.http import Request
 
 from nebula.broker.http.console.tables import BadRequest
@@ -74,7 +74,6 @@ class ApiTests(SiteCase):
             self.node,
             lambda site: self.clock.listenTCP(0, site),
             self.clock,
-            lambda call, *args: succeed(call(*args)),
             lambda: self.console,
             self.console.admit,
         )

@@ -21,7 +21,7 @@ from nebula.broker.http.connections import GRACE_S, HEADER_S, MAX_CONNECTIONS, M
 from nebula.broker.http.events import KEEP_ALIVE_S, MAX_STREAMS
 from nebula.broker.http.server import HttpServer
 from nebula.broker.monitoring.event_log import MAX_RECENT_EVENTS, EventLog
-from nebula.broker.monitoring.metrics import METRICS, by_topic, exposed
+from nebula.broker.monitoring.metrics import METRICS, exposed
 from nebula.broker.process.counters import Histogram
 
 TIER = "quick"
@@ -72,9 +72,7 @@ class SiteCase(SynchronousTestCase):
     def setUp(self) -> None:
         self.clock = MemoryReactorClock()
         self.node = FakeNode()
-        self.server = HttpServer(
-            self.node, lambda site: self.clock.listenTCP(0, site), self.clock, lambda call, *args: succeed(call(*args))
-        )
+        self.server = HttpServer(self.node, lambda site: self.clock.listenTCP(0, site), self.clock)
         self.addCleanup(self.server.stopService)
 
     def connect(self, to: str = "10.0.0.1") -> tuple[Any, Socket]:
@@ -323,28 +321,6 @@ class MetricsTests(SiteCase):
         """If this fails, a topic or group name forges samples of others."""
         (sample,) = self.families()["nebula_produce_records"].samples
         self.assertEqual((sample.labels, sample.value), ({"topic": 'a"b\n'}, 7.0))
-
-    def test_by_topic(self) -> None:
-        """If this fails, a scrape of thousands of partitions is a megabyte, or the sums that replace them are wrong."""
-        values = [
-            ("nebula_log_bytes", ("my-topic-0",), 5.0),
-            ("nebula_log_bytes", ("my-topic-11",), 7.0),
-            ("nebula_log_bytes", ("controller",), 1.0),
-            ("nebula_raft_match_lag", ("a-0", "n2"), 3.0),
-            ("nebula_raft_match_lag", ("a-1", "n2"), 2.0),
-            ("nebula_raft_term", ("a-0",), 9.0),
-            ("nebula_group_lag_records", ("g", "a", "0"), 3.0),
-            ("nebula_group_lag_records", ("g", "a", "1"), 4.0),
-            ("nebula_ready", (), 1.0),
-        ]
-        summed = [
-            ("nebula_log_bytes", ("my-topic",), 12.0),
-            ("nebula_log_bytes", ("controller",), 1.0),
-            ("nebula_raft_match_lag", ("a", "n2"), 3.0),
-            ("nebula_group_lag_records", ("g", "a", ""), 7.0),
-            ("nebula_ready", (), 1.0),
-        ]
-        self.assertEqual(by_topic(values), summed)
 
     def test_histograms(self) -> None:
         """If this fails, quantiles are computed from buckets that do not add up."""

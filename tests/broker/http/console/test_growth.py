@@ -17,7 +17,6 @@ from nebula.broker.http.console.merged_events import SETTLED_PER_TURN, MergedEve
 from nebula.broker.http.console.search import Search, parse_search
 from nebula.broker.http.console.tables import suggest_name
 from nebula.broker.monitoring.group_reports import GroupReports
-from nebula.broker.monitoring.metrics import SAMPLE_COST_US, MetricsSnapshot
 from nebula.broker.monitoring.node_report import SPARE_TOMBSTONES, VersionedRows
 from nebula.broker.process.turns import Pace, Turns
 from nebula.cluster.groups import Group, GroupSettings
@@ -137,15 +136,6 @@ class GrowthTests(SynchronousTestCase):
         pace = Pace(SimpleNamespace(next=lambda: succeed(rests.append(None))))
         lags = self.successResultOf(reports._paced_lags(group, pace))
         self.assertEqual((len(rests), [lag.records for lag in lags]), (3, [2] * 1450))
-
-    def test_metrics(self) -> None:
-        """If this failed, a node with ten thousand partitions would stand still for a third of a
-        second at each scrape."""
-        taken, rests, per_turn = MetricsSnapshot(), [], Pace.SLICE // SAMPLE_COST_US
-        source = SimpleNamespace(samples=lambda: [("nebula_ready", (), 1)] * (2 * per_turn + 1))
-        turns = SimpleNamespace(next=lambda: succeed(rests.append(len(taken.values))))
-        self.successResultOf(taken.take(source, Pace(turns)))
-        self.assertEqual((rests, len(taken.values)), ([per_turn, 2 * per_turn], 2 * per_turn + 1))
 
 
 class TurnTests(ConsoleCase):

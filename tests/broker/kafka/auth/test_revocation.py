@@ -14,7 +14,6 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
 from scramp import ScramClient
 from twisted.internet.address import IPv4Address
-from twisted.internet.defer import succeed
 from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -66,7 +65,6 @@ class Deployment:
             self.source,
             lambda site: reactor.listenTCP(0, site),
             reactor,
-            lambda call, *args: succeed(call(*args)),
             check=lambda header, host, _whole: users.reader(header, host),
             prove=users.prove,
         )
