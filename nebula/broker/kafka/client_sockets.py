@@ -8,7 +8,7 @@ shortcut in Python (`ProduceShortcut`).
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -27,7 +27,7 @@ from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.refusals import code_of, known_code
 from nebula.broker.kafka.revocations import GrantScope, Revocations
 from nebula.broker.process.clock import Clock
-from nebula.broker.process.turns import SCAN_SLICE_S, SlicedQueue, at_turn_end
+from nebula.broker.process.turns import SHORT_SLICE_S, SlicedQueue, at_turn_end
 from nebula.broker.replicas.commit_budget import CommitBudget, ReservedBytes
 from nebula.broker.replicas.fast_path import AttachableConnection, FastPath
 from nebula.broker.replicas.replica_manager import Replicas
@@ -80,6 +80,10 @@ class AttachedClient:
     was_held: bool = False
     """Whether one of its requests has lacked nothing but a permit."""
 
+    @property
+    def names(self) -> set[str]:
+        return {name for scope in self.scopes for name in scope.names}
+
 
 class ClientSockets:
     """The client connections of a node that are on the fast path, and those that have responses to send."""
@@ -98,7 +102,9 @@ class ClientSockets:
         self._fetches = fetches
         self._fast_path = fast_path
         self._attached: dict[RespondingConnection, AttachedClient] = {}
-        self._ticking = SlicedQueue(reactor, SCAN_SLICE_S)
+        self._by_name: dict[str, dict[int, AttachedClient]] = {}
+        """The attached clients by the names of their scopes, and then by their descriptors."""
+        self._ticking = SlicedQueue(reactor, SHORT_SLICE_S)
         self._ready: dict[RespondingConnection, None] = {}
         """Clients whose responses may be sent, as far as no earlier one is missing."""
         if fast_path is not None and shortcut is not None:
@@ -134,10 +140,16 @@ class ClientSockets:
     def _withdraw_grants(self, fast_path: FastPath, revocations: Revocations, changed_topics: list[str]) -> None:
         """Withdraw the clients that the latest changes of the cluster concern."""
         revocation = revocations.check(changed_topics)
-        for client in self._attached.values() if revocation else ():
+        for client in self._clients_with(revocation.names):
             if any(map(revocation.concerns, client.scopes)):
                 client.has_valid_grants = False
                 fast_path.withdraw(client.fd)
+
+    def _clients_with(self, names: frozenset[str] | None) -> Iterable[AttachedClient]:
+        """The attached clients with one of these names in a scope; all of them for None."""
+        if names is None:
+            return self._attached.values()
+        return {fd: client for name in sorted(names) for fd, client in self._by_name.get(name, {}).items()}.values()
 
     def _request_held(
         self, fast_path: FastPath, shortcut: ProduceShortcut, connection: RespondingConnection, request: PermitRequest
@@ -188,7 +200,9 @@ class ClientSockets:
         )
         if writable.scope is not None:
             scopes.append(writable.scope)
-        self._attached[connection] = AttachedClient(endpoint.fd, refund, session, scopes)
+        client = self._attached[connection] = AttachedClient(endpoint.fd, refund, session, scopes)
+        for name in client.names:
+            self._by_name.setdefault(name, {})[client.fd] = client
         if session is not None:
             session.take_back = connection.detach
         fast_path.attach_connection(connection, setup, partial(self._released, fast_path, connection))
@@ -221,6 +235,10 @@ class ClientSockets:
     def _released(self, fast_path: FastPath, connection: RespondingConnection, released: Released) -> None:
         """Take over the session and the pending responses of a connection that returns to Python."""
         client = self._attached.pop(connection)
+        for name in client.names:
+            del self._by_name[name][client.fd]
+            if not self._by_name[name]:
+                del self._by_name[name]
         handled = released.produces + released.fetches
         if client.refund is not None:
             client.refund(released.allowance)

@@ -28,6 +28,11 @@ class GrantScope(NamedTuple):
     topics: frozenset[str]
     transactional_id: str | None = None
 
+    @property
+    def names(self) -> frozenset[str]:
+        """Its topics and its principal. A principal has a colon, which no topic has."""
+        return self.topics | {self.principal}
+
 
 class Revocation:
     """The changes since the previous check that can end a grant."""
@@ -51,8 +56,12 @@ class Revocation:
         self._concerns_all = concerns_all
         self._decided: dict[tuple[str, Operation, Resource, str], bool] = {}
 
-    def __bool__(self) -> bool:
-        return bool(self._concerns_all or self._topics or self._rules or self._quotas)
+    @property
+    def names(self) -> frozenset[str] | None:
+        """The topics and principals of which a concerned scope has at least one; None if any may be concerned."""
+        if self._concerns_all or self._quotas or ANYBODY in self._rules:
+            return None
+        return self._topics.union(self._rules)
 
     def concerns(self, scope: GrantScope) -> bool:
         """Whether the grant has to be withdrawn."""

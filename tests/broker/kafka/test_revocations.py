@@ -29,7 +29,9 @@ class RevocationTests(ApiTestCase):
         return self.names(revocations.check(topics))
 
     def names(self, revocation):
-        return [name for name, scope in SCOPES.items() if revocation and revocation.concerns(scope)]
+        found = {name: scope for name, scope in SCOPES.items() if revocation.concerns(scope)}
+        self.assertTrue(revocation.names is None or all(revocation.names & scope.names for scope in found.values()))
+        return list(found)
 
     def test_acls(self):
         """If this failed, a client would keep a revoked permission, or lose its grant for another's ACL."""
