@@ -75,8 +75,8 @@ class _RecentRounds:
     def __init__(self) -> None:
         self._bits = self.slow = 0
 
-    def add(self, *, is_slow: bool) -> None:
-        self._bits = (self._bits << 1 | is_slow) % (1 << LATEST)
+    def add(self, count: int, *, is_slow: bool) -> None:
+        self._bits = (self._bits << count | is_slow * ((1 << count) - 1)) % (1 << LATEST)
         self.slow = self._bits.bit_count()
 
 
@@ -91,9 +91,9 @@ class _SlowFlushes:
         self._since_local = LOCAL_FLUSH_MEMORY
         self.are_usual = False
 
-    def observe(self, seconds: float) -> None:
-        self._latest.add(is_slow=seconds >= self._seconds)
-        self._since_local = 0 if seconds < self._local_s else self._since_local + 1
+    def observe(self, seconds: float, count: int) -> None:
+        self._latest.add(count, is_slow=seconds >= self._seconds)
+        self._since_local = 0 if seconds < self._local_s else self._since_local + count
         needed = MOST if self.are_usual else LATEST - 1
         self.are_usual = self._latest.slow >= needed and self._since_local >= LOCAL_FLUSH_MEMORY
 
@@ -277,8 +277,7 @@ class GroupCommit:
             self.rounds += count
             self.timing.observe(seconds, count)
             self._slow_syncs.observe(seconds, nbytes=mean_bytes)
-            for _ in range(min(count, LATEST)):
-                self._expect(seconds, mean_bytes)
+            self._expect(seconds, mean_bytes, min(count, LATEST))
 
     def _sync_at_once(self, fds: Sequence[int], nbytes: int, done: ErrorCallback) -> None:
         """Run the commonest round: in place, and by the files' own descriptors."""
@@ -312,18 +311,18 @@ class GroupCommit:
         for fd in fds:
             self._sync(fd)
 
-    def _expect(self, seconds: float, nbytes: int) -> None:
-        """A small round took so long."""
+    def _expect(self, seconds: float, nbytes: int, count: int = 1) -> None:
+        """Record that `count` small rounds took so long each."""
         if nbytes < FLUSH_BYTES:
-            self._overlapped_flushes.observe(seconds)
-            self._slow_flushes.observe(seconds)
-            self._latest_flushes.append(seconds)
+            self._overlapped_flushes.observe(seconds, count)
+            self._slow_flushes.observe(seconds, count)
+            self._latest_flushes.extend([seconds] * count)
             self._min_inline_bytes = FLUSH_BYTES if self._slow_flushes.are_usual else 0
         else:
-            self._bulk_rounds.add(is_slow=seconds >= QUICK_S)
+            self._bulk_rounds.add(count, is_slow=seconds >= QUICK_S)
             self._max_inline_bytes = FLUSH_BYTES if self._bulk_rounds.slow >= MOST else self._inline_bytes
         if nbytes < FLUSH_BYTES or seconds < QUICK_S:
-            self._small_rounds.add(is_slow=seconds >= QUICK_S)
+            self._small_rounds.add(count, is_slow=seconds >= QUICK_S)
         if seconds > LONG_S:
             wary_s = SLOW_DISK_PENALTY_S * min(1.0, seconds / (2 * LONG_S)) ** 2
             self._wary_until = max(self._wary_until, self._system.monotonic() + wary_s)

@@ -54,11 +54,11 @@ class TrafficHistory:
 
     async def _count(self, now: float) -> None:
         published = read = 0
-        async for replica in visit_slowly(self._replicas.by_name.values(), self._clock):
+        async for replica in visit_slowly(self._replicas.by_name.values(), self._clock, own_us=1):
             if replica.tp is not None and replica.tp.topic not in INTERNAL:
-                statistics = replica.statistics()
-                published += statistics.produced.records
-                read += statistics.fetched.records
+                produced, fetched = replica.peek_traffic()
+                published += produced
+                read += fetched
         self._append_sample(now, published, read, list(self._acks.counts))
 
     def _append_sample(self, now: float, published_now: int, read_now: int, acks_now: list[int]) -> None:

@@ -29,8 +29,8 @@ class Activity:
     def appended(self, replica: Replica) -> None:
         """Record an append to a leader's or follower's log.
 
-        Python calls this for every batch. The fast path calls it for the first batch after a refresh and at the next
-        refresh, so the time of an attached replica may be off by `MAX_STALE_S`, which is less than `RECENT_S`.
+        Python calls this for every batch. The fast path calls it for the first batch after a refresh, and then at
+        least once in `MAX_STALE_S` while batches arrive. That is less than `RECENT_S`.
         """
         now = replica.appended_at = self._clock()
         self._latest.pop(replica, None)

@@ -63,6 +63,9 @@ REFRESH_INTERVAL_S, FEW_STALE, MAX_STALE_S = 0.1, 4, 8.0
 and otherwise at the maximum age. That keeps their sync marks, checkpoints and activity current."""
 MAX_REFRESHED_AT_ONCE, REFRESH_PAUSE_S = 10, 0.002
 """If more are due together, the others follow after a pause."""
+MAX_JOURNALED_BYTES = 256 << 10
+"""A log that keeps growing, but by less than this, is left to the journal's next checkpoint, which refreshes it anyway.
+Until then the journal has the batches, and a replay would raise the sync mark."""
 
 
 class PeerConnections(Protocol):
@@ -136,7 +139,9 @@ class AttachedReplicas:
         self._commit_changed: dict[GroupID, Replica] = {}
         """Replicas whose commit offset, commit waiters or readable segment must be passed to the fast path."""
         self._stale: dict[Replica, float] = {}
-        """Since when each has had progress that Python has not taken, oldest first."""
+        """Since when each has had progress that Python has neither taken nor checked, oldest first."""
+        self._unreported_bytes: dict[Replica, int] = {}
+        """The growth of stale logs, as of the time when their refresh was last postponed."""
         self._follow_ups: list[tuple[AttachedReplica, PartitionProgress]] = []
         self.submitted: dict[GroupID, Replica] = {}
         """Attached leaders whose pending entries go to the next wait."""
@@ -460,13 +465,27 @@ class AttachedReplicas:
 
     def _refresh_oldest(self, now: float) -> None:
         self._next_refresh = now + REFRESH_INTERVAL_S
-        latest = now if len(self._stale) <= FEW_STALE else now - MAX_STALE_S
+        are_few = len(self._stale) <= FEW_STALE
+        latest = now if are_few else now - MAX_STALE_S
         due = list(islice(takewhile(lambda row: row[1] <= latest, self._stale.items()), MAX_REFRESHED_AT_ONCE + 1))
         self._has_due_refreshes = len(due) > MAX_REFRESHED_AT_ONCE
         if self._has_due_refreshes:
             self._next_refresh = now + REFRESH_PAUSE_S
         for replica, _since in due[:MAX_REFRESHED_AT_ONCE]:
-            replica.refresh()
+            if are_few or not self._postpone_refresh(replica, now):
+                replica.refresh()
+
+    def _postpone_refresh(self, replica: Replica, now: float) -> bool:
+        """Only record the traffic of a replica that the journal's checkpoint will refresh. Return False for others."""
+        counters = self.peek_counters(replica.group) if self._drain.journal.is_open else None
+        nbytes = counters[0].nbytes if counters is not None else 0
+        if not self._unreported_bytes.get(replica, 0) < nbytes < MAX_JOURNALED_BYTES:
+            return False
+        self._unreported_bytes[replica] = nbytes
+        del self._stale[replica]
+        self._stale[replica] = now
+        replica.appended()
+        return True
 
     def track_unreported(self) -> None:
         """Add the segments of stale replicas to the journal's next checkpoint: frames may have entries for them."""
@@ -480,6 +499,7 @@ class AttachedReplicas:
         taken = self._extension.take_progress(self._handle, replica.group)  # first, because it refuses other threads
         replica.take_progress = None
         del self._stale[replica]
+        self._unreported_bytes.pop(replica, None)
         self.refreshes += 1
         try:
             progress = PartitionProgress._make(taken)

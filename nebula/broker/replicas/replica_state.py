@@ -142,7 +142,7 @@ class ReplicaState:
 
     def is_save_due(self, at_least: int) -> bool:
         """Whether `at_least` bytes came since the log's last checkpoint, and as many as the producers' state has.
-        This needs no refresh, for rounds over all replicas, and lags by at most a few seconds."""
+        This needs no refresh, for rounds over all replicas, and lags by a few seconds or a few hundred kilobytes."""
         behind = self._log.behind_checkpoint
         return behind >= at_least and (not at_least or behind >= self._producers.saved_bytes)
 
@@ -270,6 +270,11 @@ class ReplicaState:
         if unreported is None:
             self.refresh()
         return statistics_of(self._raft, self._log, self._produced, self._fetched, unreported or NOTHING_UNREPORTED)
+
+    def peek_traffic(self) -> tuple[int, int]:
+        """The records that clients have produced and fetched here. The fast path serves only those of leaders."""
+        counters = ((self._raft.lead is not None and self._peek_counters()) or NOTHING_UNREPORTED)[0]
+        return self._produced.records + counters.produced[1], self._fetched.records + counters.fetched[1]
 
     def peek_high_watermark(self) -> Offset:
         """A leader's `high_watermark`, without a refresh."""

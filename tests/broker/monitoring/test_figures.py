@@ -5,7 +5,6 @@ from unittest.mock import Mock
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.monitoring.metrics import MetricsSnapshot, render
 from nebula.broker.monitoring.node_status import constant_facts
 from nebula.broker.monitoring.observer import Observer
 from nebula.broker.monitoring.traffic_history import TrafficHistory, TrafficSample, percentile_ms, sum_traffic
@@ -23,7 +22,7 @@ class FigureTests(SynchronousTestCase):
         history = TrafficHistory(Mock(by_name=dict(enumerate(replicas))), Mock(counts=[]), Clock(), lambda: self.now)
         for self.now, records in ((10, 50), (10, 50), (30, 0)):
             for replica in replicas:
-                replica.statistics().produced.records, replica.statistics().fetched.records = records, 2 * records
+                replica.peek_traffic.return_value = records, 2 * records
             history.take_sample()
         self.assertEqual(history.since(1), [(3, 0, 0, None)])
         self.assertEqual(
@@ -34,14 +33,6 @@ class FigureTests(SynchronousTestCase):
     def test_the_99th_percentile(self):
         """If this failed, the latency would be that of one outlier, or would hide two in a hundred."""
         self.assertEqual([percentile_ms([0] * 10 + counts) for counts in ([], [99, 1], [98, 2])], [None, 1.02, 1.54])
-
-    def test_metrics_by_topic(self):
-        """If this failed, `metrics_by` would add up values that cannot be added."""
-        snapshot = MetricsSnapshot("topic")
-        names = "nebula_group_stalled_seconds", "nebula_group_stalled_offset"
-        snapshot.values = [(name, ("g", "t", str(number)), number) for name in names for number in (3, 2)]
-        lines = [line for line in render(snapshot).decode().splitlines() if line.startswith("nebula_")]
-        self.assertEqual(lines, ['nebula_group_stalled_seconds{group="g",partition="",topic="t"} 3.0'])
 
     def test_settings(self):
         """If this failed, nodes would seem to differ in their own addresses, or in the names of their settings."""

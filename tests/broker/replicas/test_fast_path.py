@@ -84,11 +84,12 @@ class FastPathTests(SynchronousTestCase):
                     scene.writer.publish(topic)
                 scene.run_for(0.0003)
                 for replica in (scene.replica(name, topic) for name in scene.members):
-                    row = row_of(replica)
+                    row, traffic = row_of(replica), replica.peek_traffic()
                     if replica.take_progress is not None:
                         stale.add(replica)
                         replica.refresh()
                     self.assertEqual(row, row_of(replica))
+                    self.assertEqual(traffic, (replica.produced.records, replica.fetched.records))
                     self.assertEqual((row.end, row.commit), (replica.end.offset, replica.commit.offset))
             self.assertEqual(len(stale), 3)
 
@@ -126,6 +127,35 @@ class FastPathTests(SynchronousTestCase):
             self.assertIsNotNone(replica.take_progress)
             partitions.attach_detached(due + attached_replicas.MAX_POSTPONED_S, is_turn_busy=True)
             self.assertIsNone(replica.take_progress)
+
+    def test_a_growing_log_is_left_to_the_checkpoint(self) -> None:
+        """If this failed, thousands of logs would be refreshed four times as often, or would lose their priority in
+        elections, or a silent log would keep an old sync mark."""
+        self.patch(attached_replicas, "FEW_STALE", 0)
+        with self.steady() as (scene, topic, _leader, (follower, _other)):
+            replica, partitions = scene.replica(follower.name, topic), fast_path_of(follower).partitions
+            self.patch(Scene, "acknowledged", lambda *_: None)  # these checks refresh replicas too
+            self.patch(Scene, "in_deleted", lambda *_: False)
+
+            def is_refreshed_when_due() -> bool:
+                partitions.attach_detached(partitions._stale[replica] + attached_replicas.MAX_STALE_S + 1)
+                return replica.take_progress is None
+
+            def append() -> None:
+                end = replica.statistics().end
+                scene.writer.publish(topic)
+                scene.wait("the follower has the record", lambda: replica.statistics().end > end, 1.0)
+
+            for _ in range(2):
+                append()
+                replica.appended_at = -100.0
+                self.assertFalse(is_refreshed_when_due())
+                self.assertTrue(follower.node.replicas.activity.has_traffic(replica))
+            self.assertTrue(is_refreshed_when_due())
+            self.patch(attached_replicas, "MAX_JOURNALED_BYTES", 10)
+            append()
+            partitions._next_refresh = 0.0
+            self.assertTrue(is_refreshed_when_due())
 
     def test_frames_that_are_reported_after_their_checkpoint(self) -> None:
         """If this failed, a log would not be compacted until its node gets another write."""
