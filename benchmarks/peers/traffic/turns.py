@@ -63,6 +63,7 @@ class TurnRecorder:
     def _wait(self, wait: Callable[..., Any], *args: Any) -> Any:
         cpu_ms = 1000 * (time.thread_time() - self._began)
         signal.setitimer(signal.ITIMER_REAL, 0)
+        signal.set_wakeup_fd(-1)  # with Twisted's, each turn with a sample would cause another turn
         if cpu_ms > RECORDED_MS:
             turn = Turn(time.monotonic(), cpu_ms, 1000 * self._collection_s, self._stacks)
             print(json.dumps(turn), file=self._file)

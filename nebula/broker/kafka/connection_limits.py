@@ -20,7 +20,7 @@ from twisted.logger import Logger
 from nebula import wire
 from nebula.broker.kafka.connection import KafkaConnection
 from nebula.broker.process.clock import Clock, pause
-from nebula.broker.process.turns import SCAN_SLICE_S, SlicedQueue, is_turn_full
+from nebula.broker.process.turns import SHORT_SLICE_S, TIME_SLICE_S, SlicedQueue
 from nebula.platforms import TCP_KEEPIDLE, set_user_timeout
 
 
@@ -154,7 +154,7 @@ class IdleClients:
     log = Logger()
 
     def __init__(self, connections: Iterable[LimitedConnection], after_s: float, clock: Clock) -> None:
-        self._scans = SlicedQueue(clock, SCAN_SLICE_S)
+        self._scans = SlicedQueue(clock, SHORT_SLICE_S)
         self._closed_idle = 0
         self._connections = connections
         self._after = after_s
@@ -230,12 +230,11 @@ PAUSE_S = 0.01
 
 async def close_connections(connections: ConnectionLimits, clock: Clock) -> None:
     """Fires when all connections are closed, or time is up."""
-    began, has_pending = clock.seconds(), True
+    began, has_pending, slices = clock.seconds(), True, SlicedQueue(clock, TIME_SLICE_S)
     while len(connections) and clock.seconds() < began + (DONE_S if has_pending else TAKEN_S):
         keep_serving = clock.seconds() < began + KEEP_SERVING_S
         has_pending = False
         for connection in connections:
-            if is_turn_full(clock):
-                await pause(clock)
+            await slices.wait_for_slice()
             has_pending |= connection.open and connection.finish(keep_serving)
         await pause(clock, PAUSE_S)

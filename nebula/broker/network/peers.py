@@ -51,7 +51,7 @@ from nebula.broker.network.tls_or_plain import TLSOrPlain
 from nebula.broker.network.transport import FramedProtocol, connect_tcp
 from nebula.broker.network.waiting_frames import FIRST_MESSAGE, WaitingFrames
 from nebula.broker.process.reactor import weaken_owner_references
-from nebula.broker.process.turns import SlicedQueue, SocketClass
+from nebula.broker.process.turns import TIME_SLICE_S, SlicedQueue, SocketClass
 from nebula.broker.replicas.commit_budget import LIGHT_BYTES
 from nebula.broker.replicas.environment import Hello
 from nebula.broker.replicas.fast_path import FastPath
@@ -168,7 +168,7 @@ class Peers:
         self._links: dict[NodeName, tuple[PeerLink, PeerLink]] = {}
         self.sending: list[PeerLink] = []
         """Links with messages to send at the end of this reactor turn."""
-        self.waiting_connections = SlicedQueue(reactor)
+        self.waiting_connections = SlicedQueue(reactor, TIME_SLICE_S)
         """The connections with frames that wait for a time slice."""
         self._encoder = MessageEncoder()
         self.fast_path: FastPath | None = None

@@ -55,6 +55,7 @@ class NodeClock:
         """See `turns.at_turn_end`. A timer would wait for the fast path's next turn, and so for a sync."""
         self.postponed_tasks = getattr(reactor, "postponed_tasks", None)
         self.turn_seconds = getattr(reactor, "turn_seconds", None)
+        self.slice_length = getattr(reactor, "slice_length", None)
         self.seconds = monotonic
         self.wall_s = wall
 

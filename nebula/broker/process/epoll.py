@@ -16,7 +16,7 @@ from twisted.python import log
 from twisted.python.failure import Failure
 
 from nebula import native
-from nebula.broker.process.turns import BUSY_TURN_S, TIME_SLICE_S, PostponedTasks, SocketClass, TurnEndHooks
+from nebula.broker.process.turns import BUSY_TURN_S, PostponedTasks, SliceLength, SocketClass, TurnEndHooks
 
 MAX_WAIT_S = 3600.0
 EVENTS = 256
@@ -42,6 +42,7 @@ class TurnReactor(TurnEndHooks, EPollReactor):
         self.fast_path: WorkingWait | None = None
         self._woke_at = self.seconds()
         self.postponed_tasks = PostponedTasks()
+        self.slice_length = SliceLength()
         self._postponed_at: dict[int, float] = {}
         """Since when each descriptor has been ready while the time slice of its class was used up."""
         self._worked_s, self._work_interval_s = 0.0, math.inf
@@ -67,6 +68,8 @@ class TurnReactor(TurnEndHooks, EPollReactor):
 
     def _count_work(self) -> None:
         turn_s = self.turn_seconds()
+        if self.fast_path is not None:  # without it, short turns would serve no client sooner
+            self.slice_length.end_turn(self.seconds())
         self._worked_s += turn_s
         if self._worked_s >= self._work_interval_s * (2 if turn_s > BUSY_TURN_S else 1):  # a short turn is preferred
             self._worked_s = 0.0
@@ -115,7 +118,7 @@ class TurnReactor(TurnEndHooks, EPollReactor):
                 continue  # closed by an earlier event of this iteration
             socket_class = getattr(selectable, "socket_class", SocketClass.CLIENTS)
             used = used_s.get(socket_class, 0.0)
-            if used >= TIME_SLICE_S:
+            if used >= self.slice_length.seconds:
                 postponed_at.setdefault(fd, now)
                 has_postponed = True
                 continue
@@ -126,7 +129,9 @@ class TurnReactor(TurnEndHooks, EPollReactor):
                 log.callWithLogger(selectable, self._doReadOrWrite, selectable, fd, event)  # type: ignore[no-untyped-call]
             began, now = now, self.seconds()
             used_s[socket_class] = used + now - began
-        if not has_postponed:
+        if has_postponed:
+            self.slice_length.has_work_left = True
+        else:
             postponed_at.clear()
 
     def _read(self, selectable: IReadDescriptor) -> None:

@@ -4,8 +4,9 @@ Work is done once per iteration, not once per message (hot path rule 1): everyth
 write, one sync round and one burst of responses.
 
 A turn is bounded by time, whatever arrives at once. Work that comes in many short pieces is done at once until the turn
-is full (`is_turn_full`). The rest waits in a `SlicedQueue`, or in its socket (`epoll.py`). Each queue, and each class
-of sockets, then gets one time slice per turn, so that a burst delays only work of its own kind.
+is full (`must_wait`). The rest waits in a `SlicedQueue`, or in its socket (`epoll.py`). Each queue, and each class
+of sockets, then gets one time slice per turn, so that a burst delays only work of its own kind. The fast path runs
+between two turns, so slices are short as long as the node keeps up (`SliceLength`).
 
 Long responses share one queue (`Turns`), and one of them gets a slice per iteration. If each got a slice in every
 iteration, a hundred reconnecting clients would block the reactor for a hundred slices. The node's own jobs run one at a
@@ -35,9 +36,11 @@ T = TypeVar("T")
 MAX_PASSES = 8
 """How often hooks registered by hooks still run in the same turn: drain -> responses -> flush takes three."""
 TIME_SLICE_S = 0.003
-"""The time that one kind of work gets in a turn. A turn's own overhead is a few per cent of it."""
-SCAN_SLICE_S = 0.001
-"""The time slice of periodic scans. They recur in steady state, and so set the tail latency."""
+"""The most time that one kind of work gets in a turn. A turn's own overhead is a few per cent of it."""
+SHORT_SLICE_S = 0.001
+"""The time slice in steady state, where it sets the tail latency. Periodic scans never get more."""
+BACKLOG_S = 0.1
+"""A node is behind once work has been left over from each of its turns for so long."""
 BUSY_TURN_S = 0.0005
 """The length from which a turn takes no work that can wait."""
 OVERDUE_S, MAX_POSTPONED_S = 0.004, 0.03
@@ -108,9 +111,21 @@ def turn_seconds(clock: Clock) -> float:
     return measure() if measure is not None else 0.0
 
 
-def is_turn_full(clock: Clock, slice_s: float = TIME_SLICE_S) -> bool:
-    """Return whether further work of this turn has to wait in a `SlicedQueue`."""
-    return turn_seconds(clock) > slice_s
+class SliceLength:
+    """Chooses the time slice of each turn: short while the node keeps up, and long while it works off a backlog,
+    where the overhead of more turns would only add to the wait."""
+
+    def __init__(self, seconds: float = TIME_SLICE_S) -> None:
+        self.seconds = seconds
+        self.has_work_left = False
+        """Set by a queue or a class of sockets whose slice in this turn was too short."""
+        self._caught_up_at = inf
+
+    def end_turn(self, now: float) -> None:
+        if not self.has_work_left:
+            self._caught_up_at = now
+        self.has_work_left = False
+        self.seconds = SHORT_SLICE_S if now - self._caught_up_at < BACKLOG_S else TIME_SLICE_S
 
 
 class SlicedQueue:
@@ -119,9 +134,11 @@ class SlicedQueue:
 
     log = Logger()
 
-    def __init__(self, clock: Clock, slice_s: float = TIME_SLICE_S) -> None:
+    def __init__(self, clock: Clock, slice_s: float | None = None) -> None:
+        """:param slice_s: a fixed length of the slices, instead of the reactor's `SliceLength`."""
         self.clock = clock
-        self._slice_s = slice_s
+        shared: SliceLength | None = getattr(clock, "slice_length", None) if slice_s is None else None
+        self._length = shared or SliceLength(slice_s or TIME_SLICE_S)
         self._calls: deque[Callable[[], object]] = deque()
         self._is_scheduled = False
         self._slice_ends_at = inf
@@ -167,11 +184,11 @@ class SlicedQueue:
         """Return whether the caller's next piece of work has to wait in this queue:
         in one of its calls at the end of the slice, and elsewhere once the turn is full."""
         if self._slice_ends_at == inf:
-            return is_turn_full(self.clock, self._slice_s)
+            return turn_seconds(self.clock) > self._length.seconds
         return self.clock.seconds() >= self._slice_ends_at
 
     def _run_slice(self) -> None:
-        self._slice_ends_at = self.clock.seconds() + self._slice_s
+        self._slice_ends_at = self.clock.seconds() + self._length.seconds
         for _ in range(len(self._calls)):  # calls that add calls must not keep the turn from ending
             try:
                 self._calls.popleft()()
@@ -182,6 +199,7 @@ class SlicedQueue:
         is_used_up, self._slice_ends_at = self.must_wait(), inf
         self._is_scheduled = bool(self._calls)
         if self._calls and is_used_up:
+            self._length.has_work_left = True
             self.clock.callLater(0, at_turn_end, self.clock, self._run_slice)
         elif self._calls:
             at_turn_end(self.clock, self._run_slice)
@@ -337,29 +355,26 @@ class Pace:
 class TimedPace(Pace):
     """Paces work that recurs in steady state, and so sets the tail latency. Its slices also end by the clock,
     because a unit takes several microseconds with cold CPU caches.
-
-    An overloaded node has few turns. The slices there grow to those of `Pace`, so that the work ends no later.
     """
 
-    SLICE_S, OVERLOADED_TURN_S = SCAN_SLICE_S, 0.01
     MIN_UNITS = 300
     """Work that is never interrupted, so that small requests take one turn."""
-    SHARE_OF_WAIT = 0.1
-    """A slice may also take this share of the time that it has waited for its turn."""
+    SHARE_OF_WAIT = 0.2
+    """A slice may also take this share of the time that it has waited, because an overloaded node has few turns."""
 
     def __init__(self, turns: Turns) -> None:
         super().__init__(turns)
-        self._max_turn_s = self.SLICE_S
+        self._max_turn_s = SHORT_SLICE_S
 
     def spend(self, units: int) -> bool:
         self._left -= units
         return self._left <= 0 or (
-            self.SLICE - self._left >= self.MIN_UNITS
-            and self._max_turn_s < turn_seconds(self._turns.clock) < self.OVERLOADED_TURN_S
+            self.SLICE - self._left >= self.MIN_UNITS and turn_seconds(self._turns.clock) > self._max_turn_s
         )
 
     async def rest(self) -> None:
         clock = self._turns.clock
         began = clock.seconds()
         await super().rest()
-        self._max_turn_s = turn_seconds(clock) + max(self.SLICE_S, self.SHARE_OF_WAIT * (clock.seconds() - began))
+        waited_s = clock.seconds() - began
+        self._max_turn_s = turn_seconds(clock) + max(SHORT_SLICE_S, self.SHARE_OF_WAIT * waited_s)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
 
 from nebula.broker.process.clock import Clock
-from nebula.broker.process.turns import pause_for_own_turn
+from nebula.broker.process.turns import SHORT_SLICE_S, pause_for_own_turn
 from nebula.broker.replicas.replica import Replica
 from nebula.model import GroupID
 
@@ -14,15 +14,14 @@ MIN_PER_PASS, MAX_PER_PASS, PASSES_PER_ROUND = 125, 500, 8
 SLICE_US, PAUSE_S = 800, 0.005
 """The estimated work of one slice of `visit_slowly`, and the pause after it. A write needs several turns of three
 nodes, and would meet a slice in each of them if there were no pauses."""
-MAX_SLICE_S = 0.001
-"""A slice also ends by the clock, because a refresh or a slow CPU takes many times the estimate."""
 
 
 async def visit_slowly(replicas: Iterable[Replica], clock: Clock, own_us: int = 4) -> AsyncIterator[Replica]:
-    """Yield those of the present replicas that still run, in short slices. For work that no request waits for."""
+    """Yield those of the present replicas that still run, in short slices. For work that no request waits for.
+    A slice also ends by the clock, because a refresh or a slow CPU takes many times the estimate."""
     left, began = SLICE_US, clock.seconds()
     for replica in list(replicas):
-        if (left <= 0 or clock.seconds() - began > MAX_SLICE_S) and not replica.stopped:
+        if (left <= 0 or clock.seconds() - began > SHORT_SLICE_S) and not replica.stopped:
             await pause_for_own_turn(clock, PAUSE_S)
             left, began = SLICE_US, clock.seconds()
         if not replica.stopped:

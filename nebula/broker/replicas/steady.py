@@ -38,6 +38,7 @@ from typing import Any, TypeVar
 from twisted.internet.defer import Deferred
 
 from nebula.broker.calls.peer_calls import PeerCalls
+from nebula.broker.process.turns import SHORT_SLICE_S
 from nebula.broker.replicas.activity import Activity
 from nebula.broker.replicas.calls import (
     GroupTerm,
@@ -51,7 +52,6 @@ from nebula.broker.replicas.environment import CONTROLLER, ReplicaLinks
 from nebula.broker.replicas.presence import Presence
 from nebula.broker.replicas.replica import Replica, ReplicaListener
 from nebula.broker.replicas.replica_manager import Replicas
-from nebula.broker.replicas.rounds import MAX_SLICE_S
 from nebula.model import GroupID, Offset, Position, Term, Voter
 from nebula.raft import RaftSettings
 from nebula.raft.interface import LeaderView
@@ -192,7 +192,7 @@ class SteadyGroups(ReplicaListener):
     def _check_some(self, now: float, delay: float, limit: int) -> None:
         """Check the leaders that have waited for `delay`. After a slice, continue only with those that are overdue."""
         for _ in range(limit):
-            is_slice_over = self._clock() - now > MAX_SLICE_S
+            is_slice_over = self._clock() - now > SHORT_SLICE_S
             due = self._activity.take_watched(now - delay - is_slice_over * self._timeout / 2)
             if due is None:
                 return

@@ -24,7 +24,6 @@ from nebula.broker.kafka.client_sockets import ClientSockets
 from nebula.broker.kafka.server import queued
 from nebula.broker.network import transport
 from nebula.broker.network.transport import GatherTransport, listen_tcp
-from nebula.broker.process import epoll
 from nebula.broker.process.epoll import TurnReactor
 from nebula.broker.replicas.fast_path import FastPath
 from nebula.broker.replicas.replica_manager import Replicas
@@ -107,7 +106,8 @@ class SocketCase(SynchronousTestCase):
         self.leader = Leader(folder.name)
         self.leader.server.connections.max_per_address = 1000
         self.reactor = TurnReactor()
-        self.patch(epoll, "TIME_SLICE_S", math.inf)  # one turn reads all that has come, however slow the machine is
+        # One turn reads all that has come, however slow the machine is.
+        self.reactor.slice_length = SimpleNamespace(seconds=math.inf, end_turn=lambda _now: None)
         self.patch(transport, "ACCEPTS_PER_EVENT", 1000)
         self.addCleanup(self.close)
         self.patch(native, "EXTENSION", compiled_extension())

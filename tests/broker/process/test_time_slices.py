@@ -1,5 +1,6 @@
 """Hot path rule 6: whatever arrives at once, a turn is bounded by time, and nothing is lost or reordered."""
 
+import math
 import socket
 import time
 from functools import partial
@@ -23,7 +24,7 @@ from nebula.broker.network.transport import ACCEPTS_PER_EVENT, FramedProtocol, l
 from nebula.broker.process.epoll import TurnReactor
 from nebula.broker.process.reactor import close_reactor
 from nebula.broker.process.repeated import Repeated
-from nebula.broker.process.turns import SCAN_SLICE_S, TIME_SLICE_S, SlicedQueue, SocketClass
+from nebula.broker.process.turns import BACKLOG_S, SHORT_SLICE_S, TIME_SLICE_S, SlicedQueue, SliceLength, SocketClass
 from nebula.levels import NEWEST
 from nebula.model import START, Voter
 from nebula.platforms import backlog_length
@@ -81,14 +82,36 @@ class QueueTests(SynchronousTestCase):
 
     def test_a_scan_has_shorter_slices(self):
         """If this failed, the scans of each second would set the tail latency of a node with many connections."""
-        SlicedQueue(self.clock, SCAN_SLICE_S).visit(range(7), self.clock.work)
+        SlicedQueue(self.clock, SHORT_SLICE_S).visit(range(7), self.clock.work)
         self.assertEqual(self.clock.turns(), [[0, 1, 2, 3], [4, 5], [6]])
 
     def test_a_stop_closes_connections_in_slices(self):
         """If this failed, a node that stops would not acknowledge appends while it closes thousands of connections."""
-        connections = [Mock(finish=lambda _looks, each=each: bool(self.clock.work(each))) for each in range(6)]
+        self.close_connections(10)
+        self.assertEqual(self.clock.turns(), [list(range(8)), [8, 9]])
+
+    def test_a_busy_node_stops(self):
+        """If this failed, a node whose turns are all full would close one connection in each, and take minutes."""
+        self.clock.turn_seconds = lambda: 2 * TIME_SLICE_S
+        self.close_connections(10)
+        self.assertEqual(self.clock.turns(), [[0, 1, 2, 3], [4, 5, 6, 7], [8, 9]])
+
+    def close_connections(self, count):
+        connections = [Mock(finish=lambda _serves, each=each: bool(self.clock.work(each))) for each in range(count)]
         Deferred.fromCoroutine(close_connections(connections, self.clock))
-        self.assertEqual(self.clock.turns(), [[0, 1, 2, 3], [4, 5]])
+
+    def test_slices_are_long_only_during_a_backlog(self):
+        """If this failed, a short burst would delay the fast path for long, or an overloaded node would waste time."""
+        length = self.clock.slice_length = SliceLength()
+        length.end_turn(self.clock.seconds())
+        queue, sizes = SlicedQueue(self.clock), []
+        for number in range(158):
+            queue.add(partial(self.clock.work, number))
+        while queue:
+            sizes.append(len(self.clock.end_turn()))
+            length.end_turn(self.clock.seconds())
+        short_turns = math.ceil(BACKLOG_S / (2 * TIME_SLICE_S / 3.5))
+        self.assertEqual((sizes, length.seconds), ([2] * short_turns + [4] * 10, SHORT_SLICE_S))
 
 
 class RaftTimerTests(SynchronousTestCase):
@@ -183,6 +206,18 @@ class SocketTests(SynchronousTestCase):
         for expected in ([0, 1, 2, 3, 10], [4, 5, 6, 7, 10], [8, 9, 0, 1, 10], [2, 3, 4, 5, 10]):
             self.reactor.doPoll(0)
             self.assertEqual(self.clock.end_turn(), expected)
+
+    def test_slices_of_sockets_are_long_only_during_a_backlog(self):
+        """If this failed, each client on the fast path would wait for three slices, or a storm would take longer."""
+        self.reactor.seconds, self.reactor.fast_path = self.clock.seconds, SimpleNamespace(woke_at=0.0)
+        for fd in range(1000, 1010):
+            self.reactor._selectables[fd] = SimpleNamespace(doRead=partial(self.clock.work, fd))
+        self.reactor._poll = lambda _timeout: [(fd, EPOLLIN) for fd in range(1000, 1010)]
+        sizes = []
+        while self.clock.seconds() < 2 * BACKLOG_S:
+            self.reactor.doPoll(0)
+            sizes.append(len(self.clock.end_turn()))
+        self.assertEqual((sizes[0], sizes[-1]), (2, 4))
 
     def test_connections_are_accepted_a_few_at_a_time(self):
         """If this failed, a reconnection storm would set up hundreds of TLS connections in one turn."""

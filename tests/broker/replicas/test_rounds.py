@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.components import housekeeping
 from nebula.broker.replicas.replica_manager import CHECKPOINT_BYTES
-from nebula.broker.replicas.rounds import MAX_SLICE_S, PAUSE_S, SLICE_US, Rounds, visit_slowly
+from nebula.broker.replicas.rounds import PAUSE_S, SHORT_SLICE_S, SLICE_US, Rounds, visit_slowly
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
 from tests.support.simulator.host import ManualHost
@@ -43,7 +43,7 @@ class SliceTests(SynchronousTestCase):
         async def visit():
             async for replica in visit_slowly([SimpleNamespace(stopped=False)] * 9, self.clock):
                 self.visited.append(replica)
-                self.clock.rightNow += 0.4 * MAX_SLICE_S
+                self.clock.rightNow += 0.4 * SHORT_SLICE_S
 
         done = Deferred.fromCoroutine(visit())
         for count in 3, 6, 9:

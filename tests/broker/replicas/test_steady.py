@@ -420,7 +420,7 @@ class ManyGroupsTests(SynchronousTestCase):
         delays, checked = [], []
         self.patch(SteadyGroups, "_check_followers", lambda _self, _replica, queued, now: checked.append(now - queued))
         for max_slice_s in (1, -1):
-            self.patch(steady, "MAX_SLICE_S", max_slice_s)
+            self.patch(steady, "SHORT_SLICE_S", max_slice_s)
             world = led_by_n1(1)
             world.run(2)
             checked.clear()

@@ -138,7 +138,7 @@ class SteadyMember:
         self._timer = None
         if self._timer_at >= self._deadline:
             self._deadline = -math.inf  # even if the timer has fired a moment early
-        self._attempt_if_waiting()
+        self._api.turns.short_calls.call(self._attempt_if_waiting)
 
     def attempt_now(self) -> None:
         now = self._api.shares.now()
