@@ -21,7 +21,7 @@ Rules that must not be broken:
 5. A leader that steps down tells its followers (`resigned`), because its node's heartbeats continue.
 6. A follower asks whether its leader still leads (`follows`) if it is awake and hears nothing, and when the leader's
    node is back. A steady leader sends an awake follower `steady`. So a follower that wakes alone deposes nobody.
-7. Once a minute every dormant replica is audited by the same two calls.
+7. Once a minute every dormant replica without traffic is audited by the same two calls; rule 3 covers the others.
    No known fault depends on the audit: it limits the damage of an unknown one.
 
 Below level 5 none of these calls is made: a follower of an older release would miss the heartbeats and
@@ -81,8 +81,7 @@ more than the longest heartbeat interval of a crowded node, and early enough for
 AUDIT_S = 60.0
 """Seconds between the starts of two audits."""
 AUDITED_PER_TICK = 50
-"""Replicas audited in one tick. An idle node ticks five times a second, so it audits 15,000 replicas a minute.
-A node with many leaders to check keeps that rate with half as many per usual tick."""
+"""Replicas audited in one tick. An idle node ticks five times a second, so it audits 15,000 replicas a minute."""
 
 
 class SteadyGroups(ReplicaListener):
@@ -142,7 +141,7 @@ class SteadyGroups(ReplicaListener):
         if now >= self._lonely_at:
             self._lonely_at = now + self._timeout / 5
             self.ask_leaders(filter(self._is_leader_silent, self._replicas.active.values()), awake=True)
-        self._audit(now, ceil(share * AUDITED_PER_TICK / 2) if watched > MANY_WATCHED else AUDITED_PER_TICK)
+        self._audit(now, ceil(share * AUDITED_PER_TICK))
         self._send_resignations()
         if self._to_announce or now >= self._announced_at + REPORT_DELAY * delay:
             self._announced_at = now
@@ -415,7 +414,7 @@ class SteadyGroups(ReplicaListener):
         followers = []
         for _ in range(min(limit, len(self._to_audit))):
             replica = self._replicas.groups.get(self._to_audit.popleft())
-            if replica is None or not replica.dormant:
+            if replica is None or not replica.dormant or self._activity.has_traffic(replica):
                 continue
             if replica.leads:
                 self._audit_leader(replica)

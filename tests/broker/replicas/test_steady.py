@@ -437,6 +437,16 @@ class ManyGroupsTests(SynchronousTestCase):
         world.run(2)
         self.assertEqual((world.calls["follows"], set(world.delivered)), (2 * 3, {0}))
 
+    def test_groups_with_traffic_are_not_audited(self) -> None:
+        """If this failed, thousands of active replicas would be refreshed within seconds, once a minute."""
+        self.patch(steady, "AUDIT_S", 2.0)
+        world = led_by_n1(1)
+        self.successResultOf(world.publish(1))
+        world.run(RECENT_S - 1)
+        self.assertEqual(world.calls["follows"], 0)
+        world.run(4)
+        self.assertGreater(world.calls["follows"], 0)
+
     def test_elections_in_the_order_of_the_latest_append(self) -> None:
         """If this failed, partitions with producers would wait for the elections of thousands of idle ones."""
         self.patch(election_queue, "MAX_ELECTIONS", 1)
