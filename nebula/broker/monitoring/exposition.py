@@ -46,7 +46,7 @@ class MetricsSnapshot:
     def __init__(self, by: str = "partition") -> None:
         """:param by: "partition", or "topic" for one value for each topic."""
         self._is_by_topic = by == "topic"
-        self._series: dict[str, dict[tuple[str, Labels], float]] = {name: {} for name in RENDERED_ORDER}
+        self._series: dict[str, dict[tuple[str, Labels], float]] = {name: {} for name in METRICS}
         """The values of each metric, by the suffix of their name and their labels."""
 
     async def take(self, source: NodeSource, pace: Pace) -> None:
@@ -76,18 +76,19 @@ class MetricsSnapshot:
 
     async def render(self, pace: Pace) -> bytes:
         """Format the node's metrics in slices, and append the standard metrics of a Python process.
-        A metric without samples still has its header."""
-        lines = []
-        for name, series in self._series.items():
-            lines.append(_header(name))
-            async for (suffix, labels), value in pace.through(series.items(), LINE_COST_US):
+        A metric without samples still has its header. The snapshot is emptied, so that it is freed in slices too."""
+        parts = []
+        for name in RENDERED_ORDER:
+            lines = [_header(name)]
+            async for (suffix, labels), value in pace.through(self._series.pop(name).items(), LINE_COST_US):
                 escaped = [label.translate(LABEL_ESCAPES) for label in labels]
                 lines.append(_line_template(name, suffix).format(*escaped, value=_format_number(value)))
+            parts.append("".join(lines).encode())
         registry = CollectorRegistry(auto_describe=False)
         ProcessCollector(registry=registry)
         PlatformCollector(registry=registry)
         GCCollector(registry=registry)
-        return "".join(lines).encode() + generate_latest(registry)
+        return b"".join([*parts, generate_latest(registry)])
 
 
 def _topic_labels(name: str, labels: Labels) -> Labels:
