@@ -14,7 +14,7 @@ from nebula.broker.failures.calls import LetterCount, get_resent_offsets
 from nebula.broker.failures.measurement import Measurement
 from nebula.broker.failures.tally import ErrorCounts, LetterTally, count_letters
 from nebula.broker.process.jobs import JobRunner
-from nebula.broker.process.turns import Pace, Turns
+from nebula.broker.process.turns import Pace, TimedPace, Turns
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.groups import GroupError
@@ -108,7 +108,7 @@ class LedLetters:
 
     async def _step(self) -> bool:
         """Count more letters in every partition. Return whether any partition has unread letters."""
-        pace, has_more = Pace(self._turns), False
+        pace, has_more = TimedPace(self._turns), False
         self._led = dict(self._still_led())
         topics = await letter_topics(self._cluster, pace)
         async for topic in pace.through(topics, 20):

@@ -12,7 +12,7 @@ from nebula.broker.coordinators.lag import LagWatch
 from nebula.broker.failures.calls import CALL_S, count_committed_retries
 from nebula.broker.failures.measurement import MAX_WAIT_S, Measurement
 from nebula.broker.process.clock import with_timeout
-from nebula.broker.process.turns import Pace, Turns
+from nebula.broker.process.turns import Pace, TimedPace, Turns
 from nebula.broker.schedules.calls import count_retry_errors, get_schedule_status
 from nebula.broker.schedules.types import RetryCount
 from nebula.cluster.groups import GroupError
@@ -74,7 +74,7 @@ class WaitingRetries:
             group = self._groups.shard_of(name).groups.get(name)
         except GroupError as refused:
             raise NotLeading(f"the group {name} is not loaded here") from refused
-        return 0 if group is None else await self._count_committed(group, Pace(self._turns))
+        return 0 if group is None else await self._count_committed(group, TimedPace(self._turns))
 
     async def _count_committed(self, group: OffsetsOwner, pace: Pace) -> int:
         count = 0
@@ -84,7 +84,7 @@ class WaitingRetries:
         return count
 
     async def _step(self) -> bool:
-        pace = Pace(self._turns)
+        pace = TimedPace(self._turns)
         delayed: Counter[str] = Counter()
         counts: dict[str, int | None] = {}
         await self._lag.settled(MAX_WAIT_S / 2)
