@@ -40,6 +40,8 @@ from peers.limits.trials import (
 )
 
 SMALL_LOGS, LARGE_LOG_RECORDS, REMOVED_MB, OFFSETS = 1000, 3_000_000, 20_000, 100_000
+MIN_LARGE_LOG_RECORDS = 100_000
+"""More than a segment, so that the log becomes due at any scale."""
 SCRAPE_S, LAG_SCRAPES = 15, 5
 """Prometheus's usual interval, and enough scrapes to see a lag that is older than a minute."""
 
@@ -80,7 +82,7 @@ def compaction(node: MeasuredNode, scale: float) -> float:
         create_topic(node, "small", logs)
         set_configs(node, "large", not_due)
         set_configs(node, "small", not_due | {"segment.bytes": 16 << 10})
-        for keys in parts(ceil(LARGE_LOG_RECORDS * scale), 5000):
+        for keys in parts(max(MIN_LARGE_LOG_RECORDS, ceil(LARGE_LOG_RECORDS * scale)), 5000):
             node.call("Produce", 9, production("large", [0], batch(key // 2 for key in keys)))
         for indexes in [*parts(logs, 100)] * 5:
             node.call("Produce", 9, production("small", indexes, batch(key % 10 for key in range(100))))
