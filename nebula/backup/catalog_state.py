@@ -14,7 +14,7 @@ from nebula.backup.cluster_access import (
     ClusterAccess,
     configs_set_at,
     is_transient,
-    side_by_side,
+    send_concurrently,
 )
 from nebula.backup.state_reader import StateReader
 from nebula.client import GroupRow, Node
@@ -76,7 +76,7 @@ class CatalogState:
                 "this user may not describe the cluster, so any groups that it cannot see are not backed up. See"
                 " `nebula acl list`"
             )
-        read = side_by_side(lambda group: self._read_group(group, topics), groups)
+        read = send_concurrently(lambda group: self._read_group(group, topics), groups)
         stale = {group.name for group, done in zip(groups, read, strict=True) if not done}
         for name, commits in self._previous.groups.items():
             if is_list_incomplete or name in stale:
@@ -135,7 +135,7 @@ class CatalogState:
                 self.catalog.node_configs[str(node.id)] = configs
 
         self.catalog.defaults.update(self._cluster.defaults())
-        side_by_side(read, self._client.nodes())
+        send_concurrently(read, self._client.nodes())
         self._read_group_configs(None)
 
     def _read_access(self) -> None:

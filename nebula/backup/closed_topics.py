@@ -7,7 +7,7 @@ from itertools import compress
 
 from nebula.backup.catalog import BackupFailed, Catalog
 from nebula.backup.checking import join_faults
-from nebula.backup.cluster_access import ClusterAccess, side_by_side
+from nebula.backup.cluster_access import ClusterAccess, send_concurrently
 from nebula.backup.making import TIERED, made_at, readable_catalogs
 from nebula.backup.places import Place
 from nebula.client.core.administration.acls import Acl
@@ -78,7 +78,7 @@ class ClosedTopics:
                 return False
 
         others = sorted(set(self._cluster.client.topics(internal=True)).difference(restored))
-        if closed := list(compress(others, side_by_side(is_left, others))):
+        if closed := list(compress(others, send_concurrently(is_left, others))):
             notes.append(
                 "these topics of another restore are not in this backup, and stay closed to producers: "
                 f"{join_faults(closed, ', ')}. See `nebula doctor`"

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from itertools import dropwhile, islice
@@ -37,6 +36,7 @@ from nebula.cluster.equality import records_between
 from nebula.cluster.groups.records import RESET_WRITERS, OffsetWriter
 from nebula.cluster.shares.records import pack_spans, unpack_spans
 from nebula.cluster.shares.spans import StoredSpan
+from nebula.concurrency import map_concurrently
 from nebula.errors.client import ClientError, ConnectError, TimedOut, TopicExists, from_kafka
 from nebula.levels import BACKUP_TIME, OWNED_RETRIES
 from nebula.model import InvalidBatch, Offset, TopicPartition
@@ -131,11 +131,9 @@ def configs_set_at(configs: Mapping[str, Config], source: int) -> dict[str, str]
     return {each.name: each.value for each in configs.values() if each.source == source and each.value is not None}
 
 
-def side_by_side(ask: Callable[[S], T], items: Iterable[S]) -> list[T]:
-    """Map `ask` over the items concurrently, keeping their order.
-    Thousands of sequential requests would mostly wait."""
-    with ThreadPoolExecutor(MAX_CONCURRENT_REQUESTS) as pool:
-        return list(pool.map(ask, items))
+def send_concurrently(request: Callable[[S], T], items: Iterable[S]) -> list[T]:
+    """Send a small request for each item, and return the results in order. Sequential requests would mostly wait."""
+    return map_concurrently(request, items, MAX_CONCURRENT_REQUESTS)
 
 
 def check_same_cluster(what: str, began: str | None, current: str | None) -> None:
@@ -253,7 +251,7 @@ class ClusterAccess:
                     raise
                 return {}
 
-        return {tp: span for found in side_by_side(alone, partitions) for tp, span in found.items()}
+        return {tp: span for found in send_concurrently(alone, partitions) for tp, span in found.items()}
 
     def fetch(self, tp: TopicPartition, offset: Offset) -> Fetched:
         """Batches of format v2 from the one with `offset` on.
@@ -281,7 +279,7 @@ class ClusterAccess:
         starts = list(islice(dropwhile(lambda each: each != (tp, offset), self._planned), MAX_CONCURRENT_REQUESTS))
         for start in starts:
             del self._planned[start]
-        self._prefetched = dict(zip(starts, side_by_side(attempt, starts), strict=True)) if len(starts) > 1 else {}
+        self._prefetched = dict(zip(starts, send_concurrently(attempt, starts), strict=True)) if len(starts) > 1 else {}
 
     def fetch_uncommitted(self, tp: TopicPartition, offset: Offset) -> memoryview:
         """Whole batches from the one with `offset` on, also beyond the last stable offset."""
@@ -341,7 +339,7 @@ class ClusterAccess:
         found, deadline = dict[TopicPartition, TierPartition](), time.monotonic() + LAST_TRY_S
         while (left := {tp.topic for tp in partitions if tp not in found}) and time.monotonic() < deadline:
             self.pause(POLL_S)
-            for status in side_by_side(lambda topic: self.tier_status(topic, []), left):
+            for status in send_concurrently(lambda topic: self.tier_status(topic, []), left):
                 found |= {tp: each for tp, each in status.items() if each.is_compared}
         return found
 

@@ -7,7 +7,7 @@ from contextlib import suppress
 
 from nebula.backup.catalog import BackupFailed, Catalog
 from nebula.backup.checking import join_faults
-from nebula.backup.cluster_access import ClusterAccess, side_by_side
+from nebula.backup.cluster_access import ClusterAccess, send_concurrently
 from nebula.cluster.config_edits import GRACE_PERIOD, INHERITED, in_force, topic_defaults
 from nebula.cluster.configs import effective_config
 from nebula.cluster.equality import inherited_differences
@@ -107,7 +107,7 @@ def _check_other_topics(
     if not _deleting_configs(before, after):
         return
     others = sorted(set(cluster.client.topics(internal=True)).difference(restored, INTERNAL))
-    results = zip(others, side_by_side(deleting_defaults, others), strict=True)
+    results = zip(others, send_concurrently(deleting_defaults, others), strict=True)
     at_risk = {topic: names for topic, names in results if names}
     if at_risk:
         names = sorted(set().union(*at_risk.values()))

@@ -30,7 +30,7 @@ from nebula.backup.cluster_access import (
     TierPartition,
     check_same_cluster,
     configs_set_at,
-    side_by_side,
+    send_concurrently,
 )
 from nebula.backup.continuation import (
     has_gaps,
@@ -214,7 +214,7 @@ class BackupWriter:
                     f"this restore point lacks topics of the previous one, such as {min(others)}. Only `restore --at`"
                     " finds them. Use another location for each selection of topics"
                 )
-        found = {name: known for name, known in zip(names, side_by_side(self._topic, names), strict=True) if known}
+        found = {name: known for name, known in zip(names, send_concurrently(self._topic, names), strict=True) if known}
         if any(topic.id == _topic_id(name) and topic.id in self._copies for name, (topic, _configs) in found.items()):
             self.notes.append(
                 "not verified: that no topic was recreated since the previous backup, because Kafka before 2.8 has "
@@ -232,7 +232,7 @@ class BackupWriter:
         self.notes += check_retries(self._cluster, self.catalog, found, is_whole=topics is None)
         self.notes += dict.fromkeys(doubt for row in self._doubts.values() for doubt in row)
         losses = state.mirror_losses() if any(topic.is_mirrored for topic, _configs in found.values()) else {}
-        side_by_side(lambda tp: self._check_continues(found[tp.topic][0], tp, *offsets[tp]), offsets)
+        send_concurrently(lambda tp: self._check_continues(found[tp.topic][0], tp, *offsets[tp]), offsets)
         for name, (topic, configs) in found.items():
             topic.partitions[:] = [self._span(topic, tp, offsets.get(tp)) for tp in partitions[name]]
             topic.doubts.extend([*self._doubts.get(name, ()), *losses.get(name, ())])
@@ -257,7 +257,7 @@ class BackupWriter:
             offsets |= self._cut_transactions(offsets)
             self._ends_read_at = time.monotonic()
             cut = partial(self._cut_schedules, partitions=partitions, available=offsets)
-            for spans in side_by_side(cut, sorted(self._schedule_topics)):
+            for spans in send_concurrently(cut, sorted(self._schedule_topics)):
                 offsets |= spans
             if len(self.catalog.incomplete) > reported:  # another round would only wait as long again
                 return offsets
@@ -319,7 +319,7 @@ class BackupWriter:
             for name, (topic, configs) in topics.items()
             if TIERED in configs and configs[TIERED].value == "true"
         }
-        for status in side_by_side(lambda name: self._cluster.tier_status(name, self.notes), tiered):
+        for status in send_concurrently(lambda name: self._cluster.tier_status(name, self.notes), tiered):
             self._tier_status |= status
         if not tiered or not isinstance(self._store, BackupBucket):
             return []
@@ -328,7 +328,7 @@ class BackupWriter:
             for name, topic in tiered.items()
             for number in range(len(topic.partitions) if topic.id in self._tier.topic_ids else 0)
         ]
-        found = side_by_side(lambda tp: self._list_partition(tiered[tp.topic], tp), partitions)
+        found = send_concurrently(lambda tp: self._list_partition(tiered[tp.topic], tp), partitions)
         self._uploaded = dict(zip(partitions, found, strict=True))
         unknown = [tp for tp, spans in self._uploaded.items() if spans and not self._status(tp).is_compared]
         self._tier_status |= self._cluster.compared_tiers(unknown)

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 
 from nebula.backup.catalog import BackupFailed
 from nebula.backup.checking import join_faults
-from nebula.backup.cluster_access import ClusterAccess, ShareProgress, StoredOffset, side_by_side
+from nebula.backup.cluster_access import ClusterAccess, ShareProgress, StoredOffset, send_concurrently
 from nebula.backup.cluster_defaults import values_to_keep
 from nebula.backup.registry_merge import compare_registries
 from nebula.backup.rescue_target import (
@@ -197,7 +197,7 @@ class Rescue:
         if self.everything and state is not None:
             names |= state.topics.topics.keys() - INTERNAL
         existing = sorted({self._target or name for name in names} & set(cluster.client.topics(internal=True)))
-        for name, configs in zip(existing, side_by_side(cluster.client.topic_configs, existing), strict=True):
+        for name, configs in zip(existing, send_concurrently(cluster.client.topic_configs, existing), strict=True):
             self._existing[name] = {key: each.value for key, each in configs.items() if each.value is not None}
         self._topics = {self._target or name: self._planned(name) for name in sorted(names)}
         self._compare_configs()
@@ -451,7 +451,7 @@ class Rescue:
         self.notes = writer.notes
         writer.missing |= self.missing
         self.missing = writer.missing
-        side_by_side(lambda name: self._prepare(cluster, writer, name), self._topics)
+        send_concurrently(lambda name: self._prepare(cluster, writer, name), self._topics)
         translations = {
             tp: self._publish(cluster, tp, files, progress) for tp, files in self.partitions if tp not in self._refused
         }
@@ -464,7 +464,9 @@ class Rescue:
             writer.access(catalog_of(state))
         if self._target is None:
             self._position_groups(writer, translations)
-        side_by_side(lambda name: writer.open_topic(name, self._topics[name].configs, _temporary(name)), self._created)
+        send_concurrently(
+            lambda name: writer.open_topic(name, self._topics[name].configs, _temporary(name)), self._created
+        )
 
     def _prepare(self, cluster: ClusterAccess, writer: StateWriter, name: str) -> None:
         count, configs, _limits = self._topics[name]
@@ -568,8 +570,8 @@ class Rescue:
             for group in [*commits, *shares]:
                 writer.group_configs(group, state.group_configs.get(group, {}))
         keeping = [
-            *side_by_side(lambda group: writer.commit(group, commits[group], only_missing=True), commits),
-            *side_by_side(lambda group: writer.position(group, shares[group], only_missing=True), shares),
+            *send_concurrently(lambda group: writer.commit(group, commits[group], only_missing=True), commits),
+            *send_concurrently(lambda group: writer.position(group, shares[group], only_missing=True), shares),
         ]
         if groups := [group for group, differs in zip([*commits, *shares], keeping, strict=True) if differs]:
             self.notes.append(

@@ -11,7 +11,7 @@ from attrs import define
 
 from nebula.backup.catalog import BackupFailed, Catalog
 from nebula.backup.checking import join_faults
-from nebula.backup.cluster_access import ClusterAccess, ShareProgress, StoredOffset, side_by_side
+from nebula.backup.cluster_access import ClusterAccess, ShareProgress, StoredOffset, send_concurrently
 from nebula.backup.state_writer import StateWriter
 from nebula.cluster.equality import copied_offset, copied_queue_position
 from nebula.cluster.shares.spans import StoredSpan
@@ -46,7 +46,7 @@ class RestoredGroups:
 
         listed = self._cluster.all_groups() if wanted else ()
         active = sorted(each.name for each in listed if each.name in wanted and each.state not in WITHOUT_MEMBERS)
-        if blocking := list(compress(active, side_by_side(is_blocking, active))):
+        if blocking := list(compress(active, send_concurrently(is_blocking, active))):
             raise BackupFailed(
                 "the positions of these groups cannot be restored while they have members: "
                 f"{join_faults(blocking, ', ')}. Stop their consumers, and rerun the command"
@@ -68,8 +68,8 @@ class RestoredGroups:
             self._writer.position(group, positions, only_missing)
 
         self._writer.denied.clear()
-        side_by_side(commit, self._catalog.groups)
-        side_by_side(position, self._catalog.share_groups)
+        send_concurrently(commit, self._catalog.groups)
+        send_concurrently(position, self._catalog.share_groups)
         return sorted(self._writer.denied)
 
     def _within(

@@ -18,7 +18,7 @@ from nebula.backup.catalog import ID_DIGITS, BackupFailed, Catalog, CatalogTopic
 from nebula.backup.checking import DOWNLOADS, GIVEN_UP, Gap, batches_between, join_faults, merged
 from nebula.backup.chunk_files import ChunkName, chunks, mark_sealed
 from nebula.backup.closed_topics import ClosedTopics
-from nebula.backup.cluster_access import ClusterAccess, check_same_cluster, side_by_side
+from nebula.backup.cluster_access import ClusterAccess, check_same_cluster, send_concurrently
 from nebula.backup.cluster_defaults import POLICY, values_to_keep
 from nebula.backup.making import TIERED, WAS_MIRRORED
 from nebula.backup.places import BackupBucket, BackupFile, Place
@@ -252,7 +252,7 @@ class Restorer:
                 "topic's records are not needed, delete that topic"
             )
         self._opened = {topic.into for topic in taken}
-        side_by_side(self._compare_configs, taken)
+        send_concurrently(self._compare_configs, taken)
         self._hold_schedules(topics)
         for topic in topics:
             if self._own(topic).get(TIERED) == self._own(topic).get("remote.log.copy.disable") == "true":
@@ -424,7 +424,7 @@ class Restorer:
                 with self._writer.unless_refused(f"topic {topic.into}"):
                     raise
 
-        side_by_side(prepare, topics)
+        send_concurrently(prepare, topics)
         partitions = [
             (self._catalog.topics[topic.name], TopicPartition(topic.into, number), first, end)
             for topic in topics
@@ -621,7 +621,7 @@ class Restorer:
         """Give the topics their own configs: from now on they take records."""
         self.check_cluster()
         closed = [topic for topic in topics if topic.into not in self._opened | self._refused]
-        side_by_side(lambda topic: self._writer.open_topic(topic.into, self._own(topic), WHILE_FILLED), closed)
+        send_concurrently(lambda topic: self._writer.open_topic(topic.into, self._own(topic), WHILE_FILLED), closed)
 
     def _note_expiry(self, topics: list[TopicToRestore]) -> None:
         """Warn of the topics whose oldest records retention is going to delete."""

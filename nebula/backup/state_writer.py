@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any
 
 from nebula.backup.catalog import Catalog
-from nebula.backup.cluster_access import ClusterAccess, ShareProgress, StoredOffset, is_transient, side_by_side
+from nebula.backup.cluster_access import ClusterAccess, ShareProgress, StoredOffset, is_transient, send_concurrently
 from nebula.backup.cluster_defaults import defaults_to_set
 from nebula.backup.state_reader import StateReader
 from nebula.client import Node
@@ -144,7 +144,7 @@ class StateWriter:
         defaults = defaults_to_set(self._cluster, catalog, self.notes)
         bounds = {name: value for name, value in defaults.items() if name.startswith(BOUNDS)}
         for_cluster({name: value for name, value in defaults.items() if name not in bounds})
-        side_by_side(lambda group: self.group_configs(group, catalog.group_configs[group]), catalog.group_configs)
+        send_concurrently(lambda group: self.group_configs(group, catalog.group_configs[group]), catalog.group_configs)
         for_cluster(bounds)
         running = {str(node.id) for node in self._client.nodes() if node.running}
         for node, configs in catalog.node_configs.items():
@@ -211,7 +211,7 @@ class StateWriter:
     def _users(self, rows: list[list[Any]]) -> None:
         there = set(StateReader(self._cluster).user_names())
         nodes = self._client.nodes()
-        side_by_side(partial(self._set_credential, nodes), [row for row in rows if row[0] not in there])
+        send_concurrently(partial(self._set_credential, nodes), [row for row in rows if row[0] not in there])
         both = sorted(there.intersection(row[0] for row in rows))
         if both:
             self.notes.append(f"existing users keep their passwords: {', '.join(both)}")

@@ -18,7 +18,7 @@ from functools import cached_property
 from typing import NamedTuple, Protocol
 
 from nebula.backup.catalog import ID_DIGITS, Catalog, CatalogTopic
-from nebula.backup.cluster_access import side_by_side
+from nebula.backup.cluster_access import send_concurrently
 from nebula.backup.places import BackupBucket, Place, store_errors
 from nebula.buckets import ObjectMissing, StoredObject
 from nebula.client.core.records.committed_batches import committed_between
@@ -176,7 +176,7 @@ class TierListing:
     def _partitions(self, topic_id: str, min_ends: Mapping[int, Offset]) -> dict[int, list[ObjectRange]]:
         """The ranges of each partition that has some."""
         numbers = self.numbers(topic_id)
-        rows = side_by_side(lambda number: self.ranges(topic_id, number, min_ends.get(number, 0)), numbers)
+        rows = send_concurrently(lambda number: self.ranges(topic_id, number, min_ends.get(number, 0)), numbers)
         return {number: row for number, row in zip(numbers, rows, strict=True) if row}
 
     def usable(self, catalog: Catalog, name: str, latest: bool = False) -> dict[int, list[ObjectRange]]:
@@ -209,13 +209,15 @@ class TierListing:
         """The intact descriptions of a topic's partitions."""
         stored = self._listed(descriptions_prefix(self._cluster_id, topic_id))
         numbers = [int(found[1]) for each in stored if (found := re.search(r"/([0-9]{1,6})\.json$", each.name))]
-        read = side_by_side(lambda number: self.description(topic_id, number), numbers)
+        read = send_concurrently(lambda number: self.description(topic_id, number), numbers)
         return {number: each for number, each in zip(numbers, read, strict=True) if each is not None}
 
     @cached_property
     def topic_descriptions(self) -> list[PartitionDescription]:
         """The intact descriptions of the topics' first partitions."""
-        return list(filter(None, side_by_side(lambda topic_id: self.description(topic_id, 0), sorted(self.topic_ids))))
+        return list(
+            filter(None, send_concurrently(lambda topic_id: self.description(topic_id, 0), sorted(self.topic_ids)))
+        )
 
     @cached_property
     def deleted_ids(self) -> set[str]:

@@ -18,7 +18,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 
-from nebula.backup.cluster_access import ClusterAccess, PartitionSpans, side_by_side
+from nebula.backup.cluster_access import ClusterAccess, PartitionSpans, send_concurrently
 from nebula.model import Offset, TopicPartition
 from nebula.records.batch import Header, walk
 from nebula.records.control import read_end
@@ -71,7 +71,7 @@ def topics_with_commits(
         return {header.producer_id for header, batch in batches if header.is_control and read_end(batch).committed}
 
     grown = [tp for tp in after if after[tp][1] > before[tp][1]]
-    found = dict(zip(grown, side_by_side(committers, grown), strict=True))
+    found = dict(zip(grown, send_concurrently(committers, grown), strict=True))
     delivering = {each for tp in grown if tp.topic in schedule_topics for each in found[tp]}
     return sorted({tp.topic for tp in grown if found[tp] - delivering})
 

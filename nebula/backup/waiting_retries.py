@@ -13,7 +13,7 @@ from itertools import compress
 
 from nebula.backup.catalog import Catalog
 from nebula.backup.catalog_state import SHARE
-from nebula.backup.cluster_access import ClusterAccess, is_transient, side_by_side
+from nebula.backup.cluster_access import ClusterAccess, is_transient, send_concurrently
 from nebula.errors.client import ClientError, NoSuchTopic, NotAuthorised
 from nebula.records.retries import PREFIX, retry_topic
 from nebula.records.schedules import schedule_topic
@@ -31,7 +31,7 @@ def _retry_topics(queues: Mapping[str, Collection[str]], topics: Collection[str]
 def _read_topics(cluster: ClusterAccess, groups: Iterable[str], known: Collection[str]) -> dict[str, set[str]]:
     """The topics with positions, for those groups whose retry topic is `known`."""
     names = [name for name in groups if retry_topic(name) in known]
-    positions = side_by_side(cluster.share_positions, names)
+    positions = send_concurrently(cluster.share_positions, names)
     return {name: {tp.topic for tp in each} for name, each in zip(names, positions, strict=True)}
 
 
@@ -63,7 +63,7 @@ def check_retries(cluster: ClusterAccess, catalog: Catalog, copied: Collection[s
             if retry_topic(group) in read:
                 catalog.incomplete.append(["", f"the waiting retries of group {group} (in {retry_topic(group)})"])
         unlisted = [] if is_whole else [name for name in map(retry_topic, unchecked) if name not in known]
-        hidden = list(compress(unlisted, side_by_side(partial(_is_hidden, cluster), unlisted)))
+        hidden = list(compress(unlisted, send_concurrently(partial(_is_hidden, cluster), unlisted)))
         if hidden and cluster.has_retry_owners():  # the user would see a topic that its group owns
             hidden = []
     except ClientError as failed:

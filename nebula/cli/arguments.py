@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import time
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 import click
@@ -14,6 +15,7 @@ from nebula.cli.record_lines import argument_bytes
 
 if TYPE_CHECKING:
     from nebula.client.core.consuming.starts import Start
+    from nebula.operations.nodes import NamedNode
 
 ESCAPES = {"n": "\n", "t": "\t", "r": "\r", "\\": "\\", "0": "\0"}
 as_declared_option = click.option(
@@ -35,6 +37,14 @@ def parse_header(text: str) -> tuple[str, bytes]:
     if not equals or not name:
         raise click.UsageError(f"-H {printable(argument_bytes(text))}: a header must be NAME=VALUE")
     return named(name), argument_bytes(value)
+
+
+def parse_node(text: str, nodes: Sequence[NamedNode]) -> NamedNode:
+    """Return the node with this name or ID. :raises click.UsageError: there is none."""
+    for node in nodes:
+        if text in (node.name, str(node.id)):
+            return node
+    raise click.UsageError(f"there is no node {text!r}. Nodes: {', '.join(node.name for node in nodes)}")
 
 
 def parse_start(text: str, option: str = "--from") -> Start:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import sys
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from contextlib import suppress
 from shlex import quote
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -15,19 +15,18 @@ from click.shell_completion import CompletionItem
 
 from nebula.addresses import address_hint, bare_host, text_of
 from nebula.cli import advice, context_files
+from nebula.concurrency import MAX_THREADS
+from nebula.operations.reports import REPORT_TIMEOUT_S
 from nebula.text_files import UnclearText, first_line, is_public
 
 if TYPE_CHECKING:
     import ssl
 
     from nebula.client import NebulaClient
-    from nebula.client.core.administration.groups import GroupRow
     from nebula.client.core.client import Node
     from nebula.errors import ClientError
 
 F = TypeVar("F", bound=Callable[..., Any])
-T = TypeVar("T")
-R = TypeVar("R")
 BrokerList = list[tuple[str, int]]
 """The host and port of each node that `-b` names."""
 DEFAULT = "127.0.0.1:7001"
@@ -38,12 +37,6 @@ TIMES = {"timeout": 10.0, "delivery_timeout": 10.0, "first_contact": 2.0}
 """Seconds: a person waits, so a command gives up sooner than a program would."""
 SHORT_TIMEOUT_S = 1.5
 """How long a node is waited for while there are others to ask: longer than a busy one takes."""
-ELECTION_S = 4.0
-"""How long a command waits for a leader before it reports that there is none: longer than an election takes."""
-REPORT_TIMEOUT_S = 2.0
-"""Longer than a live node takes to answer a question about itself."""
-MAX_CONCURRENT_REQUESTS = 16
-"""Nodes that are asked at the same time."""
 
 
 class BrokersParameter(click.ParamType):  # type: ignore[type-arg]  # not generic in older versions of click
@@ -275,26 +268,6 @@ def login() -> dict[str, str]:
     return {"user": user, "password": password}
 
 
-def list_groups(client: NebulaClient) -> tuple[list[GroupRow], str | None]:
-    """Return the groups, and the reason why some may be missing; None if every coordinator has responded."""
-    from nebula.backup.cluster_access import ClusterAccess, is_transient
-    from nebula.client.core.administration.groups import GROUP_TOPICS
-    from nebula.errors import ClientError
-
-    try:
-        if GROUP_TOPICS[0] in client.topics(internal=True):
-            return ClusterAccess(client).all_groups(), None
-        # The topic may be hidden from this user.
-        # Then only the state of the nodes shows that a partition may have no quorum.
-        client.leader(timeout=ELECTION_S)
-        down = sum(not node.running for node in client.nodes())
-        return client.groups(), f"{down} nodes are down" if down > 1 else None
-    except ClientError as error:
-        if not is_transient(error):
-            raise
-        return client.groups(), error.text or error.what
-
-
 def parse_partition(client: NebulaClient, text: str, partition: int | None = None) -> tuple[str, int | None]:
     """The topic and partition that a person means by `orders`, `orders 2` or `orders-2`.
     A topic may itself be named `orders-2`."""
@@ -304,28 +277,6 @@ def parse_partition(client: NebulaClient, text: str, partition: int | None = Non
         if text not in names and topic in names:
             return topic, int(number)
     return text, partition
-
-
-def together(ask: Callable[[T], R], items: Iterable[T]) -> list[R]:
-    """Call `ask` for all items at the same time; results in their order.
-    One node that hangs must not delay the others' answers."""
-    from concurrent.futures import ThreadPoolExecutor
-
-    with ThreadPoolExecutor(MAX_CONCURRENT_REQUESTS) as pool:
-        return list(pool.map(ask, items))
-
-
-def first_result(ask: Callable[[T], R | None], items: Iterable[T]) -> R | None:
-    """Call `ask` for all items concurrently, and return the first result that is not None without
-    waiting for the others."""
-    from concurrent.futures import ThreadPoolExecutor, as_completed
-
-    pool = ThreadPoolExecutor(MAX_CONCURRENT_REQUESTS)
-    try:
-        responses = (each.result() for each in as_completed([pool.submit(ask, item) for item in items]))
-        return next((response for response in responses if response is not None), None)
-    finally:
-        pool.shutdown(wait=False, cancel_futures=True)
 
 
 def why_silent(address: tuple[str, int]) -> str | None:
@@ -368,7 +319,7 @@ def is_nebula(client: NebulaClient, nodes: list[Node]) -> bool:
 
     from nebula.errors import ClientError
 
-    pool = ThreadPoolExecutor(MAX_CONCURRENT_REQUESTS)
+    pool = ThreadPoolExecutor(MAX_THREADS)
     try:
         for configs in as_completed(
             [pool.submit(client.node_configs, node.id, timeout=REPORT_TIMEOUT_S) for node in nodes]

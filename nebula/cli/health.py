@@ -14,10 +14,11 @@ from urllib.parse import quote
 
 import click
 
-from nebula.cli import report_paths
-from nebula.cli.replica_moves import members
-from nebula.cli.reports import fetch_report, fetch_report_rows, leaving_out
-from nebula.cli.upgrade_state import has_first_release, upgrade_levels
+from nebula.cli.terminal import TERMINAL
+from nebula.operations import report_paths
+from nebula.operations.nodes import list_nodes
+from nebula.operations.reports import fetch_report, fetch_report_rows
+from nebula.operations.upgrade import has_first_release, upgrade_levels
 
 if TYPE_CHECKING:
     from nebula.broker.http.console.responses.groups import GroupResponse
@@ -54,7 +55,7 @@ def with_reported_isr(client: NebulaClient, topics: list[TopicInfo], names: Mapp
 
     :param names: the result of `node_names`.
     """
-    with leaving_out("which running replicas are not in sync"):
+    with TERMINAL.leaving_out("which running replicas are not in sync"):
         if names and _reported(client, topics, names) != topics and not has_first_release(upgrade_levels(client)):
             time.sleep(RECHECK_S)
             return _reported(client, topics, names)
@@ -63,7 +64,7 @@ def with_reported_isr(client: NebulaClient, topics: list[TopicInfo], names: Mapp
 
 def node_names(client: NebulaClient) -> dict[int, str]:
     """Return the names of the nodes by id. Empty for Apache Kafka, and if no node sends its report."""
-    return {each.id: each.name for each in members(client) if each.name != str(each.id)}
+    return {each.id: each.name for each in list_nodes(client, TERMINAL) if each.name != str(each.id)}
 
 
 def _reported(client: NebulaClient, topics: list[TopicInfo], names: Mapping[int, str]) -> list[TopicInfo]:

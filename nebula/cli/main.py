@@ -39,7 +39,7 @@ COMMANDS = {
     "upgrade": ("nebula.cli.commands.upgrade:upgrade", "Finalize a rolling upgrade, and enable the new features."),
     "backup": ("nebula.cli.commands.backup:backup", "Back up a running cluster, and restore it."),
     "mirror": (
-        "nebula.cli.mirror.command:mirror",
+        "nebula.cli.commands.mirror:mirror",
         "Follow a Kafka or Nebula cluster with the same offsets, and take over.",
     ),
     "tier": ("nebula.cli.commands.tier:tier", "Check, move and repair tiered storage."),

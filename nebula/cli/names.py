@@ -9,7 +9,8 @@ import click
 
 from nebula.cli import context_files
 from nebula.cli.cluster import SHORT_TIMEOUT_S, plain, usual
-from nebula.cli.replica_moves import members
+from nebula.cli.terminal import TERMINAL
+from nebula.operations.nodes import list_nodes
 
 if TYPE_CHECKING:
     from nebula.client import NebulaClient
@@ -34,7 +35,7 @@ def _of_cluster(ask: Callable[[NebulaClient], Iterable[str]]) -> Complete:
 
 topics = _of_cluster(lambda client: client.topics())
 groups = _of_cluster(lambda client: [each.name for each in client.groups()])
-nodes = _of_cluster(lambda client: [each.name for each in members(client)])
+nodes = _of_cluster(lambda client: [each.name for each in list_nodes(client, TERMINAL)])
 users = _of_cluster(lambda client: [each.name for each in client.users()])
 either = _of_cluster(lambda client: [*client.topics(), *(each.name for each in client.groups())])
 

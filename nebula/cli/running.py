@@ -19,6 +19,7 @@ from nebula.cli.output import printable
 from nebula.errors.client import ClientError, ConnectError, TimedOut
 from nebula.errors.registry import REGISTRY
 from nebula.model import NebulaError
+from nebula.operations.errors import OperationFailed
 
 FAILED, USAGE, UNREACHABLE, UNHEALTHY, INTERRUPTED = 1, 2, 3, 10, 130
 
@@ -52,6 +53,9 @@ def _run(command: click.Command, arguments: Sequence[str]) -> int:
     except click.ClickException as wrong:
         click.echo(_wrong(wrong), err=True)
         return wrong.exit_code
+    except OperationFailed as failed:
+        click.echo(_wrong(click.ClickException(str(failed))), err=True)
+        return FAILED
     except BrokenPipeError:
         # Our reader has enough (`nebula ... | head`).
         _drop_output()

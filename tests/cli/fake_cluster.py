@@ -12,13 +12,13 @@ from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli import cluster, health, replica_moves, reports
-from nebula.cli.commands import groups, members, secret, tier, transactions
+from nebula.cli import cluster, health
+from nebula.cli.commands import groups, transactions
 from nebula.cli.doctor import cluster_checks, diagnosis, kafka
-from nebula.cli.mirror import promotion
 from nebula.client import Config, Node, PartitionInfo, TopicInfo, TopicSchedules
 from nebula.errors.client import ConnectionRefused, InvalidGroup, NoSuchTopic
 from nebula.levels import NEWEST
+from nebula.operations import draining, promotion, reassignment, reports, secret_rotation, tiered_storage
 from tests.cli.running import nebula
 
 BASE_PORT = 11550
@@ -189,11 +189,11 @@ class FakeClusterCase(CommandCase):
             kafka,
             groups,
             health,
-            members,
+            draining,
             promotion,
-            replica_moves,
-            secret,
-            tier,
+            reassignment,
+            secret_rotation,
+            tiered_storage,
             transactions,
         ):
             self.patch(module, "time", self.time)

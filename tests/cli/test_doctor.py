@@ -11,7 +11,6 @@ from twisted.internet.task import Clock
 from twisted.internet.threads import deferToThread
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli import reports
 from nebula.cli.doctor import diagnosis
 from nebula.cli.doctor.command import summary
 from nebula.cli.doctor.diagnosis import consistent, lasting, settled_report
@@ -20,6 +19,7 @@ from nebula.cli.doctor.node_checks import _fast_path, _ready, _unreached
 from nebula.client import NebulaClient
 from nebula.errors import AuthenticationFailed, ServerError
 from nebula.errors.client import CertificateRefused, ConnectionRefused, NodeSilent
+from nebula.operations import reports
 from nebula.testing.processes import eventually
 from tests.cli.live import Live
 from tests.support.tiers import in_tier

@@ -4,9 +4,9 @@ from functools import partial
 
 from nebula.cli.commands import raft
 from nebula.cli.commands.raft import PAGE
-from nebula.cli.reports import fetch_report_rows
 from nebula.client import GroupInfo, Lag, MemberInfo, Moving, OpenTransaction, TopicPartition
 from nebula.errors.client import NotAuthorised, TimedOut
+from nebula.operations.reports import fetch_report_rows
 from tests.cli.fake_cluster import NOW, FakeClusterCase, in_turn, partition
 
 TIER = "quick"

@@ -10,11 +10,11 @@ from click.testing import CliRunner
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cli import health
-from nebula.cli.cluster import list_groups
 from nebula.cli.commands import groups, topic_admin
 from nebula.cli.commands.groups import ASKED, sums
 from nebula.client.core.administration.groups import GroupCalls
 from nebula.errors import InvalidConfig, NotLeader
+from nebula.operations.groups import list_groups
 from nebula.testing import Broker
 from tests.support.tiers import in_tier
 

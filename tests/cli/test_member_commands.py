@@ -1,9 +1,10 @@
 """The changes, refusals and exit statuses of `nebula members` and `nebula upgrade`."""
 
-from nebula.cli.replica_moves import PAUSE_S, Pacer, run_paced
 from nebula.client import Moving, Quorum, TopicPartition
 from nebula.errors.client import ConnectionLost, NoSuchTopic, NotAuthorised, TimedOut
 from nebula.levels import DRAIN_ORDER
+from nebula.operations.feedback import Feedback
+from nebula.operations.reassignment import POLL_S, Pacer, run_paced
 from tests.cli.fake_cluster import ADDRESS, UNKNOWN_REPORT, FakeClusterCase, in_turn, partition
 
 TIER = "quick"
@@ -203,7 +204,7 @@ class BalanceTests(FakeClusterCase):
         """If this failed, the moves would saturate the network in spite of --throttle."""
         self.patch(Pacer.__init__, "__defaults__", (self.time.monotonic,))
         self.expect(0, f"members balance --yes --throttle {1 << 20}", changes=None)
-        self.assertApproximates(self.time.elapsed, 10, 2 * PAUSE_S)
+        self.assertApproximates(self.time.elapsed, 10, 2 * POLL_S)
         for rate in ("0", "fast"):
             self.expect(2, f"members balance --yes --throttle {rate}")
 
@@ -221,7 +222,7 @@ class BalanceTests(FakeClusterCase):
         outcome = in_turn(NoSuchTopic(), ConnectionLost(), None)
         self.responses["moving"] = lambda: states.pop(0)
         self.responses["move_replicas"] = lambda moves: started.append((*moves, len(states))) or outcome()
-        run_paced(self.client, {"a": [1], "b": [2], "reordered": [2, 1]}, {"a": 0, "b": 0}, Pacer(1, None))
+        run_paced(self.client, {"a": [1], "b": [2], "reordered": [2, 1]}, {"a": 0, "b": 0}, Pacer(1, None), Feedback())
         self.assertEqual((started, states), ([("reordered", 8), ("a", 5), ("a", 5), ("b", 2)], []))
 
     def test_spread_over_racks(self):
@@ -253,7 +254,7 @@ class BalanceTests(FakeClusterCase):
         """If this failed, the cluster would be called balanced while moves are in progress or were left out."""
         states = [{"a", "b"}, {"b"}, set()]
         self.responses["moving"] = lambda: states.pop(0)
-        run_paced(self.client, {number: [2, 1] for number in range(201)}, {}, Pacer(1, None))
+        run_paced(self.client, {number: [2, 1] for number in range(201)}, {}, Pacer(1, None), Feedback())
         self.assertEqual((states, len(self.targets())), ([], 201))
 
 

@@ -5,10 +5,10 @@ import signal
 from copy import deepcopy
 
 from nebula.backup import schedule_reconciliation, schema_ids
-from nebula.cli.mirror.promotion import FINISH_S
 from nebula.cluster.configs import PROMOTION, UNFINISHED, UNRECONCILED
 from nebula.cluster.mirrors import NOT_FENCED
 from nebula.errors.client import ConnectionLost, InvalidRequest, TimedOut
+from nebula.operations.promotion import FINISH_S
 from nebula.records.schedules import schedule_topic
 from nebula.wire.errors import INVALID_REQUEST
 from tests.cli.fake_cluster import UNKNOWN_REPORT, FakeClusterCase, in_turn, respond

@@ -8,11 +8,14 @@ from typing import Any
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli import replica_moves
+from nebula.cli.arguments import parse_node
 from nebula.client import Node
 from nebula.cluster.placement import plan_drain
 from nebula.errors import TimedOut
 from nebula.model import TopicPartition
+from nebula.operations.feedback import Feedback
+from nebula.operations.nodes import NamedNode, list_nodes
+from nebula.operations.reassignment import Pacer
 from tests.cli.live import Live
 
 TIER = "full"
@@ -47,9 +50,7 @@ class NameTests(SynchronousTestCase):
         """If this failed, a node could not be named just when it has to be taken off: while it hangs."""
         client = HalfFrozen()
         self.addCleanup(client.closed.set)
-        self.assertEqual(
-            replica_moves.member(replica_moves.members(client), "n3"), replica_moves.NamedNode(3, "n3", False)
-        )
+        self.assertEqual(parse_node("n3", list_nodes(client, Feedback())), NamedNode(3, "n3", False))
 
 
 class PlanTests(SynchronousTestCase):
@@ -73,7 +74,7 @@ class PacerTests(SynchronousTestCase):
         """If this failed, `members balance` would copy faster than --throttle,
         or move more partitions at a time than --max-moves."""
         clock = Clock()
-        pacer = replica_moves.Pacer(2, 100, clock.seconds)
+        pacer = Pacer(2, 100, clock.seconds)
         self.assertFalse(pacer.admit(2, 0))
         self.assertEqual([pacer.admit(0, 1000), pacer.admit(1, 1000)], [True, False])
         clock.advance(9)

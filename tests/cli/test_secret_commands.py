@@ -7,8 +7,9 @@ from unittest.mock import Mock
 from nebula import client
 from nebula.broker.trust.secret import Secret, admin_password
 from nebula.cli import context_files
-from nebula.cli.commands import login, secret
+from nebula.cli.commands import login
 from nebula.errors.client import AuthenticationFailed, CertificateRefused, ConnectionRefused, NoNodeAvailable, TimedOut
+from nebula.operations import secret_rotation
 from tests.cli.fake_cluster import ADDRESS, CommandCase, FakeClient, FakeClusterCase, in_turn, partition
 
 TIER = "quick"
@@ -25,7 +26,7 @@ def security(current, **fields):
 class RotationTests(FakeClusterCase):
     def setUp(self):
         super().setUp()
-        self.patch(secret, "ROTATION_TIMEOUT_S", 1.0)
+        self.patch(secret_rotation, "ROTATION_TIMEOUT_S", 1.0)
         login.keep((OLD,), (ADDRESS,))
         context = context_files.load("admin")
         self.password, self.authority = Path(context.password_file), Path(context.ca)

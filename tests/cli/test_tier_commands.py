@@ -1,9 +1,9 @@
 """The verdicts, confirmations and orders of `nebula tier`."""
 
 from nebula.backup.cluster_access import ClusterAccess
-from nebula.cli.commands.tier import ELECTION_S
 from nebula.errors.client import NotAuthorised, TimedOut
 from nebula.levels import TIER_GRACE
+from nebula.operations.tiered_storage import LEADER_WAIT_S
 from tests.cli.fake_cluster import FakeClusterCase, in_turn, respond
 
 TIER = "quick"
@@ -196,7 +196,7 @@ class PurgeTests(FakeClusterCase):
             self.second_node_reports(response)
             self.expect(1, "tier purge orders --yes --timeout 1", "have not reported")
         self.assertEqual(self.expect(1, "tier purge").err.count("left out: the deleted records of node 2"), 1)
-        self.assertApproximates(self.time.elapsed, ELECTION_S, 1)
+        self.assertApproximates(self.time.elapsed, LEADER_WAIT_S, 1)
         for response, phrase in ((None, "no node of Nebula"), (in_turn(TimedOut(), NotAuthorised()), "NotAuthorised")):
             self.reports["tier/kept"] = response
             self.expect(1, "tier purge", phrase)

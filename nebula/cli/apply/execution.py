@@ -7,15 +7,17 @@ from contextlib import suppress
 from itertools import groupby
 from typing import Any
 
-from nebula.backup.cluster_access import ClusterAccess, is_transient, raise_first, side_by_side
-from nebula.cli import replica_moves
+from nebula.backup.cluster_access import ClusterAccess, is_transient, raise_first, send_concurrently
 from nebula.cli.apply.declaration import Mistake
 from nebula.cli.apply.plan import ClusterChange, Step
+from nebula.cli.terminal import TERMINAL
 from nebula.client import Acl, AclFilter
 from nebula.client.core.administration.admin import BROKER, GROUP, TOPIC
 from nebula.cluster.placement import plan_replication
 from nebula.errors import ClientError, NotAuthorised
 from nebula.errors.words import format_count
+from nebula.operations.nodes import list_nodes, machines, racks
+from nebula.operations.reassignment import WantedReplicas, current_replicas, start_moves
 
 CONFIGURED = {
     Step.CONFIGURE_TOPICS_FIRST: TOPIC,
@@ -74,16 +76,16 @@ def execute_step(cluster: ClusterAccess, step: Step, changes: Sequence[ClusterCh
     if (refusals := _send(cluster, step, changes, validate_only=False)) is not None:
         raise_first(refusals)
     elif step is Step.CHANGE_REPLICATION:
-        replica_moves.start(client, _plan_moves(cluster, changes))
+        start_moves(client, _plan_moves(cluster, changes))
     elif step in (Step.ADD_DENYING_ACLS, Step.ADD_ALLOWING_ACLS):
         client.add_acls([change.value for change in changes])
     elif step is Step.ALTER_QUOTAS:
-        side_by_side(lambda change: client.alter_quota(dict(change.value[0]), change.value[1]), changes)
+        send_concurrently(lambda change: client.alter_quota(dict(change.value[0]), change.value[1]), changes)
     elif step is Step.SET_PASSWORDS:
-        side_by_side(lambda change: client.set_password(change.name, change.value), changes)
+        send_concurrently(lambda change: client.set_password(change.name, change.value), changes)
     else:
         assert step in (Step.REMOVE_ALLOWING_ACLS, Step.REMOVE_DENYING_ACLS), step
-        side_by_side(lambda change: client.remove_acls(_exactly(change.value)), changes)
+        send_concurrently(lambda change: client.remove_acls(_exactly(change.value)), changes)
 
 
 def _send(
@@ -105,22 +107,22 @@ def _exactly(acl: Acl) -> AclFilter:
     return AclFilter(acl.principal, acl.operation, acl.kind, acl.name, pattern, acl.allow, acl.host)
 
 
-def _plan_moves(cluster: ClusterAccess, changes: Sequence[ClusterChange]) -> replica_moves.WantedReplicas:
+def _plan_moves(cluster: ClusterAccess, changes: Sequence[ClusterChange]) -> WantedReplicas:
     """The reassignments that change replication factors. :raises Mistake: too few nodes are running."""
     client = cluster.client
-    known, racks = replica_moves.members(client), replica_moves.racks(client)
-    usable = [each.id for each in known if each.up and not each.drained]
+    cluster_nodes, rack_of = list_nodes(client, TERMINAL), racks(client)
+    usable = [each.id for each in cluster_nodes if each.accepts_replicas]
     for change in changes:
         if change.value > len(usable):
             raise Mistake(change.path, f"The cluster has only {format_count(len(usable), 'running node')} in service")
     factors = {change.name: change.value for change in changes}
-    now = {tp: nodes for tp, nodes in replica_moves.current_replicas(client).items() if tp.topic in factors}
+    current = {tp: nodes for tp, nodes in current_replicas(client).items() if tp.topic in factors}
     moves = {
         tp: sorted(nodes, key=lambda node: node not in usable)[: factors[tp.topic]]
-        for tp, nodes in now.items()
+        for tp, nodes in current.items()
         if len(nodes) > factors[tp.topic]
     }
     for factor in set(factors.values()):
-        some = {tp: nodes for tp, nodes in now.items() if factors[tp.topic] == factor}
-        moves |= plan_replication(some, usable, factor, racks, replica_moves.machines(known))
+        some = {tp: nodes for tp, nodes in current.items() if factors[tp.topic] == factor}
+        moves |= plan_replication(some, usable, factor, rack_of, machines(cluster_nodes))
     return moves

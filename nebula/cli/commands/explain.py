@@ -12,26 +12,19 @@ import click
 from nebula.cli import names
 from nebula.cli.advice import with_cluster
 from nebula.cli.celery_priorities import note_priority_topics
-from nebula.cli.cluster import (
-    REPORT_TIMEOUT_S,
-    BrokerList,
-    brokers_option,
-    connect,
-    is_nebula,
-    parse_partition,
-    together,
-    why_silent,
-)
+from nebula.cli.cluster import BrokerList, brokers_option, connect, is_nebula, parse_partition, why_silent
 from nebula.cli.commands.transactions import age, typed_name
 from nebula.cli.doctor.failures import describe_failures
 from nebula.cli.doctor.restricted_queues import describe_restrictions
 from nebula.cli.group_life import describe_problems, describe_remedies, rebalances
 from nebula.cli.health import group_lag, is_healthy, node_names, note_missing_offsets, out_of_sync, with_reported_isr
 from nebula.cli.output import format_count, printable
-from nebula.cli.reports import cluster_report, leaving_out
+from nebula.cli.terminal import TERMINAL
+from nebula.concurrency import map_concurrently
 from nebula.errors.client import ClientError, InvalidGroup, NoSuchTopic, NotAuthorised, UnsupportedByBroker
 from nebula.errors.words import format_duration, lost_advice
 from nebula.model import TopicPartition
+from nebula.operations.reports import REPORT_TIMEOUT_S, cluster_report
 
 if TYPE_CHECKING:
     from nebula.broker.http.console.responses.groups import GroupResponse
@@ -245,7 +238,7 @@ def _held_up(client: NebulaClient, tp: TopicPartition) -> Iterator[str]:
 def _lost(client: NebulaClient, name: str) -> str:
     """Explain that the partition has lost too many disks to hold an election; return an empty string if it has not."""
     report = None
-    with leaving_out("whether the partition has lost its disks"):
+    with TERMINAL.leaving_out("whether the partition has lost its disks"):
         report = cluster_report(client)
     lost = report.get("lost", ()) if report else ()
     return next(
@@ -263,7 +256,7 @@ def _leaderless(each: PartitionInfo, nodes: list[Node], needed: int, on_nebula: 
     if not on_nebula:
         return f"Start a node that was in the ISR: {cluster.names(each.isr)}."
     hosts = [node for node in nodes if node.id in each.replicas]
-    reasons = together(why_silent, [(node.host, node.port) for node in hosts])
+    reasons = map_concurrently(why_silent, [(node.host, node.port) for node in hosts])
     silent = [node.id for node, why in zip(hosts, reasons, strict=True) if why is not None]
     if len(each.replicas) - len(silent) < needed:
         return (
@@ -373,7 +366,7 @@ class _ClusterDetails:
 
     @cached_property
     def moves(self) -> dict[TopicPartition, Moving]:
-        with leaving_out("the reassignments in progress, whose new replicas are counted too"):
+        with TERMINAL.leaving_out("the reassignments in progress, whose new replicas are counted too"):
             return dict(self._client.moving(timeout=REPORT_TIMEOUT_S))
         return {}
 

@@ -11,15 +11,18 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from nebula.cli import names, report_paths
-from nebula.cli.cluster import BrokerList, brokers_option, connect, list_groups
+from nebula.cli import names
+from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.doctor.restricted_queues import describe_restrictions
 from nebula.cli.group_life import describe_problems, rebalances
 from nebula.cli.health import group_lag, total_lag
 from nebula.cli.output import format_count, output_option, printable, show
-from nebula.cli.reports import fetch_report_rows, leaving_out
 from nebula.cli.running import UNHEALTHY
+from nebula.cli.terminal import TERMINAL
+from nebula.operations import report_paths
+from nebula.operations.groups import list_groups
+from nebula.operations.reports import fetch_report_rows
 
 if TYPE_CHECKING:
     from nebula.client import GroupReset, NebulaClient
@@ -92,7 +95,7 @@ def describe(name: str, with_configs: bool, brokers: BrokerList, output: str) ->
         restrictions = describe_restrictions(client, name) if info.protocol == "share" else []
         lags, in_terminal = list[dict[str, Any]](), output == "table" and sys.stdout.isatty()
         if in_terminal:  # programs expect one table
-            with leaving_out("the offsets and the lag"):
+            with TERMINAL.leaving_out("the offsets and the lag"):
                 lags = _lags(client, name)
     known = {member["member"]: member for member in portrait["members"]} if portrait is not None else {}
     rows = [

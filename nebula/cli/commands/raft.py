@@ -14,11 +14,12 @@ import click
 
 from nebula.broker.http.console.merged_events import Bundle, Bundles
 from nebula.broker.monitoring.types import Event
-from nebula.cli import names, report_paths
+from nebula.cli import names
 from nebula.cli.cluster import BrokerList, brokers_option, connect, ignored_http, parse_partition
 from nebula.cli.output import cell, output_option, show
-from nebula.cli.reports import fetch_report, further_report
 from nebula.errors import ClientError
+from nebula.operations import report_paths
+from nebula.operations.reports import fetch_report, further_report
 
 if TYPE_CHECKING:
     from nebula.broker.http.console.responses.cluster import NodeRow

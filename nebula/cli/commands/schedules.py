@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any
@@ -16,10 +15,11 @@ from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import output_option, printable, show
 from nebula.cli.record_lines import argument_bytes
+from nebula.cli.terminal import TERMINAL
 from nebula.client.core.producing.schedules import RuleOptions, due_ms_of_text, interval_of_text, schedule_times
-from nebula.cluster.configs import PROMOTION, UNFINISHED
 from nebula.errors import ClientError, InvalidArgument, NotAuthorised
 from nebula.errors.words import format_count
+from nebula.operations.schedules import resume_deliveries
 from nebula.records.schedules import MAX_ID_BYTES, schedule_topic, target_of
 
 if TYPE_CHECKING:
@@ -196,31 +196,5 @@ def reconcile(topic: str, brokers: BrokerList) -> None:
     Run it if `nebula schedule status` asks for it; otherwise it changes nothing.
     """
     with connect(brokers) as client:
-        (found,) = client.schedules(topic, limit=0)
-        exists = schedule_topic(topic) in client.topics(internal=True)
-        if found.state == "paused" or (
-            exists and promotion_state(client, schedule_topic(topic)).startswith(UNFINISHED)
-        ):
-            raise click.ClickException(f"the schedules of {topic} cannot be reconciled yet: {found.error}")
-        reconcile_and_report(client, [topic] if exists else [])
+        resume_deliveries(client, topic, TERMINAL)
     click.echo(f"the schedules of {topic} are reconciled", err=True)
-
-
-def promotion_state(client: NebulaClient, topic: str) -> str:
-    """The config `PROMOTION` of a topic that is not mirrored."""
-    configs = client.topic_configs(topic)
-    return configs[PROMOTION].value or "" if PROMOTION in configs and not configs["nebula.mirror"].value else ""
-
-
-def reconcile_and_report(client: NebulaClient, targets: Sequence[str], earlier_failures: Sequence[str] = ()) -> None:
-    """Reconcile the schedules of these topics.
-
-    :raises ClickException: some records may not be delivered exactly once.
-    """
-    from nebula.backup import schedule_reconciliation
-
-    notes, failures = schedule_reconciliation.reconcile(client, targets)
-    for note in notes:
-        click.echo(note, err=True)
-    if earlier_failures or failures:
-        raise click.ClickException(printable(f"not reconciled: {'; '.join([*earlier_failures, *failures])}"))

@@ -9,26 +9,26 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from nebula.cli import names, replica_moves, report_paths
-from nebula.cli.arguments import parse_configs
+from nebula.cli import names
+from nebula.cli.arguments import parse_configs, parse_node
 from nebula.cli.celery_priorities import note_priority_topics
-from nebula.cli.cluster import BrokerList, brokers_option, connect, list_groups, parse_partition
+from nebula.cli.cluster import BrokerList, brokers_option, connect, parse_partition
 from nebula.cli.commands.schedules import pending_counts
 from nebula.cli.commands.tier import COLUMNS, tier_columns
 from nebula.cli.doctor.retention_holds import retention_hold
 from nebula.cli.health import node_names, note_missing_offsets, out_of_sync, with_reported_isr
 from nebula.cli.output import format_count, output_option, printable, show, show_one
-from nebula.cli.reports import (
-    cluster_report,
-    fetch_report_rows,
-    leaving_out,
-)
 from nebula.cli.running import FAILED, UNHEALTHY
+from nebula.cli.terminal import TERMINAL
 from nebula.cluster.config_deletions import deletion_warning, lowered_limits
 from nebula.cluster.config_units import in_words
 from nebula.cluster.configs import DELETION_PROTECTION, BadConfig, find_definition
 from nebula.errors.client import ClientError, InvalidPartitions, OffsetOutOfRange, TopicExists, TopicProtected
 from nebula.errors.words import format_duration
+from nebula.operations import report_paths
+from nebula.operations.nodes import list_nodes
+from nebula.operations.reports import fetch_report_rows
+from nebula.operations.topics import cancel_moves, find_lost_partitions, move_topic, recreate_partitions
 from nebula.records.retries import retry_topic
 
 if TYPE_CHECKING:
@@ -121,7 +121,7 @@ def _topic_reports(client: NebulaClient) -> dict[str, dict[str, Any]]:
     Empty if it is unavailable."""
     at = 0.0
     rows: list[TopicRow] = []
-    with leaving_out("the topics' sizes and last records"):
+    with TERMINAL.leaving_out("the topics' sizes and last records"):
         at, rows = fetch_report_rows(client, report_paths.TOPICS + "?internal=1")
     return {
         row["topic"]: row | {"ago": None if (last := row.get("last_record")) is None else max(0.0, round(at - last, 1))}
@@ -391,40 +391,24 @@ def move(name: str, nodes: str, replicas: int | None, cancel: bool, brokers: Bro
     The first node is the preferred leader. For a whole topic, the list is rotated for each partition.
     You may interrupt the command and rerun it.
     """
-    from nebula.model import TopicPartition
-
     if bool(nodes) == cancel:
         raise click.UsageError("specify the nodes, or --cancel", click.get_current_context())
     with connect(brokers) as client:
         topic, partition = parse_partition(client, name)
         if cancel:
-            wanted = [each for each in client.moving() if each.topic == topic and partition in (None, each.partition)]
-            replica_moves.start(client, dict.fromkeys(wanted))
-            click.echo(f"cancelled the moves of {format_count(len(wanted), 'partition')}", err=True)
+            count = cancel_moves(client, topic, partition)
+            click.echo(f"cancelled the moves of {format_count(count, 'partition')}", err=True)
             return
-        known = replica_moves.members(client)
-        goal = [replica_moves.member(known, word.strip()).id for word in nodes.split(",")]
+        node_texts = [text.strip() for text in nodes.split(",")]
+        cluster_nodes = list_nodes(client, TERMINAL)
+        targets = [parse_node(text, cluster_nodes).id for text in node_texts]
         info = client.describe_topic(topic, offsets=False)
-        chosen = [each.partition for each in info.partitions] if partition is None else [partition]
-        turns = {TopicPartition(topic, each): goal[each % len(goal) :] + goal[: each % len(goal)] for each in chosen}
-        if replicas is not None and replicas > len(goal):
+        if replicas is not None and replicas > len(targets):
             raise click.UsageError(
-                f"a replication factor of {replicas} needs {replicas} nodes, but only {len(goal)} were given"
+                f"a replication factor of {replicas} needs {replicas} nodes, but only {len(targets)} were given"
             )
-        before = {len(each.replicas) for each in info.partitions if each.partition in chosen} - {len(goal)}
-        if replicas is None and before:
-            click.echo(
-                f"the replication factor of {name} changes from {min(before)} to {len(goal)}. "
-                "To choose it, rerun with --replicas",
-                err=True,
-            )
-        moves = {tp: (turn if partition is None else goal)[:replicas] for tp, turn in turns.items()}
-        replica_moves.start(client, moves)
-        replica_moves.watch(lambda: len(client.moving().keys() & turns.keys()), f"moving {name}")
-        replica_moves.verify_moved(client, moves)
-        if topic not in client.topics(internal=True):
-            raise click.ClickException(f"{topic} was deleted during the move")
-    click.echo(f"{name} is on {', '.join(word.strip() for word in nodes.split(','))}", err=True)
+        move_topic(client, info, partition, targets, replicas, TERMINAL)
+    click.echo(f"{name} is on {', '.join(node_texts)}", err=True)
 
 
 @click.command()
@@ -439,14 +423,9 @@ def recreate(name: str, yes: bool, brokers: BrokerList) -> int:
     of these partitions. Other partitions of the topic are not affected. Exits with status 1 if a group
     could not be reset.
     """
-    from nebula.client.core.administration.groups import GROUP_TOPICS
-
     with connect(brokers) as client:
         topic, partition = parse_partition(client, name)
-        numbers = [each.partition for each in client.describe_topic(topic, offsets=False).partitions]
-        report = cluster_report(client)
-        empty = {each["name"] for each in report.get("lost", ()) if each["empty"]} if report else set()
-        lost = [number for number in numbers if partition in (None, number) and f"{topic}-{number}" in empty]
+        lost = find_lost_partitions(client, topic, partition)
         if not lost:
             raise click.ClickException(
                 f"no partition of {name} has lost all its replicas. "
@@ -456,54 +435,7 @@ def recreate(name: str, yes: bool, brokers: BrokerList) -> int:
         if not yes:
             click.echo(f"would recreate {shown} without records; add --yes to do it", err=True)
             return 0
-        known = replica_moves.members(client)
-        for number in lost:
-            replica_moves.order(client, known, "recreate", f"{topic}-{number}")
-        click.echo(f"recreated {shown} without records", err=True)
-        return 0 if topic in GROUP_TOPICS or _rewind_all(client, topic, lost) else FAILED
-
-
-def _rewind_all(client: NebulaClient, topic: str, partitions: list[int]) -> bool:
-    """Reset all groups in recreated partitions. Return False if a group was not reset, or may not have been listed."""
-    groups, doubt = list_groups(client)
-    rewound = [_rewind(client, group.name, topic, partitions) for group in groups]
-    if doubt:
-        click.echo(
-            f"some groups may not have been reset, and may skip new records: {doubt}. "
-            "When all nodes are running, and before "
-            f"you publish to {topic}, run this for each group that reads it: "
-            f"{_reset_command('GROUP', topic, partitions)}",
-            err=True,
-        )
-    return all(rewound) and not doubt
-
-
-def _reset_command(group: str, topic: str, partitions: list[int]) -> str:
-    """The command that resets a group to the beginning of these partitions."""
-    chosen = (f"-p{number}" for number in partitions)
-    return shlex.join(["nebula", "group", "reset", group, "-t", topic, *chosen, "--to", "earliest", "--yes"])
-
-
-def _rewind(client: NebulaClient, group: str, topic: str, partitions: list[int]) -> bool:
-    """Reset a group's offsets in recreated partitions, where it would skip the new records below them,
-    and those that its workers have marked as finished. Return False if that failed."""
-    try:
-        offsets = client.group_offsets(group)
-        partitions = [number for number in partitions if (topic, number) in offsets]
-        if partitions:
-            client.reset_group(group, topic, "earliest", partitions)
-            click.echo(f"reset group {group} to the beginning", err=True)
-    except ClientError as error:
-        command = _reset_command(group, topic, partitions)
-        click.echo(
-            f"group {group} was not reset, and may skip new records: {error.text}. Stop its members, then: {command}",
-            err=True,
-        )
-        return False
-    return True
-
-
-# `nebula topic resend`: dead letters go back to where they came from.
+        return 0 if recreate_partitions(client, topic, lost, TERMINAL) else FAILED
 
 
 @click.command()

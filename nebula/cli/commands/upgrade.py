@@ -2,16 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import click
 
 from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.output import format_count
-from nebula.cli.upgrade_state import behind, upgrade_levels
-
-if TYPE_CHECKING:
-    pass
+from nebula.operations.upgrade import finalize_upgrade
 
 
 @click.command()
@@ -23,29 +18,11 @@ def upgrade(yes: bool, brokers: BrokerList) -> int:
     Until then, each node can be rolled back to its previous release. Afterwards, a rollback is not possible.
     """
     with connect(brokers) as client:
-        levels = upgrade_levels(client)
-        if levels is None:
-            raise click.ClickException(
-                "no node runs a release that can be finalized. Upgrade the nodes first, one at a time"
-            )
-        older, away = behind(levels)
-        if older:
-            raise click.ClickException(
-                f"{older[0]} still runs an older release. Upgrade it first"
-                if len(older) == 1
-                else f"{', '.join(older)} still run an older release. Upgrade them first, one at a time"
-            )
-        if away:
-            them = "it" if len(away) == 1 else "them"
-            raise click.ClickException(
-                f"{', '.join(away)} cannot be reached. Start {them}, or remove {them} with `nebula members remove`"
-            )
-        before, after = levels["finalized"], levels["newest"]
-        if before == after:
-            click.echo(f"nothing to do: all {format_count(len(levels['nodes']), 'node')} use level {after}", err=True)
-            return 0
-        if yes:
-            client.order(levels["id"], "finalize", str(after))
-    question = f"the cluster from level {before} to {after}. No node can be rolled back to an older release"
-    click.echo(f"finalized {question} now" if yes else f"would finalize {question} then; add --yes to do it", err=True)
+        levels = finalize_upgrade(client, dry_run=not yes)
+    before, after = levels["finalized"], levels["newest"]
+    if before == after:
+        click.echo(f"nothing to do: all {format_count(len(levels['nodes']), 'node')} use level {after}", err=True)
+        return 0
+    change = f"the cluster from level {before} to {after}. No node can be rolled back to an older release"
+    click.echo(f"finalized {change} now" if yes else f"would finalize {change} then; add --yes to do it", err=True)
     return 0

@@ -22,11 +22,12 @@ import click
 
 from nebula import __version__, native
 from nebula.backup.cluster_access import ClusterAccess
-from nebula.cli.cluster import BrokerList, connect, together
-from nebula.cli.report_paths import ReportPath
-from nebula.cli.reports import fetch_report, fetch_report_rows
+from nebula.cli.cluster import BrokerList, connect
 from nebula.client.core.administration.admin import TOPIC
+from nebula.concurrency import map_concurrently
 from nebula.errors import ClientError, UnsupportedByBroker
+from nebula.operations.report_paths import ReportPath
+from nebula.operations.reports import fetch_report, fetch_report_rows
 
 if TYPE_CHECKING:
     from nebula.client import NebulaClient
@@ -62,7 +63,7 @@ def write_bundle(path: str, brokers: BrokerList, findings: Sequence[Mapping[str,
     try:
         with connect(brokers) as client:
             readers = _readers(client)
-            parts |= zip(readers, together(_outcome, list(readers.values())), strict=True)
+            parts |= zip(readers, map_concurrently(_outcome, list(readers.values())), strict=True)
     except ClientError as error:
         parts["cluster"] = error
     missing = {name: str(part) for name, part in parts.items() if isinstance(part, ClientError)}

@@ -8,8 +8,6 @@ from shlex import quote
 from typing import TYPE_CHECKING
 
 from nebula.broker.services.problem_kinds import ProblemKind
-from nebula.cli import replica_moves, report_paths
-from nebula.cli.cluster import REPORT_TIMEOUT_S, together
 from nebula.cli.doctor import older_reports
 from nebula.cli.doctor.failures import failure_findings
 from nebula.cli.doctor.findings import Finding
@@ -18,11 +16,17 @@ from nebula.cli.doctor.restricted_queues import restriction_findings
 from nebula.cli.doctor.retention_holds import largest_holds
 from nebula.cli.doctor.security import how_secured
 from nebula.cli.output import format_count
-from nebula.cli.reports import fetch_report, leaving_out, reporter_id
-from nebula.cli.upgrade_state import behind
+from nebula.cli.terminal import TERMINAL
 from nebula.cluster.placement import DEFAULT_REPLICAS
+from nebula.concurrency import map_concurrently
 from nebula.errors.client import ClientError
 from nebula.errors.words import NEXT_UPGRADE_STEP, format_duration, join_names, upgrade_in_progress
+from nebula.operations import report_paths
+from nebula.operations.balancing import balancing_moves
+from nebula.operations.nodes import NamedNode
+from nebula.operations.reassignment import current_replicas
+from nebula.operations.reports import REPORT_TIMEOUT_S, fetch_report, reporter_id
+from nebula.operations.upgrade import older_and_unreachable
 from nebula.supervisor.names import machine_of
 
 if TYPE_CHECKING:
@@ -30,8 +34,8 @@ if TYPE_CHECKING:
     from nebula.broker.control.cluster_level import LevelsReport
     from nebula.broker.http.console.responses.cluster import NodeRow
     from nebula.broker.monitoring.types import Verdict
-    from nebula.cli.report_paths import ClusterReport
     from nebula.client import NebulaClient
+    from nebula.operations.report_paths import ClusterReport
 
 MAX_LISTED = 5
 """The maximum number of groups, and of problems of one kind, that are listed."""
@@ -84,7 +88,7 @@ def cluster_findings(
     def one(node: NodeRow) -> list[Finding]:
         return list(node_findings(client, node, addresses.get(node["id"]), reasons.get(node["id"])))
 
-    for rows in together(one, report["nodes"]):
+    for rows in map_concurrently(one, report["nodes"]):
         yield from rows
 
 
@@ -101,7 +105,7 @@ def upgrade_findings(levels: LevelsReport | None) -> Iterator[Finding]:
     """Report the progress of an upgrade, if one is in progress."""
     if levels is None or levels["finalized"] == levels["newest"]:
         return
-    older, away = behind(levels)
+    older, away = older_and_unreachable(levels)
     if older:
         text = upgrade_in_progress(older)
         todo = NEXT_UPGRADE_STEP
@@ -133,7 +137,7 @@ def _groups(client: NebulaClient, node: int | None) -> Iterator[Finding]:
     """Count the groups, and list their problems.
     These are not faults of the cluster, so they do not change the exit status."""
     report = None
-    with leaving_out("the groups"):
+    with TERMINAL.leaving_out("the groups"):
         report = fetch_report(client, report_paths.GROUPS + f"?sort=-trouble&rows={MAX_LISTED}", node, timeout=None)
     if report is None:
         return
@@ -144,7 +148,7 @@ def _groups(client: NebulaClient, node: int | None) -> Iterator[Finding]:
         )
         yield Finding("unknown" if problems else "ok", "groups", None, text)
     blocked = None
-    with leaving_out("the groups that are held up"):
+    with TERMINAL.leaving_out("the groups that are held up"):
         blocked = (
             fetch_report(client, report_paths.GROUPS + f"?sort=-held_up&rows={MAX_LISTED + 1}", node)
             if problems
@@ -201,10 +205,10 @@ def _placement(client: NebulaClient, nodes: list[NodeRow]) -> Iterator[Finding]:
     sparse = [node for node in active if (node["replicas"] or 0) < mean / 2 and mean >= 1]
     if not sparse:
         return
-    known = [replica_moves.NamedNode(node["id"], node["node"], True, node.get("drained", False)) for node in nodes]
+    known = [NamedNode(node["id"], node["node"], True, node.get("drained", False)) for node in nodes]
     try:
-        now = replica_moves.current_replicas(client)
-        moves = replica_moves.balancing(client, known, now)
+        now = current_replicas(client)
+        moves = balancing_moves(client, known, now)
     except ClientError:
         return
     gaining = {node for tp, goal in moves.items() for node in goal if node not in now[tp]}
@@ -229,7 +233,7 @@ def _security(client: NebulaClient, nodes: list[NodeRow]) -> Iterator[Finding]:
 
     reports = {
         node["node"]: report
-        for node, report in zip(nodes, together(one, nodes), strict=True)
+        for node, report in zip(nodes, map_concurrently(one, nodes), strict=True)
         if report and "stage" in report
     }
     if reports:

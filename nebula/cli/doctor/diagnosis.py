@@ -7,20 +7,21 @@ from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from nebula.cli.cluster import BrokerList, connect, contact_error, together
+from nebula.cli.cluster import BrokerList, connect, contact_error
 from nebula.cli.doctor.cluster_checks import cluster_findings, upgrade_findings
 from nebula.cli.doctor.findings import Finding
 from nebula.cli.doctor.kafka import examine
 from nebula.cli.doctor.node_checks import controller_error
 from nebula.cli.output import slowly
-from nebula.cli.reports import cluster_report
-from nebula.cli.upgrade_state import has_first_release, upgrade_levels
+from nebula.concurrency import map_concurrently
 from nebula.errors.client import ClientError, ControllerUnavailable, TimedOut
 from nebula.errors.words import RESCUE_RECORDS
+from nebula.operations.reports import cluster_report
+from nebula.operations.upgrade import has_first_release, upgrade_levels
 
 if TYPE_CHECKING:
-    from nebula.cli.report_paths import ClusterReport
     from nebula.client import NebulaClient
+    from nebula.operations.report_paths import ClusterReport
 
 CHECK_ROUNDS, ROUND_PAUSE_S = 3, 0.5
 """The number of checks and the pause between them. A follower may lag briefly, so a problem counts only if it lasts to
@@ -48,7 +49,7 @@ def diagnose(brokers: BrokerList) -> tuple[list[Finding], bool]:
         with slowly("the nodes are responding slowly; still waiting ..."), connect(brokers) as client:
             return _check_cluster(client)
     except (TimedOut, ControllerUnavailable):
-        causes = [cause for error in together(contact_error, brokers) if (cause := controller_error(error))]
+        causes = [cause for error in map_concurrently(contact_error, brokers) if (cause := controller_error(error))]
         if not causes:
             raise
         reason = " ".join(f"{cause.text}." for cause in causes)
@@ -72,7 +73,7 @@ def _check_nodes(client: NebulaClient, first: ClusterReport, upgrading: Sequence
 
     def silent(report: ClusterReport) -> dict[int, ClientError | None]:
         up = [node["id"] for node in report["nodes"] if node["state"] == "up" and node["id"] in addresses]
-        return dict(zip(up, together(lambda node: contact_error(addresses[node]), up), strict=True))
+        return dict(zip(up, map_concurrently(lambda node: contact_error(addresses[node]), up), strict=True))
 
     reasons = silent(first)
     report = settled_report(lambda: cluster_report(client), {node for node, why in reasons.items() if why is not None})

@@ -6,12 +6,12 @@ from collections.abc import Iterator
 from shlex import quote
 from typing import TYPE_CHECKING
 
-from nebula.cli import report_paths
 from nebula.cli.advice import verbatim
 from nebula.cli.doctor.findings import Finding
-from nebula.cli.reports import fetch_report
 from nebula.errors.client import ClientError
 from nebula.errors.words import format_count, format_duration, join_names
+from nebula.operations import report_paths
+from nebula.operations.reports import fetch_report
 
 if TYPE_CHECKING:
     from nebula.broker.http.console.responses.groups import FailureNumbers, GroupFailures

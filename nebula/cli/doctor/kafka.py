@@ -7,11 +7,13 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from nebula.addresses import text_of
-from nebula.cli.cluster import ELECTION_S, together, why_silent
+from nebula.cli.cluster import why_silent
 from nebula.cli.doctor.findings import Finding
 from nebula.cli.health import out_of_sync
 from nebula.cli.output import format_count
+from nebula.concurrency import map_concurrently
 from nebula.errors.client import ClientError
+from nebula.operations.nodes import ELECTION_S
 
 if TYPE_CHECKING:
     from nebula.client import NebulaClient, Node
@@ -33,7 +35,7 @@ def examine(client: NebulaClient, foreign: bool = True) -> Iterator[Finding]:
         yield Finding(
             "bad", "a controller is elected", None, "no controller: a majority of the nodes must be running; see below"
         )
-    yield from together(_advertised, nodes)
+    yield from map_concurrently(_advertised, nodes)
     if foreign:
         text = "these brokers are not Nebula, or run its first release, so only the standard Kafka checks were run"
         yield Finding("unknown", "readiness", None, text)

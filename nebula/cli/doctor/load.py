@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from nebula.cli import report_paths
 from nebula.cli.doctor.findings import Finding
-from nebula.cli.reports import further_report
 from nebula.client.reports import UnknownReport
 from nebula.errors import ClientError
+from nebula.operations import report_paths
+from nebula.operations.reports import further_report
 
 if TYPE_CHECKING:
     from nebula.broker.load.types import Bottleneck, LoadReport

@@ -6,12 +6,10 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from nebula.addresses import text_of
-from nebula.cli import report_paths
 from nebula.cli.doctor import older_reports
 from nebula.cli.doctor.findings import Finding, FindingStatus
 from nebula.cli.doctor.load import check_load
 from nebula.cli.output import format_count
-from nebula.cli.reports import further_report
 from nebula.errors.client import (
     AuthenticationFailed,
     CertificateRefused,
@@ -25,6 +23,8 @@ from nebula.errors.client import (
     TimedOut,
     Unreachable,
 )
+from nebula.operations import report_paths
+from nebula.operations.reports import further_report
 
 if TYPE_CHECKING:
     from nebula.broker.http.console.responses.cluster import NodeRow

@@ -6,10 +6,11 @@ from collections.abc import Iterator
 from shlex import quote
 from typing import TYPE_CHECKING
 
-from nebula.cli import report_paths
 from nebula.cli.doctor.findings import Finding
-from nebula.cli.reports import fetch_report, leaving_out
+from nebula.cli.terminal import TERMINAL
 from nebula.errors.client import ClientError
+from nebula.operations import report_paths
+from nebula.operations.reports import fetch_report
 
 if TYPE_CHECKING:
     from nebula.broker.monitoring.restricted_queues import RestrictedQueue
@@ -35,7 +36,7 @@ def restriction_findings(client: NebulaClient, node: int | None) -> Iterator[Fin
 def describe_restrictions(client: NebulaClient, group: str) -> list[str]:
     """A line for a queue's pause, and one for its limits, if it has them."""
     lines: list[str] = []
-    with leaving_out("the queue's pause and limits"):
+    with TERMINAL.leaving_out("the queue's pause and limits"):
         for row in _restricted_queues(client, None):
             if row["group"] == group:
                 lines += [f"It is {row['pause']}. {_advice(row)}"] if row["pause"] else []

@@ -7,12 +7,12 @@ from contextlib import suppress
 from shlex import quote
 from typing import TYPE_CHECKING
 
-from nebula.cli import report_paths
 from nebula.cli.doctor.findings import Finding
 from nebula.cli.output import format_count, printable
-from nebula.cli.reports import fetch_report
 from nebula.cluster.cleaning import RetentionConfig
 from nebula.errors.client import ClientError
+from nebula.operations import report_paths
+from nebula.operations.reports import fetch_report
 
 if TYPE_CHECKING:
     from nebula.broker.http.console.responses.topics import TopicReader, TopicResponse

@@ -31,7 +31,7 @@ def short_intervals() -> Iterator[None]:
             MAX_WAIT_MS=50,
             GATHER_S=0.01,
         ),
-        mock.patch("nebula.cli.mirror.promotion.POLL_S", 0.03),
+        mock.patch("nebula.operations.promotion.POLL_S", 0.03),
     ):
         yield
 

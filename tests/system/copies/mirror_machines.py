@@ -15,10 +15,10 @@ from hypothesis.stateful import initialize, rule
 from nebula.backup.cluster_access import ClusterAccess
 from nebula.broker.mirrors import fetcher
 from nebula.broker.mirrors.partition_copy import PartitionCopy
-from nebula.cli.mirror import requests
 from nebula.cluster.configs import FENCED
 from nebula.errors.client import ClientError
 from nebula.model import TopicPartition
+from nebula.operations import mirrors
 from nebula.records.schedules import schedule_topic, target_of
 from tests.backup.test_state import registry
 from tests.cli.running import Ran
@@ -154,13 +154,13 @@ class Switches(MirrorMachine):
         standby = self.standby
         options = ["--now"] if "now" in way else ["--wait", "30", *["--fence"] * (way == "fenced")]
         if "killed" in way:
-            order = requests.send_order
+            order = mirrors.send_order
 
             def order_and_die(*arguments, **fields) -> None:
                 order(*arguments, **fields)
                 kill()
 
-            with suppress(Killed), mock.patch.object(requests, "send_order", order_and_die):
+            with suppress(Killed), mock.patch.object(mirrors, "send_order", order_and_die):
                 standby.run("mirror", "promote", name, *options)
 
             def is_promoted() -> bool:  # on a busy machine, the command's only request can expire
@@ -213,10 +213,10 @@ class Failovers(MirrorMachine):
 
         def stop_consumer() -> None:
             if is_reopened:
-                requests.send_order(site.client, "fence", name=self.name, withdraw=True)
+                mirrors.send_order(site.client, "fence", name=self.name, withdraw=True)
             stack.close()
 
-        with ExitStack() as stack, at_call(requests, "statuses", 2, stop_consumer):
+        with ExitStack() as stack, at_call(mirrors, "statuses", 2, stop_consumer):
             stack.enter_context(self.consumer_at_source())
             result = site.run(*command, "--wait", "30")
         is_fenced = source.client.topic_configs(LOG)[FENCED].value == "true"
@@ -538,12 +538,12 @@ class Failovers(MirrorMachine):
         with self.consumer_at_source():
             if number == signal.SIGKILL:
                 for order in ("fence", "promote"):
-                    requests.send_order(site.client, order, name=name)
+                    mirrors.send_order(site.client, order, name=name)
                 result = site.run(*command, "--wait", "0")
             else:
                 earlier = signal.signal(number, lambda *_: self.require(False, "a signal is not handled", number))
                 try:
-                    with at_call(requests, "statuses", 2, lambda: signal.raise_signal(number)):
+                    with at_call(mirrors, "statuses", 2, lambda: signal.raise_signal(number)):
                         result = site.run(*command)
                 finally:
                     signal.signal(number, earlier)

@@ -176,7 +176,7 @@ class World(ExitStack):
             mock.patch("nebula.buckets.open_bucket", open_bucket),
             mock.patch("nebula.broker.disk.system.open_bucket", open_bucket),
             mock.patch.multiple("nebula.broker.tiers.service", PROBE_S=0.05, FAILING_PROBE_S=0.01),
-            mock.patch("nebula.cli.commands.tier.POLL_S", 0.05),
+            mock.patch("nebula.operations.tiered_storage.POLL_S", 0.05),
             mock.patch("nebula.broker.tiers.partition.DESCRIBE_UPLOADS_S", 0.0),
             mock.patch("nebula.broker.tiers.schema_upload.DESCRIBE_UPLOADS_S", 0.0),
             mock.patch("nebula.broker.http.rest.registry.TaskProcess.do", lambda _self, *task: do(*task)),

@@ -1,29 +1,28 @@
-"""The nodes' reports, for commands. A command that lacks one fails, or says what it has left out."""
+"""Fetches the nodes' reports. A refused report raises an error, so that it is never taken for an empty one."""
 
 from __future__ import annotations
 
 import socket
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, overload
 
-import click
-
-from nebula.cli import report_paths
-from nebula.cli.cluster import REPORT_TIMEOUT_S, first_result, together
-from nebula.cli.output import printable
-from nebula.cli.report_paths import ReportPath, ReportT
+from nebula.concurrency import first_result, map_concurrently
+from nebula.errors.client import ClientError
+from nebula.operations import report_paths
+from nebula.operations.feedback import Feedback
+from nebula.operations.report_paths import ReportPath, ReportT
 
 if TYPE_CHECKING:
     from nebula.broker.http.console.responses.groups import ConsumerGroupRow, GroupsResponse
     from nebula.broker.http.console.responses.partitions import PartitionDetails, RaftResponse
     from nebula.broker.http.console.responses.topics import TopicRow, TopicsResponse
-    from nebula.cli.report_paths import ClusterReport
     from nebula.client import NebulaClient, Node
-    from nebula.errors import ClientError
+    from nebula.operations.report_paths import ClusterReport
 
-PAGE = 500
-"""Rows that a node tells of at once."""
+ROWS_PER_PAGE = 500
+REPORT_TIMEOUT_S = 2.0
+"""Longer than a running node takes to send a report about itself."""
 
 
 def fetch_report(
@@ -50,30 +49,10 @@ def further_report(
     return report
 
 
-def note_left_out(what: str, error: ClientError) -> None:
-    """Say once in each command that its result lacks something, and why."""
-    context = click.get_current_context(silent=True)
-    noted = context.meta.setdefault(__name__, set()) if context is not None else set()
-    if what not in noted:
-        noted.add(what)
-        click.echo(f"left out: {what} ({printable(error.text or error.what).rstrip('.')})", err=True)
-
-
-@contextmanager
-def leaving_out(what: str) -> Iterator[None]:
-    """Continue after a block that has failed to get a report, and say what the result lacks."""
-    from nebula.errors import ClientError
-
-    try:
-        yield
-    except ClientError as error:
-        note_left_out(what, error)
-
-
 def first_report(client: NebulaClient, path: ReportPath[ReportT]) -> ReportT | None:
     """The report of the node that responds first. :raises ClientError: none has sent it."""
     errors: list[ClientError] = []
-    report = first_result(_asking(client, path, None, errors.append), [node.id for node in client.nodes()])
+    report = first_result(_fetcher(client, path, None, errors.append), [node.id for node in client.nodes()])
     if report is None and errors:
         raise min(errors, key=lambda error: error.retriable)
     return report
@@ -83,36 +62,41 @@ def reports_by_node(
     client: NebulaClient,
     path: ReportPath[ReportT],
     nodes: Sequence[int],
-    what: str,
+    subject: str,
+    feedback: Feedback,
     timeout: float | None = REPORT_TIMEOUT_S,
 ) -> dict[int, ReportT]:
-    """The reports of the nodes that send one. `what` names their content. :raises ClientError: none has sent it."""
+    """The reports of the nodes that send one. `subject` names their content in a note on the others.
+
+    :raises ClientError: no node has sent its report.
+    """
     errors: dict[int, ClientError] = {}
 
-    def ask(node: int) -> ReportT | None:
-        return _asking(client, path, timeout, lambda error: errors.update({node: error}))(node)
+    def fetch(node: int) -> ReportT | None:
+        return _fetcher(client, path, timeout, lambda error: errors.update({node: error}))(node)
 
-    reports = {node: report for node, report in zip(nodes, together(ask, nodes), strict=True) if report is not None}
+    responses = zip(nodes, map_concurrently(fetch, nodes), strict=True)
+    reports = {node: report for node, report in responses if report is not None}
     if errors and not reports:
         raise min(errors.values(), key=lambda error: error.retriable)
     for node, error in sorted(errors.items()):
-        note_left_out(f"{what} of node {node}", error)
+        feedback.note_left_out(f"{subject} of node {node}", error)
     return reports
 
 
-def _asking(
+def _fetcher(
     client: NebulaClient, path: ReportPath[ReportT], timeout: float | None, failed: Callable[[ClientError], object]
 ) -> Callable[[int], ReportT | None]:
-    from nebula.errors import ClientError
+    """Return a function that fetches the report of a node, and passes an error to `failed`."""
 
-    def ask(node: int) -> ReportT | None:
+    def fetch(node: int) -> ReportT | None:
         try:
             return fetch_report(client, path, node, timeout)
         except ClientError as error:
             failed(error)
             return None
 
-    return ask
+    return fetch
 
 
 def cluster_report(client: NebulaClient) -> ClusterReport | None:
@@ -128,8 +112,6 @@ def cluster_report(client: NebulaClient) -> ClusterReport | None:
         return first_report(client, report_paths.CLUSTER)
     if _reaches_majority(report):
         return report
-
-    from nebula.errors import ClientError
 
     def of_majority(node: Node) -> ClusterReport | None:
         with suppress(ClientError):  # the first report already has this node as missing
@@ -172,10 +154,10 @@ def fetch_report_rows(client: NebulaClient, path: ReportPath[TopicsResponse]) ->
 def fetch_report_rows(client: NebulaClient, path: ReportPath[Any]) -> tuple[float, list[Any]]:
     """Fetch all pages of a report's list, with its timestamp. There are no rows if the broker is not Nebula."""
     at, rows = 0.0, list[Any]()
-    first = path + f"{'&' if '?' in path else '?'}rows={PAGE}"
-    while "rows" in (response := fetch_report(client, first + f"&page={len(rows) // PAGE + 1}") or {}):
+    first = path + f"{'&' if '?' in path else '?'}rows={ROWS_PER_PAGE}"
+    while "rows" in (response := fetch_report(client, first + f"&page={len(rows) // ROWS_PER_PAGE + 1}") or {}):
         at = response["at"]
         rows += response["rows"]
-        if len(response["rows"]) < PAGE:
+        if len(response["rows"]) < ROWS_PER_PAGE:
             break
     return at, rows

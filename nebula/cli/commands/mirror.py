@@ -3,25 +3,18 @@ follow another cluster with the same offsets, and take over from it."""
 
 from __future__ import annotations
 
-import json
-import uuid
-from typing import TYPE_CHECKING
-
 import click
 
-from nebula.cli import report_paths
 from nebula.cli.advice import with_cluster
 from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
-from nebula.cli.mirror import requests
-from nebula.cli.mirror.promotion import delete_mirror, promote_mirror
-from nebula.cli.mirror.status_text import describe_mirror, total_lag, with_unknown_lag
+from nebula.cli.mirror_status import describe_mirror, total_lag, with_unknown_lag
 from nebula.cli.output import format_count, output_option, printable, show, show_one
+from nebula.cli.terminal import TERMINAL
+from nebula.operations.mirrors import create_mirror, statuses, verify_mirror
+from nebula.operations.promotion import delete_mirror, promote_mirror
 
-if TYPE_CHECKING:
-    pass
-
-AT = "nebula.cli.mirror.command:"
+AT = "nebula.cli.commands.mirror:"
 COMMANDS = {
     "create": (AT + "create", "Start mirroring a cluster from the nodes' sources file."),
     "status": (AT + "status", "Show lag, errors, and what a promotion would wait for."),
@@ -30,7 +23,7 @@ COMMANDS = {
     "delete": (AT + "delete", "Delete a mirror, and keep its topics."),
 }
 ALIASES = {"list": "status", "ls": "status", "describe": "status", "add": "create", "rm": "delete", "remove": "delete"}
-ACTIVITY = ("lag", "producers", "commits", "members")
+OBSTACLES_OF_A_RUNNING_SOURCE = ("lag", "producers", "commits", "members")
 accept_option = click.option(
     "--accept",
     multiple=True,
@@ -69,13 +62,7 @@ def create(name: str, topics: str, groups: str, access: bool, users: bool, reado
     An existing topic is adopted if the source continues its records, unless it was promoted from that source.
     """
     with connect(brokers) as client:
-        if (
-            not requests.fetch_report(client, report_paths.MIRRORS, "mirrors").get("finishes_promotions") and users
-        ):  # 0.4.0 would ignore it
-            raise click.ClickException("the cluster's level is too low for --users. Run `nebula upgrade`")
-        requests.send_order(
-            client, "create", name=name, topics=topics, groups=groups, access=access, users=users, readopt=readopt
-        )
+        create_mirror(client, name, topics=topics, groups=groups, access=access, users=users, readopt=readopt)
     click.echo(f"following {name}; `nebula mirror status {name}` shows the progress", err=True)
 
 
@@ -87,7 +74,7 @@ def create(name: str, topics: str, groups: str, access: bool, users: bool, reado
 def status(name: str | None, partitions: bool, brokers: BrokerList, output: str) -> None:
     """List the mirrors, or show the topics of the mirror NAME, its errors, and what a promotion would wait for."""
     with connect(brokers) as client:
-        mirrors = requests.statuses(client, name)
+        mirrors = statuses(client, name)
     found = [{**each, "lag_records": total_lag(each)} for each in mirrors]
     if name is None:
         columns = ("name", "state", "topics", "lag_records", "lag_seconds", "contact_seconds", "error")
@@ -112,21 +99,9 @@ def verify(name: str, records: bool, running: bool, accept: tuple[str, ...], bro
     The comparison covers log starts, ends, leader epochs, the offsets of groups, and the configs that decide what a
     topic keeps and accepts. The exit status is 1 if there is an obstacle that is not accepted.
     """
-    accepted = [*accept, *(ACTIVITY if running else ())]
-    request = json.dumps({"name": name, "job": uuid.uuid4().hex, "accept": accepted, "records": records})
+    accepted = [*accept, *(OBSTACLES_OF_A_RUNNING_SOURCE if running else ())]
     with connect(brokers) as client:
-        (found,) = requests.statuses(client, name)
-        if found["state"] == "promoted":
-            raise click.ClickException(
-                f"{name} is promoted, and no longer follows its source. "
-                f"`nebula mirror status {name}` shows what its promotion compared"
-            )
-        while (
-            result := requests.fetch_report(
-                client, report_paths.MIRROR_VERIFICATION + request, "`nebula mirror verify`"
-            )["verification"]
-        ) is None:
-            pass  # each request waits for a while
+        result = verify_mirror(client, name, accepted, compare_records=records)
     if output == "json":
         show_one(result, output)
     else:
@@ -165,7 +140,7 @@ def promote(name: str, now: bool, wait: float, fence: bool, accept: tuple[str, .
     if now and accept:
         raise click.UsageError("--now compares nothing, so it takes no --accept")
     with connect(brokers) as client:
-        promote_mirror(client, name, now=now, wait=wait, fence=fence, accept=accept)
+        promote_mirror(client, name, TERMINAL, now=now, wait=wait, fence=fence, accept=accept)
 
 
 @click.command()
@@ -175,4 +150,4 @@ def promote(name: str, now: bool, wait: float, fence: bool, accept: tuple[str, .
 def delete(name: str, yes: bool, brokers: BrokerList) -> None:
     """Stop and delete the mirror NAME. Its topics keep their records, and become ordinary ones."""
     with connect(brokers) as client:
-        delete_mirror(client, name, dry_run=not yes)
+        delete_mirror(client, name, TERMINAL, dry_run=not yes)

@@ -11,17 +11,14 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
-import click
-
 from nebula.broker.mirrors.comparison import obstacle_details
-from nebula.cli import report_paths
-from nebula.cli.commands.schedules import promotion_state, reconcile_and_report
-from nebula.cli.mirror import requests
-from nebula.cli.mirror.status_text import format_topic_count, last_known_lag
-from nebula.cli.output import format_count, printable
 from nebula.cluster.configs import FENCED, UNFINISHED, UNRECONCILED
 from nebula.errors.client import ClientError
-from nebula.errors.words import join_names
+from nebula.errors.words import format_count, join_names, printable
+from nebula.operations import mirrors
+from nebula.operations.errors import OperationFailed
+from nebula.operations.feedback import Feedback
+from nebula.operations.schedules import promotion_state, reconcile_schedules
 from nebula.platforms import POSIX
 from nebula.records.retries import PREFIX as RETRY_PREFIX
 from nebula.records.retries import TOPICS_CONFIG
@@ -37,63 +34,64 @@ FINISH_S = 60.0
 
 
 def promote_mirror(
-    client: NebulaClient, name: str, *, now: bool, wait: float, fence: bool, accept: Sequence[str]
+    client: NebulaClient, name: str, feedback: Feedback, *, now: bool, wait: float, fence: bool, accept: Sequence[str]
 ) -> None:
     """Hold the schedules, fence the source, promote the mirror, and reconcile the schedules.
 
-    :raises ClickException: the mirror is not promoted, or its schedules are not reconciled.
+    :raises OperationFailed: the mirror is not promoted, or its schedules are not reconciled.
     """
-    (found,) = requests.statuses(client, name)
-    if found["state"] == "promoted":
-        click.echo(f"{name} is already promoted", err=True)
+    (mirror,) = mirrors.statuses(client, name)
+    if mirror["state"] == "promoted":
+        feedback.note(f"{name} is already promoted")
         if fence:
-            doubt = f"Unless its topics have {FENCED}, it may have newer records that are not here"
-            click.echo(f"warning: this run has not fenced the source. {doubt}", err=True)
-        targets = _promoted_targets(client, found)
-        _await_nodes(client, map(schedule_topic, targets))
-        return reconcile_and_report(client, targets)  # below level 7, the first command may have been killed
-    schedules = MirroredSchedules(client)
-    schedules.hold(found)
-    with _signals_as_interrupts(), SourceFence(client, name, fence) as source:
-        source.extend(found)
+            risk = f"Unless its topics have {FENCED}, it may have newer records that are not here"
+            feedback.note(f"warning: this run has not fenced the source. {risk}")
+        targets = _promoted_targets(client, mirror)
+        _await_nodes(client, map(schedule_topic, targets), feedback)
+        reconcile_schedules(client, targets, feedback)  # below level 7, the first command may have been killed
+        return
+    schedules = MirroredSchedules(client, feedback)
+    schedules.hold(mirror)
+    with _signals_as_interrupts(), SourceFence(client, name, fence, feedback) as source:
+        source.extend(mirror)
         if now:
-            requests.send_order(client, "promote", name=name, now=True)
+            mirrors.send_order(client, "promote", name=name, now=True)
         else:
-            found = _promote_when_ready(
-                client, found, wait, {"accept": accept, "fenced": fence}, [schedules.hold, source.extend]
+            mirror = _promote_when_ready(
+                client, mirror, wait, {"accept": accept, "fenced": fence}, [schedules.hold, source.extend], feedback
             )
-    opened = f"{format_topic_count(found)} open to producers"
+    opened = f"{_format_topic_count(mirror)} open to producers"
     if now:
         if not schedules.is_done_by_nodes:
-            _reserve_schema_ids(client, found["partitions"])
-        outcome = f"promoted {name} without waiting: {opened}; {last_known_lag(found)}"
+            _reserve_schema_ids(client, mirror["partitions"], feedback)
+        outcome = f"promoted {name} without waiting: {opened}; {_last_known_lag(mirror)}"
     else:
         outcome = f"promoted {name}: {opened}. Start the clients with this cluster's address"
     # A cluster below level 6 does not keep the report of a promotion.
-    for line in _promotion_report(client, name) or ([] if now else found.get("report", [])):
-        click.echo(printable(line), err=True)
-    click.echo(outcome, err=True)
+    for line in _promotion_report(client, name) or ([] if now else mirror.get("report", [])):
+        feedback.note(printable(line))
+    feedback.note(outcome)
     if now:
-        _note_lagging_topics(found)
-    _note_paused_schedules(client, found)
+        _note_lagging_topics(mirror, feedback)
+    _note_paused_schedules(client, mirror, feedback)
     schedules.reconcile()
 
 
-def delete_mirror(client: NebulaClient, name: str, *, dry_run: bool) -> None:
+def delete_mirror(client: NebulaClient, name: str, feedback: Feedback, *, dry_run: bool) -> None:
     """Delete a mirror without comparing it with its source, and reconcile its schedules."""
-    (found,) = requests.statuses(client, name)
-    opened = (
-        f"; {format_topic_count(found)} {'then' if dry_run else 'now'} open to producers" if found["partitions"] else ""
-    )
+    (mirror,) = mirrors.statuses(client, name)
+    when = "then" if dry_run else "now"
+    opened = f"; {_format_topic_count(mirror)} {when} open to producers" if mirror["partitions"] else ""
     if dry_run:
-        return click.echo(f"would delete mirror {name}{opened}; add --yes to do it", err=True)
-    schedules = MirroredSchedules(client)
-    schedules.hold(found)
-    requests.send_order(client, "delete", name=name)
+        feedback.note(f"would delete mirror {name}{opened}; add --yes to do it")
+        return
+    schedules = MirroredSchedules(client, feedback)
+    schedules.hold(mirror)
+    mirrors.send_order(client, "delete", name=name)
     # A registry that has caught up stays equal to its source, so that another mirror can adopt it.
-    _reserve_schema_ids(client, (row for row in found["partitions"] if row["lag_records"] != 0))
-    click.echo(f"deleted mirror {name}{opened}", err=True)
-    _note_paused_schedules(client, found)
+    _reserve_schema_ids(client, (row for row in mirror["partitions"] if row["lag_records"] != 0), feedback)
+    feedback.note(f"deleted mirror {name}{opened}")
+    _note_paused_schedules(client, mirror, feedback)
     schedules.reconcile()
 
 
@@ -127,7 +125,7 @@ def _job_topics(client: NebulaClient, name: str) -> list[str]:
     return []
 
 
-def _note_lagging_topics(mirror: MirrorStatus) -> None:
+def _note_lagging_topics(mirror: MirrorStatus, feedback: Feedback) -> None:
     """Name the topics that are known to lack records. Any other may lack those written after the last fetch.
     Offsets are copied apart from records, and may be newer."""
     rows = (row for row in mirror["partitions"] if row["source_end"] is None or row["source_end"] > (row["end"] or 0))
@@ -135,10 +133,10 @@ def _note_lagging_topics(mirror: MirrorStatus) -> None:
     if mirror["partitions"]:
         shown = join_names([*names, "any other topic" if names else "any topic"])
         advice = "A group whose application wrote them may skip their input; `nebula group reset` rewinds it"
-        click.echo(f"note: the last records of {shown} may not have been copied. {advice}", err=True)
+        feedback.note(f"note: the last records of {shown} may not have been copied. {advice}")
 
 
-def _note_paused_schedules(client: NebulaClient, mirror: MirrorStatus) -> None:
+def _note_paused_schedules(client: NebulaClient, mirror: MirrorStatus, feedback: Feedback) -> None:
     """Name the schedules that a restore has left to this mirror, and that it has not adopted.
     They stay paused, because the source may still deliver them."""
     adopted = {row["topic"] for row in mirror["partitions"]}
@@ -146,12 +144,14 @@ def _note_paused_schedules(client: NebulaClient, mirror: MirrorStatus) -> None:
         for target in (each for each in _promoted_targets(client, mirror) if schedule_topic(each) not in adopted):
             if (config := client.topic_configs(schedule_topic(target)).get(UNRECONCILED)) and config.value:
                 advice = f"If the source does not deliver them, run `nebula schedule reconcile {target}`"
-                click.echo(f"note: the schedules of {target} were not mirrored, and are paused. {advice}", err=True)
+                feedback.note(f"note: the schedules of {target} were not mirrored, and are paused. {advice}")
     except ClientError as failed:
-        click.echo(f"not verified: whether schedules are still paused ({failed.text or failed.what})", err=True)
+        feedback.note(f"not verified: whether schedules are still paused ({failed.text or failed.what})")
 
 
-def _reserve_schema_ids(client: NebulaClient, partitions: Iterable[MirroredPartitionStatus]) -> None:
+def _reserve_schema_ids(
+    client: NebulaClient, partitions: Iterable[MirroredPartitionStatus], feedback: Feedback
+) -> None:
     """If the registry is among these partitions, skip the IDs that its source may have given out."""
     from nebula.backup.schema_ids import reserve_schema_ids
     from nebula.schemas.store import SCHEMAS_TOPIC
@@ -160,18 +160,18 @@ def _reserve_schema_ids(client: NebulaClient, partitions: Iterable[MirroredParti
         if any(row["topic"] == SCHEMAS_TOPIC for row in partitions):
             reserve_schema_ids(client)
     except ClientError as failed:
-        click.echo(f"warning: the IDs of schemas that were not copied may be given out again: {failed}", err=True)
+        feedback.note(f"warning: the IDs of schemas that were not copied may be given out again: {failed}")
 
 
-def _await_nodes(client: NebulaClient, topics: Iterable[str]) -> None:
-    """Wait until the nodes have reconciled these schedule topics, and print the results.
+def _await_nodes(client: NebulaClient, topics: Iterable[str], feedback: Feedback) -> None:
+    """Wait until the nodes have reconciled these schedule topics, and report the results.
 
-    :raises ClickException: records are lost, or the nodes need longer.
+    :raises OperationFailed: records are lost, or the nodes need longer.
     """
     deadline, failures = time.monotonic() + FINISH_S, []
     for topic in topics:
         while (text := promotion_state(client, topic)).startswith(UNFINISHED) and time.monotonic() < deadline:
-            requests.statuses(client)
+            mirrors.statuses(client)
             time.sleep(POLL_S)
         if text.startswith(UNFINISHED):
             target = target_of(topic)
@@ -180,16 +180,17 @@ def _await_nodes(client: NebulaClient, topics: Iterable[str]) -> None:
             with suppress(ValueError, KeyError, TypeError):  # anyone who may alter the topic can set the config
                 failures += map(str, json.loads(text)["failures"])
                 for note in json.loads(text)["notes"]:
-                    click.echo(printable(str(note)), err=True)
+                    feedback.note(printable(str(note)))
     if failures:
-        raise click.ClickException(printable(f"not reconciled: {'; '.join(failures)}"))
+        raise OperationFailed(printable(f"not reconciled: {'; '.join(failures)}"))
 
 
 class SourceFence(AbstractContextManager["SourceFence"]):
     """Fences the source if that is wanted, and opens it again if the block ends without a promotion."""
 
-    def __init__(self, client: NebulaClient, name: str, is_wanted: bool) -> None:
+    def __init__(self, client: NebulaClient, name: str, is_wanted: bool, feedback: Feedback) -> None:
         self._client, self._name, self._is_wanted = client, name, is_wanted
+        self._feedback = feedback
         self.topics: set[str] = set()
 
     def extend(self, mirror: MirrorStatus) -> None:
@@ -199,27 +200,25 @@ class SourceFence(AbstractContextManager["SourceFence"]):
         if self._is_wanted and (is_reopened or not topics <= self.topics):
             self.topics |= topics
             try:
-                requests.send_order(self._client, "fence", name=self._name)
-            except click.ClickException as failed:
-                if is_reopened and requests.statuses(self._client, self._name)[0]["state"] == "promoted":
+                mirrors.send_order(self._client, "fence", name=self._name)
+            except OperationFailed as failed:
+                if is_reopened and mirrors.statuses(self._client, self._name)[0]["state"] == "promoted":
                     return  # the status was outdated, and the nodes have found the fence
-                text = f"{self._name} is not promoted, because its source cannot be fenced: {failed.message}"
-                raise click.ClickException(
+                text = f"{self._name} is not promoted, because its source cannot be fenced: {failed}"
+                raise OperationFailed(
                     f"{text.rstrip('.')}. To promote it anyway, omit --fence. If the source is gone, add --now"
                 ) from None
-            click.echo(f"fenced {format_count(len(self.topics), 'topic')} at the source", err=True)
+            self._feedback.note(f"fenced {format_count(len(self.topics), 'topic')} at the source")
 
     def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
         if error is None or not self.topics:
             return
         try:
-            if requests.statuses(self._client, self._name)[0]["state"] == "active":
-                requests.send_order(self._client, "fence", name=self._name, withdraw=True)
-                click.echo("removed the fence of this promotion from the source", err=True)
-        except (click.ClickException, ClientError):
-            click.echo(
-                f"warning: topics at the source may be fenced. To open one, delete its config {FENCED}", err=True
-            )
+            if mirrors.statuses(self._client, self._name)[0]["state"] == "active":
+                mirrors.send_order(self._client, "fence", name=self._name, withdraw=True)
+                self._feedback.note("removed the fence of this promotion from the source")
+        except (OperationFailed, ClientError):
+            self._feedback.note(f"warning: topics at the source may be fenced. To open one, delete its config {FENCED}")
 
 
 class MirroredSchedules:
@@ -228,15 +227,14 @@ class MirroredSchedules:
     From level 7 on, the nodes hold and reconcile them, and the command only waits for that.
     """
 
-    def __init__(self, client: NebulaClient) -> None:
+    def __init__(self, client: NebulaClient, feedback: Feedback) -> None:
         self._client = client
+        self._feedback = feedback
         self._held: dict[str, list[int | None]] = {}
         """By target, the ends of its partitions when its schedule topic was last held."""
         self._failures: dict[str, str] = {}
         self._targets: set[str] = set()
-        self.is_done_by_nodes = bool(
-            requests.fetch_report(client, report_paths.MIRRORS, "mirrors").get("finishes_promotions")
-        )
+        self.is_done_by_nodes = mirrors.nodes_finish_promotions(client)
 
     def hold(self, mirror: MirrorStatus) -> None:
         """Keep the schedule topics from delivering until `reconcile`."""
@@ -244,7 +242,9 @@ class MirroredSchedules:
 
         topics = {row["topic"] for row in mirror["partitions"]}
         self._targets = topics.intersection(map(target_of, topics))
-        for target in () if self.is_done_by_nodes else sorted(self._targets):
+        if self.is_done_by_nodes:
+            return
+        for target in sorted(self._targets):
             ends = [row["end"] for row in mirror["partitions"] if row["topic"] == target]
             try:
                 if self._held.get(target) != ends:
@@ -254,64 +254,79 @@ class MirroredSchedules:
                 self._failures[target] = failed.text or failed.what
 
     def reconcile(self) -> None:
-        _await_nodes(self._client, map(schedule_topic, sorted(self._targets)))
+        _await_nodes(self._client, map(schedule_topic, sorted(self._targets)), self._feedback)
         failures = [
             f"the schedules of {target}, whose last deliveries may be lost or repeated ({why})"
             for target, why in self._failures.items()
             if target not in self._held
         ]
-        reconcile_and_report(self._client, list(self._held), failures)
+        reconcile_schedules(self._client, list(self._held), self._feedback, failures)
 
 
 def _promotion_report(client: NebulaClient, name: str) -> list[str]:
-    (found,) = requests.statuses(client, name)
-    return found.get("report", []) if found["state"] == "promoted" else []
+    (mirror,) = mirrors.statuses(client, name)
+    return mirror.get("report", []) if mirror["state"] == "promoted" else []
 
 
 def _promote_when_ready(
     client: NebulaClient,
-    found: MirrorStatus,
+    mirror: MirrorStatus,
     wait: float,
-    terms: dict[str, Any],
+    fields: dict[str, Any],
     observers: Iterable[Callable[[MirrorStatus], None]],
+    feedback: Feedback,
 ) -> MirrorStatus:
     """Repeat the request for a promotion until it is done. Return the last status before it.
 
-    :param terms: further fields of the request.
+    :param fields: further fields of the request.
     :param observers: they are called with each status.
-    :raises ClickException: time is over.
+    :raises OperationFailed: the promotion is not possible within `wait` seconds.
     """
-    name = found["name"]
+    name = mirror["name"]
     deadline = time.monotonic() + wait
     shown: list[str] = []
     try:
-        requests.send_order(client, "promote", name=name, **terms)
+        mirrors.send_order(client, "promote", name=name, **fields)
         while True:
-            (latest,) = requests.statuses(client, name)
+            (latest,) = mirrors.statuses(client, name)
             if latest["state"] == "promoted":
-                return found
-            found = latest
+                return mirror
+            mirror = latest
             for observe in observers:
-                observe(found)
+                observe(mirror)
             if time.monotonic() >= deadline:
                 break
-            for obstacle in found["obstacles"]:
+            for obstacle in mirror["obstacles"]:
                 if obstacle not in shown:
-                    click.echo(f"waiting: {printable(obstacle)}", err=True)
-            shown = found["obstacles"]
+                    feedback.note(f"waiting: {printable(obstacle)}")
+            shown = mirror["obstacles"]
             time.sleep(POLL_S)
-            requests.send_order(client, "promote", name=name, again=True, **terms)
-    except (KeyboardInterrupt, click.ClickException):
-        requests.send_order(client, "promote", name=name, withdraw=True)
-        if requests.statuses(client, name)[0]["state"] == "promoted":
-            click.echo(f"{name} is already promoted", err=True)
+            mirrors.send_order(client, "promote", name=name, again=True, **fields)
+    except (KeyboardInterrupt, OperationFailed):
+        mirrors.send_order(client, "promote", name=name, withdraw=True)
+        if mirrors.statuses(client, name)[0]["state"] == "promoted":
+            feedback.note(f"{name} is already promoted")
         raise
-    requests.send_order(client, "promote", name=name, withdraw=True)
-    if requests.statuses(client, name)[0]["state"] == "promoted":
-        return found
-    why = printable("; ".join(found["obstacles"])) or "the last check has not finished"
-    has_kinds = any(each["is_acceptable"] for each in obstacle_details(found))
+    mirrors.send_order(client, "promote", name=name, withdraw=True)
+    if mirrors.statuses(client, name)[0]["state"] == "promoted":
+        return mirror
+    why = printable("; ".join(mirror["obstacles"])) or "the last check has not finished"
+    has_kinds = any(each["is_acceptable"] for each in obstacle_details(mirror))
     advice = (
         "accept an obstacle with --accept and the kind in its brackets" if has_kinds else "skip all checks with --now"
     )
-    raise click.ClickException(f"{name} is not promoted after {wait:g} s: {why}. Run the command again, or {advice}")
+    raise OperationFailed(f"{name} is not promoted after {wait:g} s: {why}. Run the command again, or {advice}")
+
+
+def _last_known_lag(mirror: MirrorStatus) -> str:
+    ends = ((row["source_end"], row["end"]) for row in mirror["partitions"] if row["state"] != "stopped")
+    lags = [max(0, source_end - end) for source_end, end in ends if source_end is not None and end is not None]
+    unknown = len(mirror["partitions"]) - len(lags)
+    if not lags:
+        return "last known lag: unknown" + (f" for {format_count(unknown, 'partition')}" if unknown else "")
+    text = f"last known lag: {format_count(sum(lags), 'record')}, {mirror['lag_seconds']:.0f} s"
+    return f"{text}; unknown for {format_count(unknown, 'partition')}" if unknown else text
+
+
+def _format_topic_count(mirror: MirrorStatus) -> str:
+    return format_count(len({row["topic"] for row in mirror["partitions"]}), "topic")

@@ -1,4 +1,4 @@
-"""The reports that commands read, each with the type that the node returns, so that mypy checks both sides.
+"""The reports of the nodes, each with the type that the node returns, so that mypy checks both sides.
 
 The types describe this release. Read a field with `get` if nodes of earlier releases leave it out.
 """

@@ -1,0 +1,30 @@
+"""Lists a cluster's groups, and says whether the list is complete."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from nebula.errors.client import ClientError
+from nebula.operations.nodes import ELECTION_S
+
+if TYPE_CHECKING:
+    from nebula.client import GroupRow, NebulaClient
+
+
+def list_groups(client: NebulaClient) -> tuple[list[GroupRow], str | None]:
+    """Return the groups, and the reason why some may be missing; None if every coordinator has responded."""
+    from nebula.backup.cluster_access import ClusterAccess, is_transient
+    from nebula.client.core.administration.groups import GROUP_TOPICS
+
+    try:
+        if GROUP_TOPICS[0] in client.topics(internal=True):
+            return ClusterAccess(client).all_groups(), None
+        # The topic may be hidden from this user.
+        # Then only the state of the nodes shows that a partition may have no quorum.
+        client.leader(timeout=ELECTION_S)
+        down = sum(not node.running for node in client.nodes())
+        return client.groups(), f"{down} nodes are down" if down > 1 else None
+    except ClientError as error:
+        if not is_transient(error):
+            raise
+        return client.groups(), error.text or error.what

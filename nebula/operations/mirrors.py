@@ -1,0 +1,86 @@
+"""Creates mirrors, and reads their state. The nodes copy and compare the records; see `nebula.broker.mirrors`."""
+
+from __future__ import annotations
+
+import json
+import uuid
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
+
+from nebula.errors.client import ClientError, InvalidRequest
+from nebula.operations import report_paths
+from nebula.operations.errors import OperationFailed
+from nebula.operations.report_paths import ReportPath, ReportT
+
+if TYPE_CHECKING:
+    from nebula.broker.mirrors.types import MirrorStatus, MirrorVerification
+    from nebula.client import NebulaClient
+
+
+def create_mirror(
+    client: NebulaClient, name: str, *, topics: str, groups: str, access: bool, users: bool, readopt: bool
+) -> None:
+    """Create a mirror, or change its options, which the help of `nebula mirror create` explains."""
+    if not nodes_finish_promotions(client) and users:  # both came with level 7, and older nodes would ignore `users`
+        raise OperationFailed("the cluster's level is too low for --users. Run `nebula upgrade`")
+    send_order(client, "create", name=name, topics=topics, groups=groups, access=access, users=users, readopt=readopt)
+
+
+def verify_mirror(client: NebulaClient, name: str, accept: Sequence[str], compare_records: bool) -> MirrorVerification:
+    """Let the nodes compare a mirror with its source, and wait for the result.
+
+    :param accept: the obstacles to leave out, each as KIND or KIND:NAME.
+    """
+    (status,) = statuses(client, name)
+    if status["state"] == "promoted":
+        raise OperationFailed(
+            f"{name} is promoted, and no longer follows its source. "
+            f"`nebula mirror status {name}` shows what its promotion compared"
+        )
+    request = json.dumps({"name": name, "job": uuid.uuid4().hex, "accept": accept, "records": compare_records})
+    while True:  # the node delays each response, so the loop needs no pause
+        report = _fetch_report(client, report_paths.MIRROR_VERIFICATION + request, "`nebula mirror verify`")
+        if report["verification"] is not None:
+            return report["verification"]
+
+
+def nodes_finish_promotions(client: NebulaClient) -> bool:
+    """Return whether the nodes reconcile schedules and reserve schema IDs after a promotion (from level 7 on)."""
+    return bool(_fetch_report(client, report_paths.MIRRORS, "mirrors").get("finishes_promotions"))
+
+
+def statuses(client: NebulaClient, name: str | None = None) -> list[MirrorStatus]:
+    """Return the status of one mirror, or of all. :raises OperationFailed: there is no such mirror."""
+    report = _fetch_report(client, report_paths.MIRRORS, "mirrors")
+    found = [each for each in report["mirrors"] if name in (None, each["name"])]
+    if name is not None and not found:
+        known = ", ".join(each["name"] for each in report["mirrors"]) or "none"
+        raise OperationFailed(f"there is no mirror {name!r}. The mirrors are: {known}")
+    return found
+
+
+def send_order(client: NebulaClient, order: str, **fields: Any) -> None:
+    """Send an order to the first node that can be reached. Every order is idempotent."""
+    nodes = sorted(client.nodes(), key=lambda node: not node.running)
+    for node in nodes:
+        try:
+            return client.order(node.id, f"mirror-{order}", json.dumps(fields))
+        except ClientError as failed:
+            if failed.kafka_code is not None:
+                raise OperationFailed(failed.text) from None
+            if node is nodes[-1]:
+                raise
+
+
+def _fetch_report(client: NebulaClient, path: ReportPath[ReportT], feature: str) -> ReportT:
+    """:raises OperationFailed: the cluster does not have that report, or refuses it."""
+    from nebula.client.reports import UnknownReport, require_report
+
+    try:
+        report = require_report(client, path)
+    except InvalidRequest as refused:
+        advice = f"the node that answered runs a release without {feature}. Upgrade the cluster first"
+        raise OperationFailed(advice if isinstance(refused, UnknownReport) else refused.text) from None
+    if report is None:
+        raise OperationFailed("this cluster is not Nebula. Pass the address of the cluster that follows, with -b")
+    return report
