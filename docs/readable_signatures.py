@@ -15,7 +15,7 @@ from sphinx.application import Sphinx
 
 from generators import ROOT
 from generators.signatures import expanded_signature
-from nebula import client, testing
+from nebula import testing
 from nebula.client.core.arguments import REQUIRED
 from nebula.compat.exports import DEFINING_MODULES
 
@@ -90,7 +90,7 @@ def rename_keywords(_app: Sphinx, _kind: str, _name: str, _documented: Any, _opt
 
 def setup(app: Sphinx) -> dict[str, bool]:
     # Sphinx reads the docstrings of attributes from the source of a class's module.
-    for cls in [getattr(testing, name) for name in testing.__all__] + [client.TableBatches, *DEFINING_MODULES]:
+    for cls in (testing.ExternalBroker, *DEFINING_MODULES):  # the first is exported on its first use
         cls.__module__ = DEFINING_MODULES[cls]
     app.connect("autodoc-process-docstring", rename_keywords)
     app.connect("autodoc-process-signature", rewrite)

@@ -70,8 +70,16 @@ def exports() -> Iterator[Export]:
 
 
 def _python_names() -> Entries:
-    for module, name, value, has_public_members in exports():
-        if has_public_members and inspect.isclass(value) and value.__module__ == module:
+    declared = list(exports())
+    with_members = {f"{each.module}.{each.name}" for each in declared if each.has_public_members}
+
+    def main_module(cls: type) -> str:
+        """Return the module under which the members of a class are listed: its own, or else that one's package."""
+        is_declared = f"{cls.__module__}.{cls.__name__}" in with_members
+        return cls.__module__ if is_declared else cls.__module__.rpartition(".")[0]
+
+    for module, name, value, has_public_members in declared:
+        if has_public_members and inspect.isclass(value) and main_module(value) == module:
             yield from _class_members(f"{module}.{name}", value)
         elif value is not MISSING:
             yield f"{module}.{name}", _arguments(value)

@@ -79,5 +79,6 @@ else:
 
 
 for _name in __all__:
-    if isinstance(_export := globals()[_name], type):
+    # The module of the blocking client is public too, so its classes keep the `__module__` that has their source.
+    if isinstance(_export := globals()[_name], type) and _export.__module__ != NebulaClient.__module__:
         exported_from(__name__)(_export)

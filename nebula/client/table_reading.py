@@ -15,7 +15,6 @@ from nebula.client.checked_calls import at_once
 from nebula.client.core.consuming.offsets import COMMITTED, Fetched, fetch_batches, offsets_at
 from nebula.client.core.consuming.starts import Start, starts_by_partition
 from nebula.client.core.records.building import AbortedBatches
-from nebula.compat.exports import exported_from
 from nebula.errors.client import ClientError, CorruptRecords, InvalidArgument, NotAuthorised, OffsetOutOfRange
 from nebula.errors.words import format_count
 from nebula.model import Offset, TopicPartition
@@ -36,7 +35,6 @@ SAMPLED, SAMPLED_PARTITIONS = 200, 16
 Fields appear and disappear over time."""
 
 
-@exported_from("nebula.client")
 class TableBatches:
     """A range of a topic as Arrow record batches, all with the same `schema`. The range is fixed, and each iteration
     reads it again.

@@ -1,4 +1,8 @@
-"""Makes exported classes report their public module. Pickles then name that module, and not a file that may move."""
+"""Makes exported classes report their public module. Pickles then name that module, and not a file that may move.
+
+`inspect.getsource` searches a class's `__module__` too, and no longer finds such a class. So this is only for classes
+that an internal module defines.
+"""
 
 from __future__ import annotations
 

@@ -25,7 +25,6 @@ from twisted.internet.defer import Deferred, gatherResults
 
 from nebula.broker.node import NebulaNode
 from nebula.broker.settings import NodeSettings, with_current_names
-from nebula.compat.exports import exported_from
 from nebula.model import StartRefused
 from nebula.platforms import LINUX, raise_open_files
 from nebula.ports import Ports
@@ -35,7 +34,6 @@ from nebula.testing.faults.kinds import ANY
 from nebula.testing.processes import free_base
 
 
-@exported_from("nebula.testing")
 class EmbeddedCluster:
     """`size` nodes n1, n2 … of one cluster on `reactor`."""
 

@@ -21,7 +21,6 @@ from urllib.parse import quote
 from nebula.addresses import text_of
 from nebula.broker.trust.client_trust import client_authorities
 from nebula.broker.trust.secret import admin_password, read_secrets
-from nebula.compat.exports import exported_from
 from nebula.model import NebulaError
 from nebula.platforms import (
     LINUX,
@@ -145,7 +144,6 @@ START_S = 120.0
 An exit is noticed at once."""
 
 
-@exported_from("nebula.testing")
 class ProcessCluster:
     """`size` nodes n1, n2 … as child processes, with data directories in one folder."""
 

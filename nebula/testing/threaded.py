@@ -12,7 +12,6 @@ from twisted.internet.defer import Deferred, DeferredLock
 from twisted.python.failure import Failure
 
 from nebula.broker.process.reactor import close_reactor, new_reactor
-from nebula.compat.exports import exported_from
 from nebula.testing.clock import deliver_schedules, total_seconds
 from nebula.testing.embedded import EmbeddedCluster
 from nebula.testing.faults.application import Application
@@ -35,7 +34,6 @@ CALL_TIMEOUT_S = 120.0
 ADDRESS_VARIABLES = "KAFKA_BOOTSTRAP_SERVERS", "NEBULA_BROKERS", "NEBULA_TEST_BROKERS"
 
 
-@exported_from("nebula.testing")
 class Broker(NamedFaults):
     """A cluster of one node or more inside this process: the server's own code, on free ports and in a new directory.
 

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import inspect
+import pickle
 import re
+import sys
+import typing
 from collections.abc import Iterator
 from pathlib import Path
 from unittest import mock
@@ -13,7 +16,9 @@ from twisted.trial.unittest import SynchronousTestCase
 from generators.public_api import MISSING, PAGE, announced, exports, format_surface, offered
 from nebula.broker.settings import ALIASES
 from nebula.client import NebulaClient
+from nebula.compat.exports import DEFINING_MODULES
 from nebula.compat.modules import MOVED
+from nebula.testing import Broker
 from tests.support import ROOT
 
 TIER = "full"  # CI runs it with the static checks
@@ -74,6 +79,25 @@ class SurfaceTests(SynchronousTestCase):
             (export.value.__module__, export.value.__name__) for export in exports() if inspect.isclass(export.value)
         }
         self.assertEqual(reported - declared, set(), "use `exported_from` of nebula/compat/exports.py")
+
+
+class IntrospectionTests(SynchronousTestCase):
+    def test_a_class_of_a_public_module_has_its_source(self) -> None:
+        """If this failed, `NebulaClient??` in IPython would show no source, although no file could move in return."""
+        declared = {(each.module, each.name) for each in exports()}
+        self.assertEqual([cls for cls, module in DEFINING_MODULES.items() if (module, cls.__name__) in declared], [])
+        for cls in (NebulaClient, Broker):
+            self.assertIn(f"class {cls.__name__}(", inspect.getsource(cls))
+
+    def test_classes_are_pickled_by_name(self) -> None:
+        """If this failed, a class would report a module that does not have it."""
+        for cls in (each.value for each in exports() if inspect.isclass(each.value)):
+            self.assertIs(pickle.loads(pickle.dumps(cls)), cls)
+
+    def test_annotations_of_exported_classes_resolve(self) -> None:
+        """If this failed, pydantic could not use a result type, because its public module lacks a name."""
+        for cls, module in DEFINING_MODULES.items():
+            self.assertEqual(typing.get_type_hints(cls), typing.get_type_hints(cls, vars(sys.modules[module])), cls)
 
 
 class OwnUseTests(SynchronousTestCase):
