@@ -11,7 +11,8 @@ An interrupted backup can be rerun: complete chunks are kept, and the catalog is
 Committed offsets are read before the partitions' end offsets, and none is restored beyond those.
 
 - `procedures`: the steps of a backup and of a restore, in their order.
-- `catalog`: the catalog and its form as JSON.
+- `catalog`: the catalog and its JSON format.
+- `restore_points`: lists the catalogs, chooses one by its time, and deletes the old ones.
 - `chunk_files`: the names of chunks, and how a truncated one and a changed offset are recognized.
 - `places`: where a backup is kept: a directory, a bucket, or one tar file.
 - `cluster_access`: the requests that backups and `nebula apply` make through the client.

@@ -1,4 +1,4 @@
-"""The catalog: what a cluster held when it was backed up."""
+"""The catalog of a backup: the topics, offsets and other state that the cluster had at that time."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from nebula.cluster.configs import ORDINARY
 from nebula.model import DecodeError, NebulaError, Offset
 from nebula.records.schedules import target_of
 
-FORM = 3
-"""The newest version of the catalog's form. A reader refuses one that it does not know.
-Form 3 is used only for offsets with origins."""
-SINCE_FORM_2 = (
+NEWEST_FORMAT = 3
+"""The newest version of the catalog's format. A reader refuses one that it does not know.
+Format 3 is used only for offsets with origins."""
+FIELDS_SINCE_FORMAT_2 = (
     "group_configs",
     "node_configs",
     "users_without_credentials",
@@ -25,7 +25,7 @@ SINCE_FORM_2 = (
     "tier_ends",
     "mirrors",
 )
-"""A catalog in which these fields are empty is written in form 1, which all releases read."""
+"""A catalog in which these fields are empty is written in format 1, which all releases read."""
 ID_DIGITS = 32
 """Hex digits of a topic's id."""
 CHECKSUM_LINE = re.compile(rb'\{\n "made": "crc32c ([^\n]*)\n')
@@ -46,6 +46,8 @@ class BackupFailed(NebulaError):
 
 @dataclass(frozen=True, slots=True)
 class CatalogTopic:
+    """A topic in a catalog."""
+
     id: str
     """The topic ID in hex, under which its chunks are stored, so a recreated topic gets new chunks.
     A compacted topic is periodically copied afresh, and its ID is then followed by the time of that copy."""
@@ -81,7 +83,7 @@ class CatalogTopic:
 
 @dataclass(frozen=True, slots=True)
 class CatalogOffset:
-    """Where a group is in one partition."""
+    """A consumer group's committed offset in one partition."""
 
     topic: str
     partition: int
@@ -98,13 +100,13 @@ class Catalog:
     """Everything in a backup except the records."""
 
     made: str
-    """When, in UTC; also the name of its file."""
+    """The time of the backup in UTC, which is also the name of the catalog's file."""
     cluster: str
     """The cluster's id."""
     topics: dict[str, CatalogTopic] = field(default_factory=dict)
     groups: dict[str, list[CatalogOffset]] = field(default_factory=dict)
     share_groups: dict[str, list[list[Any]]] = field(default_factory=dict)
-    """Where each share group is: rows of topic, partition and start offset;
+    """The position of each share group: rows of topic, partition and start offset;
     then, if there are any, the fields of the `StoredSpan`s after the start."""
     defaults: dict[str, str] = field(default_factory=dict)
     """Configs of the whole cluster."""
@@ -118,7 +120,7 @@ class Catalog:
     node_configs: dict[str, dict[str, str]] = field(default_factory=dict)
     """The configs of each node, by node ID."""
     users_without_credentials: list[str] = field(default_factory=list)
-    """Users whose credentials the cluster does not give out."""
+    """Users whose credentials the cluster does not export."""
     incomplete: list[list[str]] = field(default_factory=list)
     """The parts that could not be copied. Each row has a topic ("" for other state) and a message."""
     diverged: list[str] = field(default_factory=list)
@@ -135,13 +137,13 @@ class Catalog:
 
     @property
     def records(self) -> int:
-        """How many offsets its partitions cover."""
+        """The number of offsets that the partitions cover."""
         return sum(end - first for topic in self.topics.values() for first, end in topic.partitions)
 
     def encode(self) -> bytes:
-        fields = {name: value for name, value in asdict(self).items() if value or name not in SINCE_FORM_2}
+        fields = {name: value for name, value in asdict(self).items() if value or name not in FIELDS_SINCE_FORMAT_2}
         del fields["is_before_0_3"]
-        form = 1 if fields.keys().isdisjoint(SINCE_FORM_2) else 2
+        form = 1 if fields.keys().isdisjoint(FIELDS_SINCE_FORMAT_2) else 2
         for row in (row for rows in fields["groups"].values() for row in rows):
             if row["source_offset"] < 0 and not row["writer"]:
                 del row["source_offset"], row["writer"]
@@ -158,28 +160,28 @@ class Catalog:
         try:
             fields = json.loads(data)
             form = fields.pop("form")
-            if form not in range(1, FORM + 1):
+            if form not in range(1, NEWEST_FORMAT + 1):
                 raise DecodeError(
                     f"the backup's catalog has format {form}, but this release of Nebula reads only formats "
-                    f"up to {FORM}"
+                    f"up to {NEWEST_FORMAT}"
                 )
             fields["is_before_0_3"] = any("epochs" not in row for row in fields["topics"].values())
             topics = {
                 name: CatalogTopic(
-                    row["id"],
-                    row["replicas"],
-                    row["configs"],
-                    [(first, end) for first, end in row["partitions"]],
-                    row.get("epochs", {}),
-                    row.get("sealed_from", {}),
-                    row.get("checksums", {}),
-                    row.get("is_selected", False),
-                    row.get("is_mirrored"),
-                    row.get("doubts", []),
+                    id=row["id"],
+                    replicas=row["replicas"],
+                    configs=row["configs"],
+                    partitions=[(first, end) for first, end in row["partitions"]],
+                    epochs=row.get("epochs", {}),
+                    sealed_from=row.get("sealed_from", {}),
+                    checksums=row.get("checksums", {}),
+                    is_selected=row.get("is_selected", False),
+                    is_mirrored=row.get("is_mirrored"),
+                    doubts=row.get("doubts", []),
                 )
                 for name, row in fields.pop("topics").items()
             }
             groups = {name: [CatalogOffset(**row) for row in rows] for name, rows in fields.pop("groups").items()}
             return cls(topics=topics, groups=groups, **fields)
-        except (ValueError, KeyError, TypeError, AttributeError) as wrong:
-            raise DecodeError(f"a corrupt catalog: {wrong!r}") from wrong
+        except (ValueError, KeyError, TypeError, AttributeError) as error:
+            raise DecodeError(f"a corrupt catalog: {error!r}") from error

@@ -1,4 +1,4 @@
-"""Reads all that is not a topic into a catalog: positions of groups, configs, users, ACLs, quotas and mirrors."""
+"""Reads a cluster's state into a catalog: groups' positions, configs, users, ACLs, quotas and mirrors."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from typing import TypeVar
 
 from nebula.backup.catalog import Catalog, CatalogOffset
 from nebula.backup.cluster_access import (
-    LAST_TRY_S,
     NODE_SOURCE,
+    SHORT_TIMEOUT_S,
     ClusterAccess,
     configs_set_at,
     is_transient,
@@ -65,19 +65,19 @@ class CatalogState:
         is_list_incomplete = False
         try:
             groups = self._cluster.all_groups()
-        except ClientError as failed:
-            if not is_transient(failed):
+        except ClientError as error:
+            if not is_transient(error):
                 raise
             is_list_incomplete = True
             groups = self._client.groups()
-            self.catalog.incomplete.append(["", f"some groups ({failed.text or failed.what})"])
+            self.catalog.incomplete.append(["", f"some groups ({error.text or error.what})"])
         if self._cluster.may_hide_groups():
             self.notes.append(
                 "this user may not describe the cluster, so any groups that it cannot see are not backed up. See"
                 " `nebula acl list`"
             )
-        read = send_concurrently(lambda group: self._read_group(group, topics), groups)
-        stale = {group.name for group, done in zip(groups, read, strict=True) if not done}
+        were_read = send_concurrently(lambda group: self._read_group(group, topics), groups)
+        stale = {group.name for group, was_read in zip(groups, were_read, strict=True) if not was_read}
         for name, commits in self._previous.groups.items():
             if is_list_incomplete or name in stale:
                 self.catalog.groups.setdefault(name, commits)
@@ -87,45 +87,49 @@ class CatalogState:
                 self.catalog.share_groups[name] += [row for row in rows if tuple(row[:2]) not in known]
 
     def _read_group(self, group: GroupRow, topics: Collection[str] | None) -> bool:
-        """Note a group's positions. False: its coordinator does not answer."""
+        """Add a group's positions to the catalog. Return False if its coordinator does not respond."""
 
-        def chosen(found: Mapping[TopicPartition, T]) -> list[tuple[TopicPartition, T]]:
-            return [(tp, found[tp]) for tp in sorted(found) if topics is None or tp.topic in topics]
+        def selected(positions: Mapping[TopicPartition, T]) -> list[tuple[TopicPartition, T]]:
+            return [(tp, positions[tp]) for tp in sorted(positions) if topics is None or tp.topic in topics]
 
         try:
             if group.kind != SHARE:
-                if commits := chosen(self._cluster.stored_offsets(group.name)):
-                    self.catalog.groups[group.name] = [CatalogOffset(tp.topic, tp.partition, *at) for tp, at in commits]
-            elif positions := chosen(self._cluster.share_positions(group.name)):
-                self.catalog.share_groups[group.name] = [[*tp, at.start, *(at.spans or ())] for tp, at in positions]
-                if any(at.spans is None for _tp, at in positions):
+                if commits := selected(self._cluster.stored_offsets(group.name)):
+                    self.catalog.groups[group.name] = [
+                        CatalogOffset(tp.topic, tp.partition, *position) for tp, position in commits
+                    ]
+            elif positions := selected(self._cluster.share_positions(group.name)):
+                self.catalog.share_groups[group.name] = [
+                    [*tp, position.start, *(position.spans or ())] for tp, position in positions
+                ]
+                if any(position.spans is None for _tp, position in positions):
                     self.notes.append(
                         f"share group {group.name}: this cluster reports only the first unsettled job of each"
                         " partition. After a restore all later jobs are delivered at once, also those that are"
                         " finished or delayed"
                     )
-        except ClientError as failed:
-            if not is_transient(failed):
+        except ClientError as error:
+            if not is_transient(error):
                 raise
-            self.catalog.incomplete.append(["", f"group {group.name} ({failed.text or failed.what})"])
+            self.catalog.incomplete.append(["", f"group {group.name} ({error.text or error.what})"])
             return False
         return True
 
     def _read_group_configs(self, groups: Collection[str] | None) -> None:
-        """The configs of these groups; None: of all that have some."""
+        """Add the configs of these groups or, with None, of all groups that have any."""
         try:
             self.catalog.group_configs.update(self._reader.group_configs(groups))
-        except NotAuthorised as refused:
-            self.notes.append(f"the configs of groups are not backed up: {refused}")
+        except NotAuthorised as error:
+            self.notes.append(f"the configs of groups are not backed up: {error}")
         except InvalidRequest:
             pass  # groups have no configs in this release
 
     def _read_configs(self) -> None:
         def read(node: Node) -> None:
             try:
-                configs = configs_set_at(self._client.node_configs(node.id, timeout=LAST_TRY_S), NODE_SOURCE)
-            except ClientError as failed:
-                if not is_transient(failed):
+                configs = configs_set_at(self._client.node_configs(node.id, timeout=SHORT_TIMEOUT_S), NODE_SOURCE)
+            except ClientError as error:
+                if not is_transient(error):
                     raise
                 configs = self._previous.node_configs.get(str(node.id), {})
                 self.notes.append(
@@ -144,11 +148,11 @@ class CatalogState:
                 self.catalog.quotas.append({"entity": dict(entity), "values": values})
         except UnsupportedByBroker:
             self.notes.append("quotas are not backed up, because Kafka before 2.6 cannot list them")
-        users, rules = None, self._rules()
+        users, rules = None, self._read_acls()
         try:
             users = self._reader.credentials()
-        except InvalidRequest as refused:
-            self.notes.append(f"users and their passwords are not backed up: {refused.text}")
+        except InvalidRequest as error:
+            self.notes.append(f"users and their passwords are not backed up: {error.text}")
         if users is None:
             with suppress(ClientError):
                 self.catalog.users_without_credentials.extend(self._reader.user_names())
@@ -169,8 +173,8 @@ class CatalogState:
             report = require_report(self._client, "mirrors") or {}
         except UnknownReport:
             return
-        except InvalidRequest as refused:
-            self.notes.append(f"mirrors are not backed up: {refused.text}")
+        except InvalidRequest as error:
+            self.notes.append(f"mirrors are not backed up: {error.text}")
             return
         for mirror in report.get("mirrors", ()):
             if mirror["state"] == "active":
@@ -184,18 +188,18 @@ class CatalogState:
 
         The report is requested again, because it must be at least as recent as the end offsets of the backup.
         """
-        found: dict[str, list[str]] = {}
+        losses: dict[str, list[str]] = {}
         with suppress(InvalidRequest, NotAuthorised):  # a backup of some topics needs no permission on the cluster
             for mirror in (require_report(self._client, "mirrors") or {}).get("mirrors", ()):
                 for partition in mirror.get("lost_tombstones", ()):
                     text = f"the mirror may differ or have lost tombstones, so that deleted keys remain: {partition}"
-                    found.setdefault(partition.rpartition("-")[0], []).append(text)
-        return found
+                    losses.setdefault(partition.rpartition("-")[0], []).append(text)
+        return losses
 
-    def _rules(self) -> list[Acl] | None:
+    def _read_acls(self) -> list[Acl] | None:
         """The ACLs; None if authorization is disabled, or this user may not describe them."""
         try:
             return self._reader.acls()
-        except (InvalidRequest, NotAuthorised) as refused:
-            self.notes.append(f"ACLs are not backed up: {refused}")
+        except (InvalidRequest, NotAuthorised) as error:
+            self.notes.append(f"ACLs are not backed up: {error}")
             return None

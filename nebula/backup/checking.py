@@ -10,8 +10,8 @@ from typing import NamedTuple, TypeVar
 
 from nebula.backup.catalog import ID_DIGITS, BackupFailed
 from nebula.backup.chunk_files import ChunkName, chunks, mark_sealed, offset_ok
-from nebula.backup.making import list_restore_points, readable_catalogs
 from nebula.backup.places import BackupBucket, BackupFile, Place
+from nebula.backup.restore_points import list_restore_points, readable_catalogs
 from nebula.backup.tier_references import (
     ChunkRange,
     GivenUp,
@@ -31,23 +31,23 @@ DOWNLOADS = 16
 """Objects of up to 8 MiB that are downloaded ahead. At 200 ms for each, that allows 600 MB/s."""
 CHUNK_WEIGHT = 4
 """A backup's own chunk may be as large as this many objects."""
-NAMED = 20
+MAX_LISTED_ITEMS = 20
 """The maximum number of problems that one message lists."""
 GIVEN_UP = "they were given up with `nebula tier skip`"
 """The reason of a gap that the user has accepted. It is named, and is not a failure."""
 
 
 class Gap(NamedTuple):
-    """Offsets of a partition whose records a backup should have, and has not."""
+    """A range of a partition's offsets whose records are missing from a backup."""
 
     first: Offset
     end: Offset
     why: str
 
 
-def uncovered(row: Iterable[ChunkRange], at: Offset, end: Offset) -> Iterator[Gap]:
+def uncovered(ranges: Iterable[ChunkRange], at: Offset, end: Offset) -> Iterator[Gap]:
     """The offsets from `at` to `end` for which a partition has no chunk."""
-    for chunk in row:
+    for chunk in ranges:
         if at < min(chunk.first, end):
             yield Gap(at, min(chunk.first, end), "their file is missing")
         at = max(at, chunk.end)
@@ -64,22 +64,22 @@ def _content(store: Place, chunk: BackupChunk) -> ChunkContent:
 
 
 def read_ahead(
-    store: Place, row: Iterable[BackupChunk], downloads: int = DOWNLOADS
+    store: Place, wanted: Iterable[BackupChunk], downloads: int = DOWNLOADS
 ) -> Iterator[tuple[BackupChunk, Callable[[], ChunkContent]]]:
     """Yield each chunk with a function that returns its content, or raises.
     In a bucket, the next ones are downloaded meanwhile."""
     if not isinstance(store, BackupBucket):
-        yield from ((chunk, partial(_content, store, chunk)) for chunk in row)
+        yield from ((chunk, partial(_content, store, chunk)) for chunk in wanted)
         return
     pool = ThreadPoolExecutor(downloads, "download")
-    ahead: deque[tuple[BackupChunk, Future[ChunkContent]]] = deque()
+    downloading: deque[tuple[BackupChunk, Future[ChunkContent]]] = deque()
     try:
-        for chunk in row:
-            ahead.append((chunk, pool.submit(_content, store, chunk)))
-            while len(ahead) > 1 and sum(_weight(each) for each, _ in ahead) > downloads:
-                yield ahead[0][0], ahead.popleft()[1].result
-        while ahead:
-            yield ahead[0][0], ahead.popleft()[1].result
+        for chunk in wanted:
+            downloading.append((chunk, pool.submit(_content, store, chunk)))
+            while len(downloading) > 1 and sum(_weight(each) for each, _ in downloading) > downloads:
+                yield downloading[0][0], downloading.popleft()[1].result
+        while downloading:
+            yield downloading[0][0], downloading.popleft()[1].result
     finally:
         pool.shutdown(wait=False, cancel_futures=True)
 
@@ -88,85 +88,86 @@ def _weight(chunk: BackupChunk) -> int:
     return 1 if isinstance(chunk, TierChunk) else CHUNK_WEIGHT
 
 
-def whole_batches(
-    chunk: BackupChunk, content: Callable[[], ChunkContent], lost: Callable[[Gap], object]
+def intact_batches(
+    chunk: BackupChunk, content: Callable[[], ChunkContent], on_gap: Callable[[Gap], object]
 ) -> Iterator[tuple[memoryview, Header]]:
-    """Yield the intact batches of a chunk. `lost` is called with each gap between them."""
-    behind, why = chunk.first, ""
+    """Yield the intact batches of a chunk. `on_gap` is called with each gap between them."""
+    intact_end, fault = chunk.first, ""
     size = 0
     try:
         for header, batch in content():
-            where, size = size, size + len(batch)
+            position, size = size, size + len(batch)
             # In chunks of earlier releases, no checksum covers a batch's offset.
             # The first batch may begin before its chunk does.
-            placed = (behind if where else 0) <= header.base_offset < chunk.end and chunk.first < header.end_offset
-            if not placed or not offset_ok(header) or not crc_ok(batch):
-                why = why or f"{chunk.name} is corrupt at byte {where}"
+            has_valid_offsets = (
+                intact_end if position else 0
+            ) <= header.base_offset < chunk.end and chunk.first < header.end_offset
+            if not has_valid_offsets or not offset_ok(header) or not crc_ok(batch):
+                fault = fault or f"{chunk.name} is corrupt at byte {position}"
                 continue
             if isinstance(chunk, ChunkName) and not header.count:  # it seals the chunk
-                behind = behind if why else header.end_offset
+                intact_end = intact_end if fault else header.end_offset
                 continue
-            if why:
-                lost(Gap(behind, header.base_offset, why))
-            behind, why = header.end_offset, ""
+            if fault:
+                on_gap(Gap(intact_end, header.base_offset, fault))
+            intact_end, fault = header.end_offset, ""
             yield memoryview(batch), header
-    except (InvalidBatch, DecodeError) as corrupt:
-        why = why or f"{chunk.name} is corrupt: {corrupt}"
+    except (InvalidBatch, DecodeError) as error:
+        fault = fault or f"{chunk.name} is corrupt: {error}"
     except GivenUp:
-        why = GIVEN_UP
+        fault = GIVEN_UP
     except OSError as error:
-        why = f"{chunk.name} cannot be read: {error.strerror or error}"
-    if isinstance(chunk, ChunkName) and chunk.is_sealed and behind < chunk.end:
-        why = why or f"{chunk.name} is truncated at byte {size}"
-    if why:
-        lost(Gap(behind, chunk.end, why))
+        fault = f"{chunk.name} cannot be read: {error.strerror or error}"
+    if isinstance(chunk, ChunkName) and chunk.is_sealed and intact_end < chunk.end:
+        fault = fault or f"{chunk.name} is truncated at byte {size}"
+    if fault:
+        on_gap(Gap(intact_end, chunk.end, fault))
 
 
 def merged(copied: Iterable[ChunkName], objects: Iterable[R]) -> list[ChunkName | R]:
     """The chunks and objects of one partition, sorted by their first offsets."""
-    row: list[ChunkName | R] = [*copied, *objects]
-    return sorted(row, key=lambda chunk: chunk.first)
+    both: list[ChunkName | R] = [*copied, *objects]
+    return sorted(both, key=lambda chunk: chunk.first)
 
 
 def batches_between(
     store: Place,
-    row: Sequence[BackupChunk],
+    candidates: Sequence[BackupChunk],
     at: Offset,
     end: Offset,
-    lost: Callable[[Gap], object],
+    on_gap: Callable[[Gap], object],
     downloads: int = DOWNLOADS,
 ) -> Iterator[tuple[memoryview, Header]]:
-    """Yield each intact batch of a partition once, although its chunks may overlap. `lost` is called with each gap."""
-    for gap in uncovered(row, at, end):
-        lost(gap)
+    """Yield each intact batch of a partition once, although its chunks may overlap. Pass each gap to `on_gap`."""
+    for gap in uncovered(candidates, at, end):
+        on_gap(gap)
     reached = 0  # earlier offsets have been yielded or reported
-    row = [chunk for chunk in row if chunk.end > at and chunk.first < end]
-    for index, (chunk, content) in enumerate(read_ahead(store, row, downloads)):
+    candidates = [chunk for chunk in candidates if chunk.end > at and chunk.first < end]
+    for index, (chunk, content) in enumerate(read_ahead(store, candidates, downloads)):
         if chunk.end <= reached:
             continue
         gaps: list[Gap] = []
         is_empty = True  # then it does not hide the records that a later chunk has for its offsets
-        for batch, header in whole_batches(chunk, content, gaps.append):
+        for batch, header in intact_batches(chunk, content, gaps.append):
             is_empty = False
             if header.end_offset > max(at, reached):
                 while gaps:
                     if (gap := gaps.pop()).end > reached:
-                        lost(gap._replace(first=max(gap.first, reached)))
+                        on_gap(gap._replace(first=max(gap.first, reached)))
                 reached = header.end_offset
                 if header.base_offset < end:
                     yield batch, header
         for gap in gaps:  # later chunks may replace the end of this one
-            for part in uncovered(row[index + 1 :], max(gap.first, reached), gap.end):
-                lost(part._replace(why=gap.why))
+            for part in uncovered(candidates[index + 1 :], max(gap.first, reached), gap.end):
+                on_gap(part._replace(why=gap.why))
         if not gaps and not is_empty:
             reached = chunk.end
 
 
-def join_faults(faults: list[str], separator: str = "; ") -> str:
-    """Some faults or names as one text."""
-    return separator.join(faults[:NAMED]) + (
-        f"{separator}and {len(faults) - NAMED:,} more" if len(faults) > NAMED else ""
-    )
+def join_abridged(items: list[str], separator: str = "; ") -> str:
+    """Join the first of these faults or names, and state how many others there are."""
+    omitted = len(items) - MAX_LISTED_ITEMS
+    return separator.join(items[:MAX_LISTED_ITEMS]) + (f"{separator}and {omitted:,} more" if omitted > 0 else "")
 
 
 class Inventory(NamedTuple):
@@ -216,8 +217,8 @@ def take_inventory(store: Place) -> Inventory:
     unverified: list[str] = []
     names: dict[str, str] = {}
     tier = None
-    every = list_restore_points(store)
-    for catalog in readable_catalogs(store, every, faults):
+    restore_points = list_restore_points(store)
+    for catalog in readable_catalogs(store, restore_points, faults):
         tier = tier or TierListing(store, catalog.cluster)
         mark_sealed(copied, catalog)
         for name, topic in catalog.topics.items():
@@ -226,7 +227,7 @@ def take_inventory(store: Place) -> Inventory:
             ranges |= {(topic.id[:ID_DIGITS], number): row for number, row in objects.items()}
             current = current_topic(catalog, name, objects, copied, False, tier.log_start)
             faults += [f"the backup of {catalog.made} lacks {what}" for what in current.lost]
-            if catalog.made == every[-1]:
+            if catalog.made == restore_points[-1]:
                 unverified += current.unverified
             for number, (first, end) in enumerate(current.topic.partitions):
                 row = merged(copied.get((current.topic.id, number), ()), objects.get(number, ()))
@@ -240,41 +241,41 @@ def take_inventory(store: Place) -> Inventory:
 def verify_backup(
     store: Place,
     on_progress: Callable[[int], object],
-    found: Inventory | None = None,
+    inventory: Inventory | None = None,
     on_given_up: Callable[[str], object] = lambda _offsets: None,
 ) -> int:
     """Verify a backup and return its number of batches. `on_progress` is called with the number of files just read.
 
-    :param found: the backup's inventory, if the caller has it already.
+    :param inventory: the backup's inventory, if the caller has it already.
     :param on_given_up: is called with each range of offsets that `nebula tier skip` has taken from the backup.
     :raises BackupFailed: catalogs or batches are corrupt, chunks are missing, or there is no whole backup.
     """
-    found = found or take_inventory(store)
+    inventory = inventory or take_inventory(store)
     count = 0
     unreadable: list[tuple[BackupChunk, Gap]] = []
     vanished: list[tuple[str, int, Gap]] = []
-    for chunk, content in read_ahead(store, found.files(vanished)):
-        count += sum(1 for _batch in whole_batches(chunk, content, lambda gap: unreadable.append((chunk, gap))))
+    for chunk, content in read_ahead(store, inventory.files(vanished)):
+        count += sum(1 for _batch in intact_batches(chunk, content, lambda gap: unreadable.append((chunk, gap))))
         on_progress(1)
     for chunk, gap in unreadable:
         if isinstance(chunk, TierChunk) and gap.why == GIVEN_UP:
-            for offsets in found.without_copy(chunk):
+            for offsets in inventory.without_copy(chunk):
                 on_given_up(offsets)
     failed = {chunk for chunk, gap in unreadable if gap.why != GIVEN_UP}
     if vanished or any(isinstance(chunk, TierChunk) for chunk in failed):  # retention may have deleted them meanwhile
         if failed:
-            failed = failed.intersection(found.files(vanished))
-        found = take_inventory(store)
-        failed -= {chunk for chunk in failed if isinstance(chunk, ChunkName)}.difference(found.copied)
-    faults = [*found.faults, *(gap.why for chunk, gap in unreadable if chunk in failed)]
+            failed = failed.intersection(inventory.files(vanished))
+        inventory = take_inventory(store)
+        failed -= {chunk for chunk in failed if isinstance(chunk, ChunkName)}.difference(inventory.copied)
+    faults = [*inventory.faults, *(gap.why for chunk, gap in unreadable if chunk in failed)]
     faults += [
         f"offsets {gap.first} to {gap.end - 1} of {topic_id}/{number} were not read, because a listing left out "
         "their objects"
         for topic_id, number, gap in dict.fromkeys(vanished)
-        if any(each.first < gap.end and gap.first < each.end for each in found.ranges.get((topic_id, number), ()))
+        if any(each.first < gap.end and gap.first < each.end for each in inventory.ranges.get((topic_id, number), ()))
     ]
     if faults:
         raise BackupFailed(
-            f"{join_faults(faults)}. The intact data can be restored. Create a new backup in another location"
+            f"{join_abridged(faults)}. The intact data can be restored. Create a new backup in another location"
         )
     return count

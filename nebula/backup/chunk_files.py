@@ -30,7 +30,7 @@ _CHECKSUM_MARK = -0x5B
 
 
 class ChunkName:
-    """One chunk's name, taken apart."""
+    """The name of a chunk, and the partition and offsets that it encodes."""
 
     __slots__ = ("content", "end", "first", "is_sealed", "name", "partition", "topic")
 
@@ -44,15 +44,15 @@ class ChunkName:
 
 
 def chunks(names: Iterable[str]) -> dict[tuple[str, int], list[ChunkName]]:
-    """The chunks of each partition, in order; by topic id and number."""
-    found: dict[tuple[str, int], list[ChunkName]] = {}
+    """Return the chunks among these file names, by topic ID and partition number, sorted by offset."""
+    by_partition: dict[tuple[str, int], list[ChunkName]] = {}
     for name in names:
         if parts := CHUNK_NAME.fullmatch(name):
             chunk = ChunkName(parts[1], int(parts[2]), int(parts[3]), int(parts[4]))
-            found.setdefault((chunk.topic, chunk.partition), []).append(chunk)
-    for row in found.values():
-        row.sort(key=lambda chunk: chunk.first)
-    return found
+            by_partition.setdefault((chunk.topic, chunk.partition), []).append(chunk)
+    for partition_chunks in by_partition.values():
+        partition_chunks.sort(key=lambda chunk: chunk.first)
+    return by_partition
 
 
 def _reaches(data: bytes | bytearray, end: Offset) -> bool:
@@ -76,7 +76,7 @@ def seal_chunk(batches: bytearray, end: Offset) -> None:
         batches += filler_batch(end - 1, end, 0)
 
 
-def after_unsealed(store: Place, row: Iterable[ChunkName]) -> Offset:
+def after_unsealed(store: Place, candidates: Iterable[ChunkName]) -> Offset:
     """Read chunks that any release may have written, and return the end of the last one that is not sealed, or 0."""
 
     def is_sealed(chunk: ChunkName) -> bool:
@@ -85,7 +85,7 @@ def after_unsealed(store: Place, row: Iterable[ChunkName]) -> Offset:
         except (InvalidBatch, OSError):  # `check` reports these in any case
             return True
 
-    return max((chunk.end for chunk in row if not is_sealed(chunk)), default=0)
+    return max((chunk.end for chunk in candidates if not is_sealed(chunk)), default=0)
 
 
 def mark_sealed(copied: Mapping[tuple[str, int], Sequence[ChunkName]], catalog: Catalog) -> None:

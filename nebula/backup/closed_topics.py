@@ -6,10 +6,11 @@ from collections.abc import Callable, Collection, Mapping
 from itertools import compress
 
 from nebula.backup.catalog import BackupFailed, Catalog
-from nebula.backup.checking import join_faults
+from nebula.backup.checking import join_abridged
 from nebula.backup.cluster_access import ClusterAccess, send_concurrently
-from nebula.backup.making import TIERED, made_at, readable_catalogs
+from nebula.backup.making import TIERED
 from nebula.backup.places import Place
+from nebula.backup.restore_points import readable_catalogs, stored_restore_points
 from nebula.client.core.administration.acls import Acl
 from nebula.cluster.configs import ORDINARY, RESTORING, UNRECONCILED
 from nebula.cluster.equality import config_differences
@@ -34,7 +35,7 @@ class ClosedTopics:
     def _had(self, name: str, key: str, value: str) -> bool:
         """Whether the topic has this value in any restore point."""
         if self._earlier is None:
-            every = readable_catalogs(self._store, made_at(self._store), [])
+            every = readable_catalogs(self._store, stored_restore_points(self._store), [])
             topics = (row for catalog in every for row in catalog.topics.items())
             self._earlier = {(each, *config) for each, topic in topics for config in topic.configs.items()}
         return (name, key, value) in self._earlier
@@ -81,7 +82,7 @@ class ClosedTopics:
         if closed := list(compress(others, send_concurrently(is_left, others))):
             notes.append(
                 "these topics of another restore are not in this backup, and stay closed to producers: "
-                f"{join_faults(closed, ', ')}. See `nebula doctor`"
+                f"{join_abridged(closed, ', ')}. See `nebula doctor`"
             )
 
     def note_other_state(self, catalog: Catalog, notes: list[str]) -> None:
@@ -104,5 +105,6 @@ class ClosedTopics:
                 notes.append(f"not verified: whether this cluster has {kind} that the backup does not have ({failed})")
         if others:
             notes.append(
-                f"this cluster keeps what the backup does not have, perhaps from an earlier one: {join_faults(others)}"
+                "this cluster keeps what the backup does not have, perhaps from an earlier one: "
+                f"{join_abridged(others)}"
             )

@@ -1,5 +1,4 @@
-"""The cluster operations that a backup needs beyond the public API:
-batches as they are stored, and all offsets of a group."""
+"""The cluster operations that a backup needs beyond the public API, such as fetching batches as they are stored."""
 
 from __future__ import annotations
 
@@ -52,23 +51,24 @@ MAX_CONCURRENT_REQUESTS = 32
 """The number of concurrent small requests. One sync or election then serves many."""
 ROWS_PER_REQUEST, PARTITIONS_PER_REQUEST = 100, 1000
 """The size of a request for many topics. It bounds the time until the response, which lists all configs of each."""
-FETCHED = 8 << 20
+FETCH_BYTES = 8 << 20
 """The size of a fetch response, unless its first batch is larger."""
-PREFETCHED = 256 << 10
+PREFETCH_BYTES = 256 << 10
 """The size of a partition's first fetch, which is made together with those of the next partitions."""
-LAST_TRY_S = 3.0
+SHORT_TIMEOUT_S = 3.0
 """Seconds for one more request to a partition or node that seems unavailable: a little longer than an election."""
 POLL_S = 0.1
 """Seconds between two requests for the last stable offsets."""
 UNCOMMITTED = 0
+"""Kafka's isolation level read_uncommitted."""
 TOPIC_SOURCE, NODE_SOURCE, CLUSTER_SOURCE, DEFAULT_SOURCE, GROUP_SOURCE = 1, 2, 3, 5, 8
-"""Where a config's value comes from, as Kafka numbers it."""
+"""Kafka's numbers for the sources of a config's value."""
 FetchStart = tuple[TopicPartition, Offset]
 PartitionSpans = dict[TopicPartition, tuple[Offset, Offset]]
 
 
 class ShareProgress(NamedTuple):
-    """Where a share group is in one partition."""
+    """A share group's position in one partition."""
 
     start: Offset
     """All records before it are settled."""
@@ -147,7 +147,7 @@ def check_same_cluster(what: str, began: str | None, current: str | None) -> Non
 
 
 class ClusterAccess:
-    """A cluster, through one client."""
+    """Requests to a cluster that use the core of a client directly."""
 
     def __init__(self, client: NebulaClient) -> None:
         self.client = client
@@ -168,21 +168,21 @@ class ClusterAccess:
         self._run(forget)
 
     def pause(self, seconds: float) -> None:
-        """Wait before something is tried again."""
-        self._run(lambda _deadline: _slept(self._core.loop, seconds))
+        """Wait before a retry."""
+        self._run(lambda _deadline: _sleep(self._core.loop, seconds))
 
     def offsets(
         self, partitions: Iterable[TopicPartition], timeout: float | None = None
     ) -> dict[TopicPartition, tuple[Offset, Offset]]:
-        """The first offset of each partition, and the end of what no transaction may still take back."""
+        """Return the log start offset and the last stable offset of each partition."""
         wanted, cluster = list(partitions), self._core.cluster
 
-        async def ask(deadline: float) -> dict[TopicPartition, tuple[Offset, Offset]]:
+        async def request(deadline: float) -> dict[TopicPartition, tuple[Offset, Offset]]:
             first = await list_offsets(cluster, dict.fromkeys(wanted, EARLIEST), deadline)
             end = await list_offsets(cluster, dict.fromkeys(wanted, LATEST), deadline, COMMITTED)
             return {tp: (first[tp][0], end[tp][0]) for tp in wanted}
 
-        return self._run(ask, timeout) if wanted else {}
+        return self._run(request, timeout) if wanted else {}
 
     def high_watermarks(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, Offset]:
         """The end of each partition, including the records of open transactions."""
@@ -192,8 +192,7 @@ class ClusterAccess:
         return {tp: row[0] for tp, row in found.items()}
 
     def offsets_when_stable(self, written: Mapping[TopicPartition, Offset], seconds: float) -> PartitionSpans:
-        """Like `offsets`, once no transaction is open before the offsets in `written`,
-        or after about so many seconds."""
+        """Like `offsets`, but wait up to `seconds` until no transaction is open before the offsets in `written`."""
         for _ in range(round(seconds / POLL_S)):
             spans = self.offsets(written)
             if all(spans[tp][1] >= end for tp, end in written.items()):
@@ -243,25 +242,25 @@ class ClusterAccess:
             return self.offsets(partitions)
         self.client.nodes()
 
-        def alone(tp: TopicPartition) -> dict[TopicPartition, tuple[Offset, Offset]]:
+        def offsets_of_one(tp: TopicPartition) -> dict[TopicPartition, tuple[Offset, Offset]]:
             try:
-                return self.offsets([tp], LAST_TRY_S)
-            except ClientError as failed:
-                if not is_transient(failed):
+                return self.offsets([tp], SHORT_TIMEOUT_S)
+            except ClientError as error:
+                if not is_transient(error):
                     raise
                 return {}
 
-        return {tp: span for found in send_concurrently(alone, partitions) for tp, span in found.items()}
+        return {tp: span for found in send_concurrently(offsets_of_one, partitions) for tp, span in found.items()}
 
     def fetch(self, tp: TopicPartition, offset: Offset) -> Fetched:
         """Batches of format v2 from the one with `offset` on.
 
-        :raises nebula.errors.OffsetOutOfRange: the partition begins behind it.
+        :raises nebula.errors.OffsetOutOfRange: the offset is before the log start.
         :raises BackupFailed: an old message is corrupt.
         """
         if (tp, offset) in self._planned:
             self._prefetch(tp, offset)
-        return self._prefetched.pop((tp, offset), None) or self._fetch(tp, offset, FETCHED)
+        return self._prefetched.pop((tp, offset), None) or self._fetch(tp, offset, FETCH_BYTES)
 
     def plan_fetches(self, starts: Iterable[FetchStart]) -> None:
         """Announce where `fetch` will begin to read partitions, in their order, so that they share round trips."""
@@ -273,7 +272,7 @@ class ClusterAccess:
 
         def attempt(start: FetchStart) -> Fetched | None:
             with suppress(ClientError, BackupFailed):
-                return self._fetch(*start, PREFETCHED, LAST_TRY_S)
+                return self._fetch(*start, PREFETCH_BYTES, SHORT_TIMEOUT_S)
             return None
 
         starts = list(islice(dropwhile(lambda each: each != (tp, offset), self._planned), MAX_CONCURRENT_REQUESTS))
@@ -283,7 +282,7 @@ class ClusterAccess:
 
     def fetch_uncommitted(self, tp: TopicPartition, offset: Offset) -> memoryview:
         """Whole batches from the one with `offset` on, also beyond the last stable offset."""
-        data = self._fetch(tp, offset, FETCHED, isolation=UNCOMMITTED).data
+        data = self._fetch(tp, offset, FETCH_BYTES, isolation=UNCOMMITTED).data
         return data[: measure_whole_batches(data)[0]]
 
     def _fetch(
@@ -302,7 +301,7 @@ class ClusterAccess:
     def header_at(self, tp: TopicPartition, offset: Offset) -> Header | None:
         """The header of the batch with this offset; None if the cluster cannot say."""
         with suppress(ClientError):
-            data = self._fetch(tp, offset, 1, LAST_TRY_S).data
+            data = self._fetch(tp, offset, 1, SHORT_TIMEOUT_S).data
             return header_at(data[: measure_whole_batches(data)[0]], offset)
         return None
 
@@ -322,10 +321,10 @@ class ClusterAccess:
         found = {}
         for node in {part.leader for part in self.client.describe_topic(topic, offsets=False).partitions} - {-1}:
             try:
-                report = require_report(self.client, f"tier/topics/{topic}", node, LAST_TRY_S) or {}
-            except ClientError as failed:
+                report = require_report(self.client, f"tier/topics/{topic}", node, SHORT_TIMEOUT_S) or {}
+            except ClientError as error:
                 what = f"whether node {node} knows of lost or foreign objects of {topic}"
-                notes.append(f"not verified: {what} ({failed.text or failed.what})")
+                notes.append(f"not verified: {what} ({error.text or error.what})")
             else:
                 for row in report.get("partitions", ()):
                     is_foreign = bool(row["stored_bytes"]) and row["uploaded"] < 0
@@ -336,16 +335,18 @@ class ClusterAccess:
 
     def compared_tiers(self, partitions: Collection[TopicPartition]) -> dict[TopicPartition, TierPartition]:
         """Wait a little for the leaders to compare these partitions with their objects. Return those that have."""
-        found, deadline = dict[TopicPartition, TierPartition](), time.monotonic() + LAST_TRY_S
-        while (left := {tp.topic for tp in partitions if tp not in found}) and time.monotonic() < deadline:
+        found, deadline = dict[TopicPartition, TierPartition](), time.monotonic() + SHORT_TIMEOUT_S
+        while (pending := {tp.topic for tp in partitions if tp not in found}) and time.monotonic() < deadline:
             self.pause(POLL_S)
-            for status in send_concurrently(lambda topic: self.tier_status(topic, []), left):
+            for status in send_concurrently(lambda topic: self.tier_status(topic, []), pending):
                 found |= {tp: each for tp, each in status.items() if each.is_compared}
         return found
 
-    def put_back(self, tp: TopicPartition, batches: bytes) -> None:
-        """Send batches to a topic that is being restored. They say themselves where they belong.
-        After an error some may be there."""
+    def restore_batches(self, tp: TopicPartition, batches: bytes) -> None:
+        """Append batches, at the offsets that they contain, to a topic that is being restored.
+
+        After an error, some of them may have been stored.
+        """
         part: bodies.ProduceRequestPartitionData = {"index": tp.partition, "records": memoryview(batches)}
         body: bodies.ProduceRequest = {
             "transactional_id": None,
@@ -358,19 +359,19 @@ class ClusterAccess:
             leader = await self._core.cluster.leader(tp, deadline)
             try:
                 connection = self._core.cluster.node(leader)
-                answer = (await connection.call(PRODUCE, body, self._core.settings.request_timeout)).body
-                row = answer["responses"][0]["partition_responses"][0]
+                response = (await connection.call(PRODUCE, body, self._core.settings.request_timeout)).body
+                row = response["responses"][0]["partition_responses"][0]
                 self._check(row, f"restoring {tp}: {row.get('error_message') or ''}", "WRITE", tp)
-            except ClientError as failed:
-                if failed.retriable:
+            except ClientError as error:
+                if error.retriable:
                     self._core.cluster.metadata.lost(tp)
                 raise
 
         self._run(send)
 
-    def _check(self, row: Mapping[str, Any], what: str, right: str, tp: TopicPartition) -> None:
+    def _check(self, row: Mapping[str, Any], what: str, operation: str, tp: TopicPartition) -> None:
         if row["error_code"] != NONE:
-            raise self._core.cluster.refusal(row["error_code"], what, right, "TOPIC", tp.topic)
+            raise self._core.cluster.refusal(row["error_code"], what, operation, "TOPIC", tp.topic)
 
     def all_groups(self) -> list[GroupRow]:
         """The groups of every coordinator.
@@ -418,7 +419,7 @@ class ClusterAccess:
         )
 
     def share_positions(self, group: str) -> dict[TopicPartition, ShareProgress]:
-        """Where a share group is in each partition that it has read."""
+        """Return a share group's position in each partition that it has read."""
         states = self._run(lambda deadline: self._core.groups.share_states(group, deadline))
         return {
             tp: ShareProgress(at, None if spans is None else unpack_spans(spans)) for tp, (at, spans) in states.items()
@@ -436,7 +437,7 @@ class ClusterAccess:
         """The number of jobs that wait in the retry topic which a group owns."""
         return self._run(lambda deadline: self._core.groups.retries_before(group, None, deadline))
 
-    def begin_share(
+    def set_share_offsets(
         self,
         group: str,
         starts: Mapping[TopicPartition, Offset],
@@ -453,29 +454,29 @@ class ClusterAccess:
             topics.setdefault(tp.topic, []).append(part)
         rows = [{"topic_name": name, "partitions": parts} for name, parts in topics.items()]
         what = f"setting the offsets of share group {group!r}"
-        answer = self._ask_coordinator(group, ALTER_SHARE_OFFSETS, {"group_id": group, "topics": rows}, what)
-        for topic in answer["responses"]:
+        response = self._call_coordinator(group, ALTER_SHARE_OFFSETS, {"group_id": group, "topics": rows}, what)
+        for topic in response["responses"]:
             for row in topic["partitions"]:
                 self._check(row, what, "READ", TopicPartition(topic["topic_name"], row["partition_index"]))
 
-    def _ask_coordinator(
+    def _call_coordinator(
         self, group: str, api_key: ApiKey[Any, Any], body: dict[str, Any], what: str
     ) -> dict[str, Any]:
         cluster = self._core.cluster
 
-        async def ask(deadline: float) -> dict[str, Any]:
+        async def request(deadline: float) -> dict[str, Any]:
             coordinator = NonMemberCoordinator(cluster, group)
 
-            async def once() -> dict[str, Any]:
-                answer = await coordinator.call("main", api_key, body, cluster.timeout(deadline))
-                for row in answer.get("groups", ()):
+            async def attempt_call() -> dict[str, Any]:
+                response = await coordinator.call("main", api_key, body, cluster.timeout(deadline))
+                for row in response.get("groups", ()):
                     if row["error_code"]:
                         coordinator.refused(row["error_code"])
-                return answer
+                return response
 
-            return await cluster.retried(what, once, deadline)
+            return await cluster.retried(what, attempt_call, deadline)
 
-        return self._run(ask)
+        return self._run(request)
 
     def defaults(self) -> dict[str, str]:
         """The configs that were set for the whole cluster."""
@@ -487,11 +488,11 @@ class ClusterAccess:
 
     def set_configs(self, topic: str | None, changes: Mapping[str, str | None]) -> None:
         """Change the configs of a topic, or those of the whole cluster."""
-        raise_first(self.alter_configs(BROKER if topic is None else TOPIC, {topic or "": changes}, False))
+        raise_first(self.alter_configs(BROKER if topic is None else TOPIC, {topic or "": changes}, validate_only=False))
 
     def alter_group_configs(self, group: str, changes: Mapping[str, str | None]) -> None:
         """Change the configs of a group, which need not exist."""
-        raise_first(self.alter_configs(GROUP, {group: changes}, False))
+        raise_first(self.alter_configs(GROUP, {group: changes}, validate_only=False))
 
     def changed_configs(self, kind: int, names: Iterable[str]) -> dict[str, dict[str, Config]]:
         """The configs of many topics or groups that do not have their built-in defaults.
@@ -499,9 +500,9 @@ class ClusterAccess:
         :raises ClientError: the request for one is refused.
         """
         rows = {name: {"resource_type": kind, "resource_name": name, "configuration_keys": None} for name in names}
-        found, more = {}, {"include_synonyms": False}
-        what = "reading the configs of" + " the cluster" * (kind == BROKER)
-        for name, outcome in self._send_rows(DESCRIBE_CONFIGS, "resources", rows, more, what):
+        found, other_fields = {}, {"include_synonyms": False}
+        what = "reading the configs of the cluster" if kind == BROKER else "reading the configs of"
+        for name, outcome in self._send_rows(DESCRIBE_CONFIGS, "resources", rows, other_fields, what):
             if isinstance(outcome, ClientError):
                 raise outcome
             found[name] = parse_configs(row for row in outcome["configs"] if row["config_source"] != DEFAULT_SOURCE)
@@ -541,24 +542,26 @@ class ClusterAccess:
             name: {"resource_type": kind, "resource_name": name, "configs": config_edits(edits)}
             for name, edits in changes.items()
         }
-        what = "changing the configs of" + " the cluster" * (kind == BROKER)
+        what = "changing the configs of the cluster" if kind == BROKER else "changing the configs of"
         return self._change_rows(ALTER_CONFIGS, "resources", rows, validate_only, what)
 
     def _change_rows(
         self, api_key: ApiKey[Any, Any], field: str, rows: Mapping[str, MessageRow], validate_only: bool, what: str
     ) -> dict[str, ClientError]:
-        more = {"validate_only": validate_only, "timeout_ms": int(self._core.settings.request_timeout * 1000)}
-        outcomes = self._send_rows(api_key, field, rows, more, what)
+        other_fields = {"validate_only": validate_only, "timeout_ms": int(self._core.settings.request_timeout * 1000)}
+        outcomes = self._send_rows(api_key, field, rows, other_fields, what)
         return {name: outcome for name, outcome in outcomes if isinstance(outcome, ClientError)}
 
     def _send_rows(
-        self, api_key: ApiKey[Any, Any], field: str, rows: Mapping[str, MessageRow], more: MessageRow, what: str
+        self, api_key: ApiKey[Any, Any], field: str, rows: Mapping[str, MessageRow], other_fields: MessageRow, what: str
     ) -> Iterator[tuple[str, MessageRow | ClientError]]:
-        for some in _requests(rows):
-            yield from self._run(partial(send_rows, self._core.cluster, api_key, field, some, more, what)).items()
+        for request_rows in _requests(rows):
+            yield from self._run(
+                partial(send_rows, self._core.cluster, api_key, field, request_rows, other_fields, what)
+            ).items()
 
     def set_node_configs(self, node: int, changes: Mapping[str, str]) -> None:
-        """Set configs of one node, which has to be asked itself."""
+        """Set the configs of one node. Only that node accepts the request."""
         cluster = self._core.cluster
         what = f"changing the configs of node {node}"
         resource: bodies.IncrementalAlterConfigsRequestResources = {
@@ -568,12 +571,12 @@ class ClusterAccess:
         }
         body: bodies.IncrementalAlterConfigsRequest = {"resources": [resource], "validate_only": False}
 
-        async def ask(deadline: float) -> None:
+        async def request(deadline: float) -> None:
             (row,) = (await cluster.node(node).call(ALTER_CONFIGS, body, cluster.timeout(deadline))).body["responses"]
             if row["error_code"]:
                 raise from_kafka(row["error_code"], f"{what}: {row['error_message'] or ''}")
 
-        self._run(lambda deadline: cluster.retried(what, lambda: ask(deadline), deadline))
+        self._run(lambda deadline: cluster.retried(what, lambda: request(deadline), deadline))
 
     def hides_topics(self, denied: Iterable[str]) -> bool:
         """Whether ACLs forbid this user to describe some topic names. Listings leave such topics out without an error.
@@ -582,20 +585,20 @@ class ClusterAccess:
         """
         cluster, names = self._core.cluster, [uuid4().hex, *denied]
 
-        async def ask() -> bool:
+        async def request() -> bool:
             await cluster.refresh(names)
             known = cluster.metadata.topics
             return any(name in known and known[name].error == TOPIC_AUTHORIZATION_FAILED for name in names)
 
-        return self._run(lambda deadline: cluster.retried("checking the access to topics", ask, deadline))
+        return self._run(lambda deadline: cluster.retried("checking the access to topics", request, deadline))
 
     def may_hide_groups(self) -> bool:
         """Whether this user lacks DESCRIBE on the cluster.
         Listings then leave out the groups that it may not describe."""
         try:
             self.client.acls()  # it needs the same permission
-        except ClientError as failed:
-            return failed.kafka_code == CLUSTER_AUTHORIZATION_FAILED
+        except ClientError as error:
+            return error.kafka_code == CLUSTER_AUTHORIZATION_FAILED
         return False
 
     def configured_groups(self) -> list[str] | None:
@@ -616,5 +619,5 @@ def _requests(rows: Mapping[str, MessageRow]) -> Iterator[dict[str, MessageRow]]
         yield request
 
 
-async def _slept(loop: Loop, seconds: float) -> None:
+async def _sleep(loop: Loop, seconds: float) -> None:
     await loop.sleep(seconds)

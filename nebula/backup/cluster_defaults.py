@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping
 from contextlib import suppress
 
 from nebula.backup.catalog import BackupFailed, Catalog
-from nebula.backup.checking import join_faults
+from nebula.backup.checking import join_abridged
 from nebula.backup.cluster_access import ClusterAccess, send_concurrently
 from nebula.cluster.config_edits import GRACE_PERIOD, INHERITED, in_force, topic_defaults
 from nebula.cluster.configs import effective_config
@@ -115,6 +115,6 @@ def _check_other_topics(
         options = " ".join(f"-c {name}={effective_config(before, name)}" for name in names)
         raise BackupFailed(
             f"this would set the cluster's defaults to {defaults}, which could delete records of "
-            f"{join_faults(list(at_risk), ', ')}. Select single topics with -t, or first give those topics their own "
+            f"{join_abridged(list(at_risk), ', ')}. Select single topics with -t, or first give those topics their own "
             f"values where they have none: `nebula topic alter TOPIC {options}`"
         )

@@ -1,4 +1,4 @@
-"""Makes a backup of a running cluster, with only what an earlier one in the same place does not have.
+"""Writes a backup of a running cluster. It copies only the records that earlier backups in the same place lack.
 
 The end offsets are chosen first, and the records are read later. Compaction may meanwhile remove a record for a newer
 one beyond the end, so that the copy would have neither. A compacted partition is *overtaken* if the offsets just read
@@ -8,14 +8,11 @@ only the newer records. A partition that is overtaken again is read up to its cu
 
 from __future__ import annotations
 
-import re
 import time
-from bisect import bisect_right
-from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from functools import partial
 from hashlib import sha256
 from itertools import islice
@@ -41,13 +38,13 @@ from nebula.backup.continuation import (
     note_last_batch,
 )
 from nebula.backup.places import BackupBucket, Place
+from nebula.backup.restore_points import TIME_FORMAT, next_restore_point, readable_catalogs, stored_restore_points
 from nebula.backup.schedule_cut import consistent_offsets
-from nebula.backup.tier_references import OffsetSpan, TierListing, clusters_in, subtract_spans
+from nebula.backup.tier_references import OffsetSpan, TierListing, subtract_spans
 from nebula.backup.transaction_cut import MAX_CUTS, after_committed, topics_with_commits
 from nebula.backup.waiting_retries import check_retries, retries_to_back_up
 from nebula.client.core.administration.admin import Config
 from nebula.client.core.consuming.positions import measure_whole_batches
-from nebula.client.core.consuming.starts import start_of
 from nebula.client.core.records.committed_batches import committed_between, header_at
 from nebula.cluster.config_edits import topic_defaults
 from nebula.cluster.configs import ORDINARY, RESTORING, UNRECONCILED, effective_config
@@ -56,19 +53,18 @@ from nebula.cluster.mirrors import MIRROR
 from nebula.cluster.topics import INTERNAL
 from nebula.errors.client import (
     ClientError,
-    InvalidArgument,
     NoSuchTopic,
     NotAuthorised,
     OffsetOutOfRange,
 )
 from nebula.levels import SCHEDULES
-from nebula.model import DecodeError, Offset, TopicPartition
+from nebula.model import Offset, TopicPartition
 from nebula.records.schedules import target_of
 
 WAS_MIRRORED = "mirror"
 """The value of `UNRECONCILED` in a backup's catalog, for a schedule topic that was a mirror."""
-CHUNK = 32 << 20
-"""Bytes at which a chunk ends."""
+CHUNK_BYTES = 32 << 20
+"""The size at which a chunk is written, and the next one begins."""
 MAX_SKIPPED_DOWNLOADS = 3
 """Unreadable objects after which a backup takes the store for down, and copies only local records.
 Each costs a timeout."""
@@ -76,62 +72,6 @@ MAX_ROUNDS, SHORT_ROUND_S = 10, 1.0
 """The rounds in which an overtaken partition is read up to its end, and the length of one in which no record is both
 written and compacted."""
 TIERED = "remote.storage.enable"
-CATALOG_NAME = re.compile(r"catalogs/(\d.*)\.json")
-TIME_FORMAT = "%Y-%m-%dT%H-%M-%SZ"
-LISTED = re.compile(r"\d{4}-\d\d(-\d\dT\d\d(-\d\d(-\d\dZ?)?|:\d\d:\d\dZ))?")
-"""A restore point as `nebula backup list` writes it, or its beginning. It is in UTC."""
-
-
-def made_at(store: Place) -> list[str]:
-    """The restore points of a place, oldest first."""
-    return [parts[1] for name in store.names() if (parts := CATALOG_NAME.fullmatch(name))]
-
-
-def catalog_of(store: Place, made: str) -> Catalog:
-    """Read one catalog. :raises nebula.model.DecodeError: it is corrupt."""
-    return Catalog.decode(store.read(f"catalogs/{made}.json"))
-
-
-def catalogs(store: Place) -> list[Catalog]:
-    """All catalogs of a backup target, oldest first. :raises nebula.model.DecodeError: one is corrupt."""
-    return [catalog_of(store, made) for made in made_at(store)]
-
-
-def readable_catalogs(store: Place, every: Iterable[str], unreadable: list[str]) -> Iterator[Catalog]:
-    """The catalogs of these restore points that can be read. `unreadable` gets a sentence about each other one."""
-    for made in every:
-        try:
-            yield catalog_of(store, made)
-        except DecodeError as wrong:
-            unreadable.append(f"catalogs/{made}.json cannot be read: {wrong}")
-
-
-def list_restore_points(store: Place) -> list[str]:
-    """The restore points of a place that should have some. :raises BackupFailed: it has none."""
-    every = made_at(store)
-    if not every and isinstance(store, BackupBucket) and clusters_in(store):
-        raise BackupFailed(
-            f"{store.path} contains no complete backup, but a cluster has used it for tiered storage. "
-            "`nebula backup restore` "
-            "without --at restores the uploaded records from there. To create a backup, run `nebula backup create`"
-        )
-    if not every:
-        raise BackupFailed(
-            f"{store.path} contains no complete backup. Check the name, or create one with `nebula backup create`"
-        )
-    return every
-
-
-def _next_restore_point(names: Iterable[str], now: datetime) -> str:
-    """The name of a new catalog beside these files. It is the newest one even if a clock is or was wrong."""
-    made = now.strftime(TIME_FORMAT)
-    for other in sorted((parts[1] for name in names if (parts := CATALOG_NAME.fullmatch(name))), reverse=True):
-        if other > made:
-            with suppress(ValueError):
-                return (datetime.strptime(other, TIME_FORMAT).replace(tzinfo=UTC) + timedelta(seconds=1)).strftime(
-                    TIME_FORMAT
-                )
-    return made
 
 
 def _topic_id(name: str, reported: bytes = b"") -> str:
@@ -154,9 +94,9 @@ class BackupWriter:
         self._selection: Collection[str] | None = None
         self._retry_topics: list[str] = []
         names = store.names()
-        self._made, self._now_ms = _next_restore_point(names, now), int(now.timestamp() * 1000)
+        self._made, self._now_ms = next_restore_point(names, now), int(now.timestamp() * 1000)
         self._chunks = chunks(names)
-        self._copies = {folder[:ID_DIGITS]: folder for folder, _number in sorted(self._chunks)}
+        self._folders = {folder[:ID_DIGITS]: folder for folder, _number in sorted(self._chunks)}
         """The folder of each topic's newest chunks, by topic ID."""
         self._extended: set[str] = set()
         """The folders to which this backup has added chunks."""
@@ -171,7 +111,7 @@ class BackupWriter:
         """Topics that were compacted only between two backups, as their gaps show. They are copied afresh."""
         self._unread: set[TopicPartition] = set()
         """Partitions that stay as the previous backup has them."""
-        self._doubts: dict[str, list[str]] = {}
+        self._warnings: dict[str, list[str]] = {}
         """The warnings that the catalog keeps, by topic."""
         self.notes: list[str] = []
         if self._made != now.strftime(TIME_FORMAT):
@@ -189,17 +129,17 @@ class BackupWriter:
         self._ends_read_at = time.monotonic()
         self.referenced: list[str] = []
         """Topics whose older records are not copied, because the tier has them at the same URL."""
-        self.left = 0
-        """Offsets that are to be read."""
+        self.offsets_to_copy = 0
+        """The number of offsets that this backup has to read."""
 
     def read_metadata(self, topics: Collection[str] | None = None) -> None:
-        """See what there is: groups first, then the ends of the partitions.
+        """Read the topics, the groups' positions, and then the partitions' end offsets into the catalog.
 
         :param topics: these, their schedule topics and the retry topics of their queues, without users, ACLs, quotas
             and the cluster's configs; None: everything.
         :raises BackupFailed: the place holds a backup of another cluster.
         """
-        self._read_previous()
+        self._read_previous_catalog()
         self._selection = topics
         state = CatalogState(self._cluster, self.catalog, self._previous, self.notes)
         self.catalog = state.read(topics)
@@ -214,8 +154,14 @@ class BackupWriter:
                     f"this restore point lacks topics of the previous one, such as {min(others)}. Only `restore --at`"
                     " finds them. Use another location for each selection of topics"
                 )
-        found = {name: known for name, known in zip(names, send_concurrently(self._topic, names), strict=True) if known}
-        if any(topic.id == _topic_id(name) and topic.id in self._copies for name, (topic, _configs) in found.items()):
+        described = {
+            name: description
+            for name, description in zip(names, send_concurrently(self._describe_topic, names), strict=True)
+            if description
+        }
+        if any(
+            topic.id == _topic_id(name) and topic.id in self._folders for name, (topic, _configs) in described.items()
+        ):
             self.notes.append(
                 "not verified: that no topic was recreated since the previous backup, because Kafka before 2.8 has "
                 "no topic IDs."
@@ -223,34 +169,36 @@ class BackupWriter:
             )
         partitions = {
             name: [TopicPartition(name, number) for number in range(len(topic.partitions))]
-            for name, (topic, _configs) in found.items()
+            for name, (topic, _configs) in described.items()
         }
-        self._compacted |= {name for name, row in found.items() if "compact" in (row[1]["cleanup.policy"].value or "")}
-        tiered = self._list_tier(found)
-        self._schedule_topics = {name for name, (topic, _configs) in found.items() if topic.schedule_target(name)}
+        self._compacted |= {
+            name for name, row in described.items() if "compact" in (row[1]["cleanup.policy"].value or "")
+        }
+        tiered = self._list_tier(described)
+        self._schedule_topics = {name for name, (topic, _configs) in described.items() if topic.schedule_target(name)}
         offsets = self._choose_ends(state, partitions)
-        self.notes += check_retries(self._cluster, self.catalog, found, is_whole=topics is None)
-        self.notes += dict.fromkeys(doubt for row in self._doubts.values() for doubt in row)
-        losses = state.mirror_losses() if any(topic.is_mirrored for topic, _configs in found.values()) else {}
-        send_concurrently(lambda tp: self._check_continues(found[tp.topic][0], tp, *offsets[tp]), offsets)
-        for name, (topic, configs) in found.items():
-            topic.partitions[:] = [self._span(topic, tp, offsets.get(tp)) for tp in partitions[name]]
-            topic.doubts.extend([*self._doubts.get(name, ()), *losses.get(name, ())])
+        self.notes += check_retries(self._cluster, self.catalog, described, is_whole=topics is None)
+        self.notes += dict.fromkeys(doubt for row in self._warnings.values() for doubt in row)
+        losses = state.mirror_losses() if any(topic.is_mirrored for topic, _configs in described.values()) else {}
+        send_concurrently(lambda tp: self._check_continues(described[tp.topic][0], tp, *offsets[tp]), offsets)
+        for name, (topic, configs) in described.items():
+            topic.partitions[:] = [self._span_to_copy(topic, tp, offsets.get(tp)) for tp in partitions[name]]
+            topic.doubts.extend([*self._warnings.get(name, ()), *losses.get(name, ())])
             if name in tiered:
                 self._refer_to_tier(name, topic)
             is_selected = topics is not None and name not in self._retry_topics
-            topic = replace(topic, id=self._folder(name, topic, configs), is_selected=is_selected)
+            topic = replace(topic, id=self._chunk_folder(name, topic, configs), is_selected=is_selected)
             self.catalog.topics[name] = topic
             read = (tp for tp in partitions[name] if tp not in self._unread)
-            self.left += sum(end - first for tp in read for first, end in self._uncopied(topic, tp))
+            self.offsets_to_copy += sum(end - first for tp in read for first, end in self._uncopied(topic, tp))
         self._outdated.clear()  # these topics have new folders now
 
     def _choose_ends(self, state: CatalogState, partitions: Mapping[str, list[TopicPartition]]) -> PartitionSpans:
         """Read the groups' positions and then the partitions' offsets, until no transaction has committed meanwhile."""
         offsets = self._cluster.available_offsets([each for row in partitions.values() for each in row])
-        notes, incomplete, divided = len(self.notes), len(self.catalog.incomplete), list[str]()
+        note_count, incomplete, divided = len(self.notes), len(self.catalog.incomplete), list[str]()
         for _ in range(MAX_CUTS):
-            del self.notes[notes:], self.catalog.incomplete[incomplete:]
+            del self.notes[note_count:], self.catalog.incomplete[incomplete:]
             before = dict(offsets)
             state.read_positions(self._selection and [*self._selection, *self._retry_topics])
             reported = len(self.catalog.incomplete)
@@ -267,30 +215,33 @@ class BackupWriter:
                 divided = sorted({tp.topic for tp, span in offsets.items() if span[1] > before[tp][1]})
             if not divided:
                 return offsets
+        where = divided[0] + (" and other topics" if len(divided) > 1 else "")
         for name in divided:
-            self._doubts.setdefault(name, []).append(
-                f"transactions kept committing in {divided[0]}{' and other topics' * (len(divided) > 1)}, so the backup"
+            self._warnings.setdefault(name, []).append(
+                f"transactions kept committing in {where}, so the backup"
                 " may have the last ones in part, or without their offsets. For an exact copy, pause their application"
             )
         return offsets
 
     def _cut_transactions(self, available: PartitionSpans) -> PartitionSpans:
         """The offsets that include all transactions whose group offsets the backup has."""
-        self._doubts = {}
+        self._warnings = {}
         try:
-            spans, held, plain = after_committed(self._cluster, available) if available else ({}, [], [])
-        except ClientError as failed:
+            spans, incomplete, inexact = after_committed(self._cluster, available) if available else ({}, [], [])
+        except ClientError as error:
             what = "a check that it has all records of committed transactions"
-            self.catalog.incomplete.append(["", f"{what} ({failed.text or failed.what})"])
+            self.catalog.incomplete.append(["", f"{what} ({error.text or error.what})"])
             return {}
-        for tp in held:
+        for tp in incomplete:
             why = "an earlier transaction stays open there; see `nebula txn list`"
             self.catalog.incomplete.append(
                 [tp.topic, f"committed transactions in {tp} from offset {spans[tp][1]} on ({why})"]
             )
-        for name in sorted({tp.topic for tp in plain}):
+        for name in sorted({tp.topic for tp in inexact}):
             lacking = f"the backup lacks acknowledged records behind an open transaction in {name}"
-            self._doubts[name] = [f"{lacking}, and a group that wrote them may skip their input. See `nebula txn list`"]
+            self._warnings[name] = [
+                f"{lacking}, and a group that wrote them may skip their input. See `nebula txn list`"
+            ]
         return spans
 
     def _cut_schedules(
@@ -299,13 +250,15 @@ class BackupWriter:
         """The offsets of a schedule topic and its target at which each scheduled record is in exactly one of them."""
         target = target_of(name)
         both = [*partitions[name], *partitions.get(target, ())]
-        if target not in partitions or not all(tp in available for tp in both):  # `_span` reports missing leaders
+        if target not in partitions or not all(
+            tp in available for tp in both
+        ):  # `_span_to_copy` reports missing leaders
             return {}
         try:
             return consistent_offsets(self._cluster, target, both)
-        except BackupFailed as failed:
+        except BackupFailed as error:
             what = f"a common end of {target} and {name}, so a restore may lose or repeat recently delivered records"
-            self.catalog.incomplete.append([name, f"{what} ({failed})"])
+            self.catalog.incomplete.append([name, f"{what} ({error})"])
             return {}
 
     def _list_tier(self, topics: Mapping[str, tuple[CatalogTopic, Mapping[str, Config]]]) -> list[str]:
@@ -377,7 +330,7 @@ class BackupWriter:
         It passes a hole, unless a chunk has those records."""
         spans, lost = self._uploaded[tp], [hole[:2] for hole in self._status(tp).lost]
         end = max(first, spans[-1][1])
-        copied = self._copied(self._copies.get(topic.id, topic.id), tp)
+        copied = self._copied(self._folders.get(topic.id, topic.id), tp)
         saved = [hole for hole in lost if subtract_spans(hole, copied) != [hole]]
         return max(first, min([end, *(gap[0] for gap in (*subtract_spans((first, end), [*spans, *lost]), *saved))]))
 
@@ -395,8 +348,8 @@ class BackupWriter:
         """The first offset of a partition for which the backup needs a copy."""
         return self.catalog.tier_ends.get(tp.topic, {}).get(str(tp.partition), first)
 
-    def _read_previous(self) -> None:
-        stored = readable_catalogs(self._store, reversed(made_at(self._store)), self.notes)
+    def _read_previous_catalog(self) -> None:
+        stored = readable_catalogs(self._store, reversed(stored_restore_points(self._store)), self.notes)
         for previous in [self._first_pass] if self._first_pass else islice(stored, 1):
             if previous.cluster != self.catalog.cluster:
                 raise BackupFailed(
@@ -405,28 +358,28 @@ class BackupWriter:
                 )
             self._previous = previous
             self.catalog.diverged.extend(previous.diverged)
-            usual = previous.defaults.get("log.cleanup.policy", "")
+            default_policy = previous.defaults.get("log.cleanup.policy", "")
             self._compacted = {
                 name
                 for name, topic in previous.topics.items()
-                if "compact" in topic.configs.get("cleanup.policy", usual)
+                if "compact" in topic.configs.get("cleanup.policy", default_policy)
             }
 
     def _check_continues(self, topic: CatalogTopic, tp: TopicPartition, first: Offset, end: Offset) -> None:
         """Note a partition as diverged if it is shorter than its copy, or has another history."""
-        row = self._chunks.get((self._copies.get(topic.id, topic.id), tp.partition), [])
-        chunks_end = max((chunk.end for chunk in row), default=0)
+        stored = self._chunks.get((self._folders.get(topic.id, topic.id), tp.partition), [])
+        chunks_end = max((chunk.end for chunk in stored), default=0)
         previous = self._previous_copy(topic, tp)
         copied = previous.partitions[tp.partition][1] if previous is not None else 0
         is_same = False if chunks_end > end else None
         # A tier checks its own objects.
-        is_due = is_same is None and first < copied <= end and bool(row or copied < end)
-        if is_due and previous is not None and str(tp.partition) in previous.epochs:
+        needs_check = is_same is None and first < copied <= end and bool(stored or copied < end)
+        if needs_check and previous is not None and str(tp.partition) in previous.epochs:
             is_same = has_last_batch(self._cluster, tp, previous, topic, end)
         # An interrupted backup leaves chunks beyond those of the previous catalog.
         if first < chunks_end and (is_same is None or (is_same and chunks_end > copied)):
             may_lack = tp.topic in self._compacted or tp in self._tier_status
-            is_same = has_last_records(self._cluster, self._store, tp, row, first, may_lack)
+            is_same = has_last_records(self._cluster, self._store, tp, stored, first, may_lack)
             if is_same is None:
                 self._unverified.add(tp.topic)
             elif not is_same and not may_lack and is_compacted_at(self._cluster, tp, chunks_end - 1):
@@ -435,7 +388,7 @@ class BackupWriter:
         if is_same is False and (key := f"{topic.id}/{tp.partition}") not in self.catalog.diverged:
             self.catalog.diverged.append(key)
 
-    def _span(
+    def _span_to_copy(
         self, topic: CatalogTopic, tp: TopicPartition, span: tuple[Offset, Offset] | None
     ) -> tuple[Offset, Offset]:
         """The offsets that the backup will have of a partition:
@@ -468,7 +421,7 @@ class BackupWriter:
         )
         return previous if same else None
 
-    def _topic(self, name: str) -> tuple[CatalogTopic, dict[str, Config]] | None:
+    def _describe_topic(self, name: str) -> tuple[CatalogTopic, dict[str, Config]] | None:
         """A topic without its offsets, and all its configs.
         None if it was deleted meanwhile, or is being restored itself."""
         info = self._client.describe_topic(name, offsets=False)
@@ -503,29 +456,31 @@ class BackupWriter:
         except NotAuthorised:  # a backup of some topics needs no permission on the cluster
             return True
 
-    def _folder(self, name: str, topic: CatalogTopic, configs: Mapping[str, Config]) -> str:
-        """Under which name a topic's chunks are filed: that of its earlier ones, unless it has to be copied afresh.
+    def _chunk_folder(self, name: str, topic: CatalogTopic, configs: Mapping[str, Config]) -> str:
+        """Return the folder for a topic's chunks: that of its earlier chunks, or a new one.
 
-        That is so if its copy may have missed a tombstone, or has an unknown history, and after compaction was
-        switched off.
+        A topic needs a new one if its copy may have missed a tombstone or has an unknown history, and after compaction
+        was switched off.
         """
-        folder = self._copies.get(topic.id, topic.id)
+        folder = self._folders.get(topic.id, topic.id)
         begun_ms = int(folder[ID_DIGITS:] or "0", 16)
         fresh = f"{topic.id}{max(self._now_ms, begun_ms + 1):012x}"
         if name not in self._compacted:
             return fresh if name in self._outdated else folder
         if not begun_ms or name in self._unverified or "compact" not in (configs["cleanup.policy"].value or ""):
             return fresh
-        copied = [self._begin(folder, number, first) >= end for number, (first, end) in enumerate(topic.partitions)]
+        copied = [
+            self._first_uncopied(folder, number, first) >= end for number, (first, end) in enumerate(topic.partitions)
+        ]
         is_recent = 0 <= self._now_ms - begun_ms < max_copy_age_ms(self._previous, name, configs)
         return folder if all(copied) or is_recent else fresh
 
-    def _begin(self, topic: str, number: int, first: Offset) -> Offset:
-        """Where reading begins: behind what earlier backups have, or where the partition begins."""
-        have = self._chunks.get((topic, number), ())
+    def _first_uncopied(self, topic: str, number: int, first: Offset) -> Offset:
+        """Return the offset after the chunks of earlier backups, or `first` if that is later."""
+        copied = self._chunks.get((topic, number), ())
         if not isinstance(self._store, BackupBucket):
-            return max(first, have[-1].end) if have else first
-        for chunk in have:  # chunks have gaps where earlier backups referred to objects, which may be gone now
+            return max(first, copied[-1].end) if copied else first
+        for chunk in copied:  # chunks have gaps where earlier backups referred to objects, which may be gone now
             if chunk.first <= first < chunk.end:
                 first = chunk.end
         return first
@@ -542,7 +497,11 @@ class BackupWriter:
             second._outdated |= self._outdated
             second.read_metadata(self._selection)
             second.read(lambda _count: None)
-            self.catalog, self.referenced, self.left = second.catalog, second.referenced, self.left + second.left
+            self.catalog, self.referenced, self.offsets_to_copy = (
+                second.catalog,
+                second.referenced,
+                self.offsets_to_copy + second.offsets_to_copy,
+            )
             self.notes += [note for note in second.notes if note not in self.notes]
         else:
             self._check_cluster()
@@ -562,9 +521,9 @@ class BackupWriter:
                     tp = TopicPartition(name, number)
                     topic.sealed_from[str(number)] = self._sealed_from(topic, tp)
                     if tp in self._unread:
-                        self._carry_over(topic, tp)
+                        self._reuse_chunks(topic, tp)
                     else:
-                        self._partition(topic, tp, on_progress)
+                        self._copy_partition(topic, tp, on_progress)
                         if self._first_pass is not None:
                             self._read_to_current_end(topic, tp)
                 if name in self._schedule_topics:
@@ -594,9 +553,9 @@ class BackupWriter:
             self._with_gaps.remove(tp)
             first, at = topic.partitions[tp.partition]
             topic.partitions[tp.partition] = first, spans[tp][1]
-            at, failed = self._copy(topic, tp, at, spans[tp][1], lambda _count: None)
+            at, error = self._copy_range(topic, tp, at, spans[tp][1], lambda _count: None)
             topic.partitions[tp.partition] = first, at
-            if failed is not None:
+            if error is not None:
                 break
             if time.monotonic() - began < SHORT_ROUND_S:
                 return
@@ -623,46 +582,46 @@ class BackupWriter:
             why = f"copying took longer than its min.compaction.lag.ms of {lag_ms}; raise that config"
             self.catalog.incomplete.append([name, f"any schedules that {name} compacted during the backup ({why})"])
 
-    def _carry_over(self, topic: CatalogTopic, tp: TopicPartition) -> None:
+    def _reuse_chunks(self, topic: CatalogTopic, tp: TopicPartition) -> None:
         """Reuse the earlier chunks of an unreadable partition, for a topic that is being copied afresh."""
         previous = self._previous_copy(topic, tp)
-        begin = self._begin(topic.id, tp.partition, 0)
+        begin = self._first_uncopied(topic.id, tp.partition, 0)
         for chunk in self._chunks.get((previous.id, tp.partition), ()) if previous is not None else ():
             if chunk.first >= begin:
                 self._store.write(
                     ChunkName(topic.id, tp.partition, chunk.first, chunk.end).name, self._store.read(chunk.name)
                 )
 
-    def _partition(self, topic: CatalogTopic, tp: TopicPartition, on_progress: Callable[[int], object]) -> None:
+    def _copy_partition(self, topic: CatalogTopic, tp: TopicPartition, on_progress: Callable[[int], object]) -> None:
         """Copy what the backup lacks of a partition.
         The copy continues after records that tiered storage cannot deliver."""
         first, end = topic.partitions[tp.partition]
         for hole in self._status(tp).lost:
             for span in subtract_spans((max(first, hole.first), min(end, hole.end)), self._copied(topic.id, tp)):
-                self._leave_out(tp, span, f"their objects in tiered storage are {hole.why}")
+                self._note_missing(tp, span, f"their objects in tiered storage are {hole.why}")
         for at, stop in self._uncopied(topic, tp):
             while at < stop:
-                at, failed = self._copy(topic, tp, at, stop, on_progress)
-                if failed is None:
+                at, error = self._copy_range(topic, tp, at, stop, on_progress)
+                if error is None:
                     break
-                low = self._cluster.offsets([tp])[tp][0] if isinstance(failed, OffsetOutOfRange) else at
+                low = self._cluster.offsets([tp])[tp][0] if isinstance(error, OffsetOutOfRange) else at
                 if low > at:  # the records were deleted before they were read
                     resumed = min(low, stop)
                     topic.partitions[tp.partition] = min(low, end), end
                 else:
                     self._client.nodes()  # raises if the whole cluster is unreachable
                     resumed = min(stop, self._after_hole(tp, at) or stop)
-                    why = failed.text or failed.what
+                    why = error.text or error.what
                     if resumed == end and at >= self._status(tp).local_start:
                         self.catalog.incomplete.append([tp.topic, f"{tp} from offset {at} on ({why})"])
                         topic.partitions[tp.partition] = topic.partitions[tp.partition][0], at
                         self._with_gaps.discard(tp)
                         return
-                    self._leave_out(tp, (at, resumed), why)
+                    self._note_missing(tp, (at, resumed), why)
                 on_progress(resumed - at)
                 at = resumed
 
-    def _leave_out(self, tp: TopicPartition, span: OffsetSpan, why: str) -> None:
+    def _note_missing(self, tp: TopicPartition, span: OffsetSpan, why: str) -> None:
         self.catalog.incomplete.append([tp.topic, f"offsets {span[0]} to {span[1] - 1} of {tp} ({why})"])
 
     def _after_hole(self, tp: TopicPartition, at: Offset) -> Offset | None:
@@ -679,12 +638,12 @@ class BackupWriter:
                     return hole.end
         return status.local_start if at < status.local_start else None
 
-    def _copy(
+    def _copy_range(
         self, topic: CatalogTopic, tp: TopicPartition, at: Offset, end: Offset, on_progress: Callable[[int], object]
     ) -> tuple[Offset, ClientError | None]:
         """Copy a partition from `at` to `end`.
         Return how far the copy reaches, and the error that has ended it early."""
-        begun, data = at, bytearray()
+        chunk_first, data = at, bytearray()
         last = topic.partitions[tp.partition][1] - 1
         may_have_gaps = tp.topic in self._compacted or topic.is_mirrored or tp in self._tier_status
         needs_all = not may_have_gaps and self._first_pass is None and (topic.id, tp.partition) in self._chunks
@@ -693,29 +652,29 @@ class BackupWriter:
                 fetched = self._cluster.fetch(tp, at)
             except NoSuchTopic:
                 raise
-            except ClientError as failed:
-                self._keep(ChunkName(topic.id, tp.partition, begun, at), data)
-                return at, failed
+            except ClientError as error:
+                self._write_chunk(ChunkName(topic.id, tp.partition, chunk_first, at), data)
+                return at, error
             self._check_cluster()
-            size, behind = measure_whole_batches(fetched.data)
+            size, fetched_end = measure_whole_batches(fetched.data)
             if needs_all and has_gaps(fetched.data[:size], at, end):
                 self._outdated.add(tp.topic)
                 break
             for _header, batch in committed_between(fetched.data[:size], fetched.aborted, at, end):
                 data += batch
-            if behind > last and (header := header_at(fetched.data[:size], last)) is not None:
+            if fetched_end > last and (header := header_at(fetched.data[:size], last)) is not None:
                 note_last_batch(topic, tp.partition, header)
             if tp.topic in self._compacted and has_gaps(fetched.data[:size], at, end):
                 self._with_gaps.add(tp)
-            if behind > at:
-                on_progress(min(behind, end) - at)
-                at = min(behind, end)
-            if len(data) >= CHUNK or at >= end:
-                self._keep(ChunkName(topic.id, tp.partition, begun, at), data)
-                begun, data = at, bytearray()
+            if fetched_end > at:
+                on_progress(min(fetched_end, end) - at)
+                at = min(fetched_end, end)
+            if len(data) >= CHUNK_BYTES or at >= end:
+                self._write_chunk(ChunkName(topic.id, tp.partition, chunk_first, at), data)
+                chunk_first, data = at, bytearray()
         return end, None
 
-    def _keep(self, chunk: ChunkName, data: bytearray) -> None:
+    def _write_chunk(self, chunk: ChunkName, data: bytearray) -> None:
         if chunk.end > chunk.first:
             seal_chunk(data, chunk.end)
             self._store.write(chunk.name, data)
@@ -733,68 +692,3 @@ class BackupWriter:
         """:raises BackupFailed: the client has failed over to another cluster.
         Later backups would reuse chunks with its records."""
         check_same_cluster("backup", self.catalog.cluster, self._client.cluster_id())
-
-
-def prune(store: Place, keep: int) -> int:
-    """Delete all but the newest catalogs of each selection of topics, and the chunks that only those needed.
-
-    Returns how many files were removed.
-    """
-    names, counts, old = store.names(), Counter[frozenset[str]](), list[str]()
-    needed: dict[tuple[str, int], Offset] = {}
-    is_unknown = False
-    for made in reversed(made_at(store)):
-        catalog = next(readable_catalogs(store, [made], []), None)
-        topics = catalog.topics if catalog is not None else {}
-        selection = frozenset(target_of(name) or name for name, topic in topics.items() if topic.is_selected)
-        counts[selection] += 1
-        if counts[selection] > keep:
-            old.insert(0, f"catalogs/{made}.json")
-            continue
-        if catalog is None:
-            is_unknown = True
-            continue
-        for name, topic in catalog.topics.items():
-            for number, (start, _end) in enumerate(topic.partitions):
-                first = max(start, catalog.tier_ends.get(name, {}).get(str(number), start))
-                needed[topic.id, number] = min(first, needed.get((topic.id, number), first))
-    unneeded = [
-        chunk.name
-        for key, row in chunks(names).items()
-        for chunk in row
-        if key not in needed or chunk.end <= needed[key]
-    ]
-    return store.remove(old if is_unknown else [*old, *unneeded])  # it is unknown which chunks a corrupt catalog needs
-
-
-def choose_catalog(store: Place, at: str | None) -> Catalog:
-    """The newest catalog, or the newest that is not younger than the time `at`.
-
-    :raises BackupFailed: there is none, it is corrupt, or `at` is not a time.
-    """
-    every = list_restore_points(store)
-    count = len(every) if at is None else bisect_right(every, _as_listed(at.strip(), every) + "~")
-    if not count:
-        raise BackupFailed(f"there is no backup from {at} or earlier; the first is from {every[0]}")
-    unreadable: list[str] = []
-    for catalog in readable_catalogs(store, [every[count - 1]], unreadable):
-        return catalog
-    earlier = f". To restore the previous restore point, use --at {every[count - 2]}" if count > 1 else ""
-    raise BackupFailed(unreadable[0] + earlier)
-
-
-def _as_listed(at: str, every: list[str]) -> str:
-    """A time in the form of catalogs' names. A day means its end; without a zone it is local time, as everywhere."""
-    if LISTED.fullmatch(at):
-        return at.replace(":", "-")
-    text = f"{at}T23:59:59" if re.fullmatch(r"\d{4}-\d\d-\d\d", at) else at
-    with suppress(InvalidArgument, OverflowError, ValueError):
-        start = start_of("--at", text, int(datetime.now(UTC).timestamp() * 1000))
-        if isinstance(start, str):
-            named = {"earliest": every[0], "latest": every[-1]}
-            return named.get(start) or datetime.fromtimestamp(int(start[1:]) // 1000, UTC).strftime(TIME_FORMAT)
-    raise BackupFailed(
-        f"--at {at!r} is not a valid time. "
-        f"Write it as shown by `nebula backup list` ({every[-1]}), as 2026-11-25 or "
-        "2026-11-25T10:00:00, or as an age such as 2d"
-    )

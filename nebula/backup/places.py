@@ -18,21 +18,21 @@ from nebula.backup.catalog import BackupFailed
 from nebula.buckets import ObjectMissing, ObjectStore, StoreError
 from nebula.platforms import changing_directory, try_lock, write_back
 
-PART = ".part"
+PARTIAL_SUFFIX = ".part"
 """The suffix of a file that is being written. An interruption may leave such a file, which is ignored."""
 FOLDERS = ("catalogs", "topics")
 """The folders that belong to a backup. Other files in its directory may belong to someone else."""
-LOCK = "lock" + PART
+LOCK = "lock" + PARTIAL_SUFFIX
 """The file that is locked while a command writes to a directory. Its name keeps it out of the backup."""
 NO_LOCKS = (errno.ENOLCK, errno.ENOSYS, errno.EOPNOTSUPP)
 """The errors of file systems that do not support locks."""
 BLOCK = tarfile.BLOCKSIZE
 PIECE_BYTES = 512 << 10
-"""The bytes that the disk is given at once. The syncs of a node on the same disk wait for them."""
-IN_BUCKET = "backup/"
+"""The size of one write-back. A larger one would delay the syncs of a node on the same disk."""
+BUCKET_FOLDER = "backup/"
 """The folder of a backup below a bucket's URL. A cluster's tier may use the same URL."""
-LEASES = IN_BUCKET + "locks/"
-DELETED_AT_ONCE = 1000
+LEASE_FOLDER = BUCKET_FOLDER + "locks/"
+MAX_DELETES_PER_REQUEST = 1000
 """The maximum number of objects that S3 deletes in one request."""
 RENEW_S = 10.0
 """Interval at which a command renews its lease."""
@@ -48,7 +48,7 @@ class Place(Protocol):
 
     path: str
 
-    def alone(self) -> AbstractContextManager[None]:
+    def write_lock(self) -> AbstractContextManager[None]:
         """Hold the exclusive write lock. :raises BackupFailed: another command holds it."""
         ...
 
@@ -68,7 +68,7 @@ class Place(Protocol):
 
 
 @contextmanager
-def _written(path: str) -> Iterator[None]:
+def _naming_write_errors(path: str) -> Iterator[None]:
     """Add the file's name to a write error, because the error of a full disk names none."""
     try:
         yield
@@ -87,7 +87,7 @@ def _write_in_pieces(file: BinaryIO, data: bytes | bytearray) -> None:
 
 @contextmanager
 def _locked(path: str, label: str) -> Iterator[None]:
-    with _written(label):
+    with _naming_write_errors(label):
         lock = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
     try:
         try:
@@ -110,59 +110,59 @@ class BackupDirectory:
     def __init__(self, path: str) -> None:
         self.path = path
 
-    def _at(self, name: str) -> str:
+    def _path_of(self, name: str) -> str:
         return os.path.join(self.path, *name.split("/"))
 
     @contextmanager
-    def alone(self) -> Iterator[None]:
-        with _written(self.path):
+    def write_lock(self) -> Iterator[None]:
+        with _naming_write_errors(self.path):
             os.makedirs(self.path, 0o700, exist_ok=True)
         with _locked(os.path.join(self.path, LOCK), self.path):
             for part in FOLDERS:
                 for folder, _folders, files in os.walk(os.path.join(self.path, part)):
                     for name in files:
-                        if name.endswith(PART):  # a killed command has left it
+                        if name.endswith(PARTIAL_SUFFIX):  # a killed command has left it
                             os.unlink(os.path.join(folder, name))
             yield
 
     def names(self) -> list[str]:
-        found: list[str] = []
+        names: list[str] = []
         for folder, _folders, files in os.walk(self.path):
-            inside = os.path.relpath(folder, self.path).split(os.sep)
-            parts = [] if inside == [os.curdir] else inside
-            found += ["/".join([*parts, each]) for each in files if not each.endswith(PART)]
-        return sorted(found)
+            relative = os.path.relpath(folder, self.path).split(os.sep)
+            parts = [] if relative == [os.curdir] else relative
+            names += ["/".join([*parts, each]) for each in files if not each.endswith(PARTIAL_SUFFIX)]
+        return sorted(names)
 
     def read(self, name: str) -> bytes:
-        with open(self._at(name), "rb") as file:
+        with open(self._path_of(name), "rb") as file:
             return file.read()
 
     def write(self, name: str, data: bytes | bytearray) -> None:
-        path = self._at(name)
-        with _written(self.path):
+        path = self._path_of(name)
+        with _naming_write_errors(self.path):
             os.makedirs(self.path, 0o700, exist_ok=True)
             os.makedirs(os.path.dirname(path), 0o700, exist_ok=True)
             try:
-                with open(os.open(path + PART, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
+                with open(os.open(path + PARTIAL_SUFFIX, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
                     _write_in_pieces(file, data)
                     file.flush()
                     os.fsync(file.fileno())
                 with changing_directory(os.path.dirname(path)):
-                    os.replace(path + PART, path)
+                    os.replace(path + PARTIAL_SUFFIX, path)
             except BaseException:
                 with suppress(OSError):
-                    os.unlink(path + PART)
+                    os.unlink(path + PARTIAL_SUFFIX)
                 raise
 
     def remove(self, names: Iterable[str]) -> int:
-        gone = list(names)
-        for name in gone:
-            os.unlink(self._at(name))
+        removed = list(names)
+        for name in removed:
+            os.unlink(self._path_of(name))
         for part in FOLDERS:
             for folder, _folders, _files in os.walk(os.path.join(self.path, part), topdown=False):
                 if not os.listdir(folder):
                     os.rmdir(folder)
-        return len(gone)
+        return len(removed)
 
 
 class BackupFile:
@@ -177,44 +177,45 @@ class BackupFile:
         """The end of the last complete member. Anything that an interruption left after it is overwritten."""
         self._corrupt_at: list[int] = []
         """The positions of corrupt headers. Their members are lost, and later ones are read."""
-        self._look()
+        self._read_index()
 
     @contextmanager
-    def alone(self) -> Iterator[None]:
+    def write_lock(self) -> Iterator[None]:
         with _locked(self.path, self.path):
-            self._look()  # another command may have written since
+            self._read_index()  # another command may have written since
             if self._members and not any(name.partition("/")[0] in FOLDERS for name in self._members):
                 raise BackupFailed(f"{self.path} is an archive of other files. Choose another name for the backup")
             if corruption := self.corruption():
                 raise BackupFailed(f"{corruption}. Keep this backup, and create the next one in a new location")
             yield
 
-    def _look(self) -> None:
+    def _read_index(self) -> None:
+        """Find the complete members and the corrupt headers."""
         self._members, self._end, self._corrupt_at = {}, 0, []
         if not os.path.exists(self.path) or not (size := os.path.getsize(self.path)):
             return
-        refusal = None
+        first_error = None
         with open(self.path, "rb") as file:
-            at: int | None = 0
-            while at is not None:
-                file.seek(at)
+            position: int | None = 0
+            while position is not None:
+                file.seek(position)
                 try:
                     with tarfile.open(fileobj=file, mode="r:") as archive:
                         for member in archive:
-                            at = member.offset_data + _padded(member.size)
-                            if at > size:
+                            position = member.offset_data + _padded(member.size)
+                            if position > size:
                                 return
-                            self._members[member.name], self._end = (member.offset_data, member.size), at
-                except tarfile.ReadError as wrong:
-                    refusal = refusal or wrong
-                at = self._after_corruption(file, at)
-        if refusal is not None and not self._members:
-            raise BackupFailed(f"{self.path} is not a tar file: {refusal}") from refusal
+                            self._members[member.name], self._end = (member.offset_data, member.size), position
+                except tarfile.ReadError as error:
+                    first_error = first_error or error
+                position = self._after_corruption(file, position)
+        if first_error is not None and not self._members:
+            raise BackupFailed(f"{self.path} is not a tar file: {first_error}") from first_error
 
     def _after_corruption(self, file: BinaryIO, at: int) -> int | None:
         """The position of the next header after `at`, where no member could be read; None if there is none.
 
-        Corruption is recorded. An interrupted write is none:
+        Corruption is recorded. An interrupted write does not count as corruption:
         it leaves less than a block, or an intact header and no later one.
         """
         file.seek(at)
@@ -256,7 +257,7 @@ class BackupFile:
     def write(self, name: str, data: bytes | bytearray) -> None:
         member = tarfile.TarInfo(name)
         member.size, member.mode = len(data), 0o600
-        with _written(self.path), open(os.open(self.path, os.O_RDWR | os.O_CREAT, 0o600), "r+b") as file:
+        with _naming_write_errors(self.path), open(os.open(self.path, os.O_RDWR | os.O_CREAT, 0o600), "r+b") as file:
             file.truncate(self._end)
             file.seek(self._end)
             file.write(member.tobuf(tarfile.PAX_FORMAT))
@@ -306,7 +307,7 @@ class BucketLease:
     def __init__(self, store: ObjectStore) -> None:
         self._store = store
         host = "".join(each for each in socket.gethostname() if each.isascii() and (each.isalnum() or each in ".-"))
-        self._name = f"{LEASES}{host}-{os.getpid()}-{secrets.token_hex(8)}"
+        self._name = f"{LEASE_FOLDER}{host}-{os.getpid()}-{secrets.token_hex(8)}"
         self._renewed = (0.0, 0.0)
         """The start of the last successful renewal, by both clocks:
         the monotonic one stops while the machine sleeps."""
@@ -330,15 +331,15 @@ class BucketLease:
                 self._store.delete([self._name])
 
     def _exclude_others(self) -> None:
-        written_ms = {each.name: each.modified_ms for each in self._store.list(LEASES)}
+        written_ms = {each.name: each.modified_ms for each in self._store.list(LEASE_FOLDER)}
         now_ms = written_ms.pop(self._name, None)
         if now_ms is None:
             raise BackupFailed(f"{self._store.url} does not list an object that was just written. Use another store")
         for name, modified_ms in written_ms.items():
-            if (left_s := EXPIRY_S - (now_ms - modified_ms) / 1000) > 0:
+            if (remaining_s := EXPIRY_S - (now_ms - modified_ms) / 1000) > 0:
                 raise BackupFailed(
                     f"another `nebula backup create` is writing to {self._store.url}. Wait until it has finished. "
-                    f"If it was killed, wait {left_s:.0f} s or delete {self._store.url}/{name}"
+                    f"If it was killed, wait {remaining_s:.0f} s or delete {self._store.url}/{name}"
                 )
         self._store.delete(list(written_ms))
 
@@ -358,7 +359,7 @@ class BucketLease:
 
 
 class BackupBucket:
-    """A backup in the folder `IN_BUCKET` of an object store."""
+    """A backup in the folder `BUCKET_FOLDER` of an object store."""
 
     def __init__(self, store: ObjectStore) -> None:
         self.path = store.url
@@ -366,7 +367,7 @@ class BackupBucket:
         self._lease: BucketLease | None = None
 
     @contextmanager
-    def alone(self) -> Iterator[None]:
+    def write_lock(self) -> Iterator[None]:
         lease = BucketLease(self.store)
         with lease.held():
             self._lease = lease
@@ -382,27 +383,29 @@ class BackupBucket:
     def names(self) -> list[str]:
         with store_errors():
             return [
-                each.name.removeprefix(IN_BUCKET) for folder in FOLDERS for each in self.store.list(IN_BUCKET + folder)
+                each.name.removeprefix(BUCKET_FOLDER)
+                for folder in FOLDERS
+                for each in self.store.list(BUCKET_FOLDER + folder)
             ]
 
     def read(self, name: str) -> bytes:
-        with store_errors(f"{self.path}/{IN_BUCKET}{name}"):
-            return bytes(self.store.get(IN_BUCKET + name))
+        with store_errors(f"{self.path}/{BUCKET_FOLDER}{name}"):
+            return bytes(self.store.get(BUCKET_FOLDER + name))
 
     def write(self, name: str, data: bytes | bytearray) -> None:
         self._check_lease()
         with store_errors():
-            self.store.put(IN_BUCKET + name, data)
+            self.store.put(BUCKET_FOLDER + name, data)
 
     def remove(self, names: Iterable[str]) -> int:
         """Remove files in the given order, so that no catalog outlasts its chunks."""
-        gone = [IN_BUCKET + name for name in names]
-        for _folder, group in groupby(gone, lambda name: name.split("/")[1]):
-            while some := list(islice(group, DELETED_AT_ONCE)):
+        removed = [BUCKET_FOLDER + name for name in names]
+        for _folder, group in groupby(removed, lambda name: name.split("/")[1]):
+            while batch := list(islice(group, MAX_DELETES_PER_REQUEST)):
                 self._check_lease()
                 with store_errors():
-                    self.store.delete(some)
-        return len(gone)
+                    self.store.delete(batch)
+        return len(removed)
 
 
 def place_at(path: str) -> Place:

@@ -9,9 +9,10 @@ from datetime import datetime
 from typing import NamedTuple
 
 from nebula.backup.cluster_access import ClusterAccess
-from nebula.backup.making import BackupWriter, prune
+from nebula.backup.making import BackupWriter
 from nebula.backup.places import Place
 from nebula.backup.restore_notes import omitted_schemas, restore_notes
+from nebula.backup.restore_points import prune
 from nebula.backup.restoring import Restorer, TopicToRestore
 from nebula.backup.tier_recovery import RestorePlan, include_deleted_records, restore_plan
 from nebula.errors.client import ClientError
@@ -40,13 +41,13 @@ def create_backup(
 
     :param on_note: gets the notes on what the selection of topics omits. The warnings are in the result.
     """
-    with place.alone():
+    with place.write_lock():
         writer = BackupWriter(cluster, place, now)
         writer.read_metadata(topics or None)
         if topics:
             for note in omitted_schemas(cluster.client.topics(), topics, "backed up"):
                 on_note(note)
-        with progress(writer.left) as on_progress:
+        with progress(writer.offsets_to_copy) as on_progress:
             writer.read(on_progress)
         prune(place, keep)
         if not topics and not writer.catalog.incomplete:

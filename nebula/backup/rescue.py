@@ -15,7 +15,7 @@ from itertools import islice
 from typing import Any, NamedTuple
 
 from nebula.backup.catalog import BackupFailed
-from nebula.backup.checking import join_faults
+from nebula.backup.checking import join_abridged
 from nebula.backup.cluster_access import ClusterAccess, ShareProgress, StoredOffset, send_concurrently
 from nebula.backup.cluster_defaults import values_to_keep
 from nebula.backup.registry_merge import compare_registries
@@ -29,7 +29,7 @@ from nebula.backup.rescue_target import (
 from nebula.backup.restore_notes import omitted_schemas
 from nebula.backup.schema_ids import ID_PROTECTION, is_reservation, reserve_schema_ids
 from nebula.backup.state_writer import StateWriter
-from nebula.backup.survivor import Survivor, catalog_of
+from nebula.backup.survivor import Survivor, read_catalog
 from nebula.broker.disk.offline import (
     UNDECIDED,
     PartitionFiles,
@@ -202,7 +202,7 @@ class Rescue:
         self._topics = {self._target or name: self._planned(name) for name in sorted(names)}
         self._compare_configs()
         if state is not None and (self._created or self.everything):
-            kept = values_to_keep(cluster, catalog_of(state), self._created, self.everything, self.notes)
+            kept = values_to_keep(cluster, read_catalog(state), self._created, self.everything, self.notes)
             for name in self._created:
                 self._topics[name] = self._topics[name]._replace(configs=kept | self._topics[name].configs)
         defaults = topic_defaults(cluster.defaults())
@@ -256,7 +256,9 @@ class Rescue:
         groups = sorted({group for tp in old for found in (self._commits, self._shares) for group in found.get(tp, ())})
         if self._target is not None:
             if groups:
-                self.notes.append(f"these groups do not get a position in {self._target}: {join_faults(groups, ', ')}")
+                self.notes.append(
+                    f"these groups do not get a position in {self._target}: {join_abridged(groups, ', ')}"
+                )
             return
         if not self._survivor.has_all_groups:
             self.notes.append(
@@ -264,7 +266,7 @@ class Rescue:
                 "are not rescued"
             )
         if state is not None and not self.everything and (named := [g for g in groups if state.group_configs.get(g)]):
-            self.notes.append(f"the configs of these groups replace those in the cluster: {join_faults(named, ', ')}")
+            self.notes.append(f"the configs of these groups replace those in the cluster: {join_abridged(named, ', ')}")
 
     def _note_omitted(self, names: Collection[str]) -> None:
         """Name the schemas, schedules and retries that `-t` leaves out."""
@@ -359,14 +361,14 @@ class Rescue:
         merge = compare_registries(own, records, found.present)
         if merge.conflicts:
             text = (
-                f"this cluster's registry differs from the source's in {join_faults(merge.conflicts, ', ')}."
+                f"this cluster's registry differs from the source's in {join_abridged(merge.conflicts, ', ')}."
                 " Rescued records may not be decoded correctly here"
             )
             if found.present < len(records):
                 return found._replace(refusal=f"{text}; {exact_copy_advice(SCHEMAS_TOPIC)}")
             self.notes.append(text)  # the cluster had all of the source's schemas, and has changed them since
         if merge.replaced:
-            self.notes.append(f"the rescued schemas delete or replace {join_faults(merge.replaced, ', ')}")
+            self.notes.append(f"the rescued schemas delete or replace {join_abridged(merge.replaced, ', ')}")
         if found.follows_others:
             self.notes.append(
                 "the rescued schemas, compatibility levels and modes are applied to an existing registry. If either"
@@ -377,7 +379,7 @@ class Rescue:
     def _name_surplus(self, tp: TopicPartition, keys: list[bytes]) -> None:
         if target_of(tp.topic):
             keys = [key for key in keys if not key.startswith(PROGRESS)]
-        listed = join_faults([repr(key.decode(errors="replace")) for key in keys], ", ")
+        listed = join_abridged([repr(key.decode(errors="replace")) for key in keys], ", ")
         if keys and target_of(tp.topic):
             self.notes.append(
                 f"{target_of(tp.topic)} has schedules that the source has cancelled, delivered or never had. They will"
@@ -425,7 +427,7 @@ class Rescue:
 
     def _summary(self, state: ClusterState) -> str:
         groups = {group for found in (self._commits, self._shares) for by_group in found.values() for group in by_group}
-        catalog = catalog_of(state)
+        catalog = read_catalog(state)
         return (
             f"also in this directory: configs, groups ({len(groups)}), users ({len(state.access.users.credentials)}),"
             f" ACLs ({len(catalog.rules or ())}) and quotas ({len(catalog.quotas)}). The configs of the cluster and of"
@@ -460,8 +462,8 @@ class Rescue:
                 reserve_schema_ids(cluster.client)
         state = self._survivor.state
         if self.everything and state is not None:
-            writer.configs(catalog_of(state))
-            writer.access(catalog_of(state))
+            writer.configs(read_catalog(state))
+            writer.access(read_catalog(state))
         if self._target is None:
             self._position_groups(writer, translations)
         send_concurrently(
@@ -576,5 +578,5 @@ class Rescue:
         if groups := [group for group, differs in zip([*commits, *shares], keeping, strict=True) if differs]:
             self.notes.append(
                 "these groups keep their positions in this cluster, which differ from those in the directory, so they"
-                f" may skip or repeat records: {join_faults(sorted(groups), ', ')}"
+                f" may skip or repeat records: {join_abridged(sorted(groups), ', ')}"
             )

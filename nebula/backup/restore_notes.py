@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator
 
 from nebula.backup.catalog import Catalog
-from nebula.backup.checking import join_faults
+from nebula.backup.checking import join_abridged
 from nebula.schemas.store import SCHEMAS_TOPIC
 
 USUAL_REPLICAS = 3
@@ -21,7 +21,7 @@ def inexact_copy_notes(catalog: Catalog, names: Iterable[str]) -> list[str]:
     """The known reasons why the copies of these topics may not be exact."""
     topics = (catalog.topics[name] for name in names if name in catalog.topics)
     found = list(dict.fromkeys(doubt for topic in topics for doubt in topic.doubts))
-    return [f"the restore point of {catalog.made} may not be exact: {join_faults(found)}"] if found else []
+    return [f"the restore point of {catalog.made} may not be exact: {join_abridged(found)}"] if found else []
 
 
 def restore_notes(catalog: Catalog, asked: Collection[str], cluster: str | None, nodes: int) -> Iterator[str]:
@@ -37,5 +37,5 @@ def restore_notes(catalog: Catalog, asked: Collection[str], cluster: str | None,
     if nodes >= USUAL_REPLICAS and (few := [name for name in names if catalog.topics[name].replicas < USUAL_REPLICAS]):
         yield (
             f"as in the backup, these topics get fewer than {USUAL_REPLICAS} replicas, and stop if one of their nodes "
-            f"fails: {join_faults(few, ', ')}. `nebula topic move` adds replicas"
+            f"fails: {join_abridged(few, ', ')}. `nebula topic move` adds replicas"
         )

@@ -10,7 +10,7 @@ from typing import Any
 from attrs import define
 
 from nebula.backup.catalog import BackupFailed, Catalog
-from nebula.backup.checking import join_faults
+from nebula.backup.checking import join_abridged
 from nebula.backup.cluster_access import ClusterAccess, ShareProgress, StoredOffset, send_concurrently
 from nebula.backup.state_writer import StateWriter
 from nebula.cluster.equality import copied_offset, copied_queue_position
@@ -49,21 +49,21 @@ class RestoredGroups:
         if blocking := list(compress(active, send_concurrently(is_blocking, active))):
             raise BackupFailed(
                 "the positions of these groups cannot be restored while they have members: "
-                f"{join_faults(blocking, ', ')}. Stop their consumers, and rerun the command"
+                f"{join_abridged(blocking, ', ')}. Stop their consumers, and rerun the command"
             )
 
     def set_positions(self, topics: Collection[str], only_missing: bool) -> list[str]:
         """Set the groups' positions in these topics. Return the groups that ACLs have refused."""
 
         def commit(group: str) -> None:
-            rows = self._within(map(astuple, self._catalog.groups[group]), topics)
+            rows = self._in_restored_partitions(map(astuple, self._catalog.groups[group]), topics)
             offsets = {tp: StoredOffset(copied_offset(offset, end), *rest) for tp, end, (offset, *rest) in rows}
             self._writer.commit(group, offsets, only_missing)
 
         def position(group: str) -> None:
             positions = {
                 tp: ShareProgress(*copied_queue_position(start, (StoredSpan(*span) for span in spans), end))
-                for tp, end, (start, *spans) in self._within(self._catalog.share_groups[group], topics)
+                for tp, end, (start, *spans) in self._in_restored_partitions(self._catalog.share_groups[group], topics)
             }
             self._writer.position(group, positions, only_missing)
 
@@ -72,12 +72,12 @@ class RestoredGroups:
         send_concurrently(position, self._catalog.share_groups)
         return sorted(self._writer.denied)
 
-    def _within(
+    def _in_restored_partitions(
         self, rows: Iterable[Sequence[Any]], topics: Collection[str]
     ) -> Iterator[tuple[TopicPartition, Offset, Sequence[Any]]]:
         """Filter rows that begin with topic and partition to the restored partitions.
         Each is returned with the partition's end, and its other fields."""
         for topic, number, *rest in rows:
-            known = self._catalog.topics[topic] if topic in topics else None
-            if known is not None and number < len(known.partitions):
-                yield TopicPartition(topic, number), known.partitions[number][1], rest
+            saved = self._catalog.topics[topic] if topic in topics else None
+            if saved is not None and number < len(saved.partitions):
+                yield TopicPartition(topic, number), saved.partitions[number][1], rest

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable
 
 from nebula.backup.catalog import Catalog
-from nebula.backup.checking import join_faults
+from nebula.backup.checking import join_abridged
 from nebula.backup.schema_ids import ID_PROTECTION, reserve_schema_ids
 from nebula.backup.state_writer import StateWriter
 from nebula.client import NebulaClient
@@ -42,7 +42,7 @@ class RestoredMirrors:
         if ended:
             self._writer.notes.append(
                 "a mirror copies one partition at a time, so these topics may have a part of a transaction: "
-                + join_faults(ended, ", ")
+                + join_abridged(ended, ", ")
             )
 
     def _was_mirrored(self, name: str) -> bool:

@@ -1,8 +1,8 @@
-"""Puts a backup back into a running cluster: all of it into a new one, or single topics into any.
+"""Restores a backup into a running cluster: all of it into a new cluster, or single topics into any cluster.
 
-While a topic is filled it takes nothing else, and keeps everything. Then groups get their offsets, and at last topics
-their own configs. An interrupted restore resumes when it is rerun. What is corrupt or refused is left out and named;
-the rest is restored.
+While a topic is being filled, it is *closed*: it refuses producers, and deletes no records. Then the groups get their
+offsets, and finally the topics are *opened* by setting their own configs. An interrupted restore resumes when it is
+rerun. Data that is corrupt or refused is reported and skipped.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from time import monotonic, time
 from typing import NamedTuple
 
 from nebula.backup.catalog import ID_DIGITS, BackupFailed, Catalog, CatalogTopic
-from nebula.backup.checking import DOWNLOADS, GIVEN_UP, Gap, batches_between, join_faults, merged
+from nebula.backup.checking import DOWNLOADS, GIVEN_UP, Gap, batches_between, join_abridged, merged
 from nebula.backup.chunk_files import ChunkName, chunks, mark_sealed
 from nebula.backup.closed_topics import ClosedTopics
 from nebula.backup.cluster_access import ClusterAccess, check_same_cluster, send_concurrently
@@ -62,30 +62,30 @@ from nebula.records.schedules import schedule_topic, target_of
 from nebula.records.tier_metadata import DESCRIBE_UPLOADS_S
 from nebula.schemas.store import SCHEMAS_TOPIC
 
-WHILE_FILLED = {
+CONFIGS_WHILE_FILLING = {
     RESTORING: "true",
     "retention.ms": "-1",
     "retention.bytes": "-1",
     "cleanup.policy": "delete",
     "min.insync.replicas": "1",
 }
-"""Configs of a topic that is being filled: old records would be deleted before the rest is there,
-and the cluster may have fewer nodes than the topic asks for. A majority has each batch all the same."""
-SENT = 1 << 20
+"""The configs of a closed topic. Retention would delete old records before the restore has finished, and the cluster
+may have fewer nodes than the topic's min.insync.replicas. Each batch is still stored by a majority."""
+REQUEST_BYTES = 1 << 20
 """Bytes of one request, unless its first batch is larger."""
 LARGE_REQUEST_BYTES, LARGE_REQUEST_BATCHES = 3 << 20, 500
-"""The limits of a request beyond `SENT`. Each request waits for a sync, so large ones are faster.
+"""The limits of a request beyond `REQUEST_BYTES`. Each request waits for a sync, so large ones are faster.
 Many batches would stall the node."""
 FAST_BYTES_PER_S = 1 << 20
 """A request is large only if the previous one had this rate. On a slow link it would time out."""
-PARTITIONS_AT_ONCE = 4
+MAX_CONCURRENT_PARTITIONS = 4
 """Partitions that are restored from a bucket at the same time. They share `DOWNLOADS`."""
-TRIES, PAUSE_S = 20, 0.2
-"""How often a request is sent that fails for a passing reason; and the first pause, which grows."""
-COMPARED = 100
+MAX_ATTEMPTS, RETRY_BACKOFF_S = 20, 0.2
+"""The attempts of a request that fails with a retriable error, and the first backoff, which grows."""
+COMPARED_OFFSETS = 100
 """Offsets before a partition's end that are compared with the backup before a restore continues there, unless it is
 compacted."""
-START_AGAIN = "Restore it under another name, or delete the topic with all its records and restore it again"
+START_AGAIN_ADVICE = "Restore it under another name, or delete the topic with all its records and restore it again"
 
 
 class TopicToRestore(NamedTuple):
@@ -115,15 +115,19 @@ class Restorer:
         latest: bool = False,
         with_deleted: bool = False,
     ) -> None:
-        """`configs` replace those that the topics had.
-        With `latest`, records that reached the tier after the backup are included.
-        `with_deleted`: the catalog includes the deleted records that the tier keeps."""
+        """
+        :param configs: replace the configs that the topics had.
+        :param latest: include the records that reached the tier after the backup.
+        :param with_deleted: the catalog includes the deleted records that the tier keeps.
+        """
         self._cluster = cluster
         self._client = cluster.client
         self._cluster_id = self._client.cluster_id()
         cluster.forget_other_addresses()
         self._store = store
-        self._catalog = replace(catalog, topics={name: _marked(name, each) for name, each in catalog.topics.items()})
+        self._catalog = replace(
+            catalog, topics={name: _mark_if_ordinary(name, each) for name, each in catalog.topics.items()}
+        )
         self._latest, self._with_deleted = latest, with_deleted
         self._configs = dict(configs or {})
         self._copied = chunks(store.names())
@@ -132,7 +136,7 @@ class Restorer:
         self._ranges: dict[tuple[str, int], list[ObjectRange]] = {}
         """The offsets that are in the tier, by topic id and partition."""
         self._opened: set[str] = set()
-        """Topics that an interrupted restoration has finished."""
+        """Topics that an interrupted restore has already opened."""
         self._refused: set[str] = set()
         """Topics that the cluster has refused to create."""
         self._inherited: dict[str, str] = {}
@@ -154,7 +158,7 @@ class Restorer:
         self._mirrors = RestoredMirrors(self._client, catalog, self._writer)
         self.notes = self._writer.notes
         self.missing = self._writer.missing
-        """Sentences about what the backup should have brought back, and has not."""
+        """Descriptions of the data that could not be restored, as an ordered set."""
         if latest and isinstance(store, BackupFile) and (why := store.corruption(f"catalogs/{catalog.made}.json")):
             self.missing[f"any newer restore point ({why})"] = None
 
@@ -170,8 +174,10 @@ class Restorer:
         check_same_cluster("restore", self._cluster_id, self._client.cluster_id())
 
     def use_uploaded_schemas(self, chunk: ChunkName, topics: list[TopicToRestore]) -> list[TopicToRestore]:
-        """Take `_schemas` from the tier. Return the topics without it if no backup has it, and the cluster has its own
-        registry."""
+        """Take the topic `_schemas` from the tier, and return the topics to restore.
+
+        It is left out if no backup has it, and the cluster has a registry of its own.
+        """
         self._copied[chunk.topic, 0] = [chunk]
         is_optional = not self._catalog.topics[SCHEMAS_TOPIC].sealed_from and len(topics) > 1
         if is_optional and SCHEMAS_TOPIC in self._client.topics() and not self._closed.is_closed(SCHEMAS_TOPIC):
@@ -187,23 +193,23 @@ class Restorer:
 
     def _will_be_compacted(self, topic: TopicToRestore) -> bool:
         saved = self._catalog.topics[topic.name]
-        policy = self._configs.get(POLICY, self._effective(saved, POLICY))
+        policy = self._configs.get(POLICY, self._effective_config(saved, POLICY))
         return "compact" in policy or _needs_compaction(topic.into, saved)
 
-    def _given(self, topic: TopicToRestore) -> dict[str, str]:
+    def _overrides(self, topic: TopicToRestore) -> dict[str, str]:
         """The configs on the command line that apply to a topic. A tiered topic would refuse compaction when it is
         opened, and retention would then delete the last values of its keys."""
-        given = dict(self._configs)
-        if given.get(POLICY) != "compact" and _needs_compaction(topic.into, self._catalog.topics[topic.name]):
-            given.pop(POLICY, None)
-        if given.get(TIERED, "").lower() == "true" and self._will_be_compacted(topic):
-            del given[TIERED]
-        return given
+        overrides = dict(self._configs)
+        if overrides.get(POLICY) != "compact" and _needs_compaction(topic.into, self._catalog.topics[topic.name]):
+            overrides.pop(POLICY, None)
+        if overrides.get(TIERED, "").lower() == "true" and self._will_be_compacted(topic):
+            del overrides[TIERED]
+        return overrides
 
-    def _own(self, topic: TopicToRestore) -> dict[str, str]:
-        own = {**self._inherited, **self._catalog.topics[topic.name].configs, **self._given(topic)}
+    def _topic_configs(self, topic: TopicToRestore) -> dict[str, str]:
+        own = {**self._inherited, **self._catalog.topics[topic.name].configs, **self._overrides(topic)}
         own.pop(UNRECONCILED, None)
-        own = _applicable(own, topic, self._cluster)
+        own = _applicable_configs(own, topic, self._cluster)
         return own | ({UNRECONCILED: self._unreconciled[topic]} if topic in self._unreconciled else {})
 
     def _hold_schedules(self, topics: list[TopicToRestore]) -> None:
@@ -220,9 +226,9 @@ class Restorer:
     def with_retries(self, topics: list[TopicToRestore]) -> list[TopicToRestore]:
         """Add the retry topics of the queues whose positions return with these topics.
         One that is open in the cluster, with its schedule topic, has newer retries than the backup."""
-        names = retries_to_restore(self._catalog, self._returned(topics))
-        there = set(self._client.topics(internal=True)) if names else set()
-        lacking = {target_of(name) or name for name in names if name not in there or self._closed.is_closed(name)}
+        names = retries_to_restore(self._catalog, self._topics_in_place(topics))
+        existing = set(self._client.topics(internal=True)) if names else set()
+        lacking = {target_of(name) or name for name in names if name not in existing or self._closed.is_closed(name)}
         named = {name for topic in topics for name in topic}
         added = [name for name in names if (target_of(name) or name) in lacking and name not in named]
         return [*topics, *(TopicToRestore(name, name) for name in added)]
@@ -232,43 +238,51 @@ class Restorer:
 
         :raises BackupFailed: one is not in the backup, or is in the cluster already.
         """
-        there = set(self._client.topics(internal=True))
-        taken = [topic for topic in topics if topic.into in there and not self._closed.is_closed(topic.into)]
+        existing = set(self._client.topics(internal=True))
+        already_open = [topic for topic in topics if topic.into in existing and not self._closed.is_closed(topic.into)]
         # Topics are opened when all are full.
-        opening = len(taken) < len(topics) and all(topic.into in there for topic in topics)
+        was_opening = len(already_open) < len(topics) and all(topic.into in existing for topic in topics)
         if len({topic.into for topic in topics}) < len(topics):
             raise BackupFailed("two topics cannot be restored under one name")
         for topic in topics:
             if topic.name not in self._catalog.topics:
-                known = join_faults(sorted(self._catalog.topics), ", ") or "none"
+                known = join_abridged(sorted(self._catalog.topics), ", ") or "none"
                 raise BackupFailed(f"the backup has no topic {topic.name!r}; it has: {known}")
-        holders = {name for name, saved in self._catalog.topics.items() if saved.schedule_target(name)}
-        _check_schedule_targets([topic for topic in topics if topic.name in holders or not target_of(topic.name)])
+        schedule_topics = {name for name, saved in self._catalog.topics.items() if saved.schedule_target(name)}
+        _check_schedule_targets(
+            [topic for topic in topics if topic.name in schedule_topics or not target_of(topic.name)]
+        )
         self._include_tier({topic.name for topic in topics})
-        is_resumed = bool(taken) and opening and self._are_full(topics)
-        if other := next((topic for topic in taken if not (is_resumed and self._has_same_records(topic))), None):
+        is_resumed = bool(already_open) and was_opening and self._are_filled(topics)
+        if other := next((topic for topic in already_open if not (is_resumed and self._has_same_records(topic))), None):
             raise BackupFailed(
                 f"the cluster already has a topic {other.into!r}. Restore it under another name or, if the existing "
                 "topic's records are not needed, delete that topic"
             )
-        self._opened = {topic.into for topic in taken}
-        send_concurrently(self._compare_configs, taken)
+        self._opened = {topic.into for topic in already_open}
+        send_concurrently(self._compare_configs, already_open)
         self._hold_schedules(topics)
         for topic in topics:
-            if self._own(topic).get(TIERED) == self._own(topic).get("remote.log.copy.disable") == "true":
+            if (
+                self._topic_configs(topic).get(TIERED)
+                == self._topic_configs(topic).get("remote.log.copy.disable")
+                == "true"
+            ):
                 self.notes.append(
                     f"{topic.into} has remote.log.copy.disable=true, so all its records will stay on the disks. "
                     "To upload them, add"
                     " -c remote.log.copy.disable=false and a -c local.retention.bytes=BYTES"
                 )
         for key, kind in ((TIERED, "compacted topics"), (POLICY, "schemas and schedules")):
-            if key in self._configs and (skipped := [topic.into for topic in topics if key not in self._given(topic)]):
+            if key in self._configs and (
+                skipped := [topic.into for topic in topics if key not in self._overrides(topic)]
+            ):
                 self.notes.append(
-                    f"-c {key}={self._configs[key]} is not applied to {kind}: {join_faults(skipped, ', ')}"
+                    f"-c {key}={self._configs[key]} is not applied to {kind}: {join_abridged(skipped, ', ')}"
                 )
         names = {topic.name for topic in topics}
         for topic in sorted(topics):
-            if (schedules := schedule_topic(topic.name)) in holders and schedules not in names:
+            if (schedules := schedule_topic(topic.name)) in schedule_topics and schedules not in names:
                 self.notes.append(
                     f"the scheduled records of {topic.name} are not restored without {_schedules_option(topic)}"
                 )
@@ -279,20 +293,20 @@ class Restorer:
 
     def check_groups(self, topics: list[TopicToRestore], is_whole: bool) -> None:
         """:raises BackupFailed: a group whose positions are to be set has members."""
-        names = {topic.name for topic in topics} if is_whole else self._returned(topics)
+        names = {topic.name for topic in topics} if is_whole else self._topics_in_place(topics)
         closed = names - self._opened - self._refused
         self._groups.check_stopped(closed, only_missing=not is_whole or bool(self._opened))
 
-    def _returned(self, topics: list[TopicToRestore]) -> set[str]:
+    def _topics_in_place(self, topics: list[TopicToRestore]) -> set[str]:
         """The topics that return to the backup's cluster under their own names."""
         return {name for name, into in topics if name == into and self._cluster_id == self._catalog.cluster}
 
     def check_tier(self, topics: list[TopicToRestore]) -> None:
         """For a dry run, name as missing the tiered storage that a cluster without a tier would refuse."""
-        tiered = [each.into for each in topics if self._own(each).get(TIERED) == "true"]
+        tiered = [each.into for each in topics if self._topic_configs(each).get(TIERED) == "true"]
         if tiered and not self._cluster.has_tier():
             why = f"this cluster has no tier. Start its nodes with --tier, or add -c {TIERED}=false"
-            self.missing[f"tiered storage for {join_faults(tiered, ', ')} ({why})"] = None
+            self.missing[f"tiered storage for {join_abridged(tiered, ', ')} ({why})"] = None
 
     def _include_tier(self, names: set[str]) -> None:
         """Find the ranges that tiered topics have in the bucket, and adjust their offsets."""
@@ -331,17 +345,17 @@ class Restorer:
                 self._extended.add(name)
             if later and self._catalog.made:
                 self.notes.append(f"{name} includes {later:,} offsets that were uploaded to the tier after the backup")
-        self.notes += _unverified(unknown_ends, undescribed)
+        self.notes += _unverified_notes(unknown_ends, undescribed)
 
-    def _are_full(self, topics: list[TopicToRestore]) -> bool:
+    def _are_filled(self, topics: list[TopicToRestore]) -> bool:
         """Whether the cluster's topics reach the end offsets in the backup."""
         for topic in topics:
             wanted = self._catalog.topics[topic.name].partitions
             if missing_partitions(len(wanted), self._cluster.partition_count(topic.into)):
                 return False
             partitions = [TopicPartition(topic.into, number) for number in range(len(wanted))]
-            have = self._cluster.offsets(partitions)  # it waits for leaders
-            if any(have[tp][1] < end for tp, (_first, end) in zip(partitions, wanted, strict=True)):
+            actual = self._cluster.offsets(partitions)  # it waits for leaders
+            if any(actual[tp][1] < end for tp, (_first, end) in zip(partitions, wanted, strict=True)):
                 return False
         return True
 
@@ -349,14 +363,14 @@ class Restorer:
         """Whether an open topic has the backup's last records, as far as retention and compaction have left them."""
         saved = self._catalog.topics[topic.name]
         partitions = [TopicPartition(topic.into, number) for number in range(len(saved.partitions))]
-        have = self._cluster.offsets(partitions)
+        actual = self._cluster.offsets(partitions)
         for tp, (first, end) in zip(partitions, saved.partitions, strict=True):
-            begin = max(first, have[tp][0], end - COMPARED)
+            begin = max(first, actual[tp][0], end - COMPARED_OFFSETS)
             if any(each.only_in != "source" for each in self._differences(saved, tp, begin, end)):
                 return False
         return True
 
-    def _effective(self, saved: CatalogTopic, name: str) -> str:
+    def _effective_config(self, saved: CatalogTopic, name: str) -> str:
         """The value that a config had in the backup's cluster."""
         return effective_config({**topic_defaults(self._catalog.defaults), **saved.configs}, name)
 
@@ -364,7 +378,7 @@ class Restorer:
         self, saved: CatalogTopic, tp: TopicPartition, begin: Offset, end: Offset
     ) -> list[RecordDifference]:
         """Compare the cluster's records between two offsets with the backup's, which is the source."""
-        is_compacted = "compact" in self._effective(saved, "cleanup.policy")
+        is_compacted = "compact" in self._effective_config(saved, "cleanup.policy")
         last = saved.partitions[tp.partition][1]
         wanted = (row[0] for row in self._batches(saved.id, tp, begin, min(last, end)))
         if have_same_batches(wanted, self._cluster.committed_batches(tp, begin, end)):
@@ -382,43 +396,48 @@ class Restorer:
     def _compare_configs(self, topic: TopicToRestore) -> None:
         """Report the configs that an open topic lacks.
         They are not set, because someone else may have created the topic."""
-        have = {name: each.value for name, each in self._client.topic_configs(topic.into).items()}
-        for name, value in config_differences(self._own(topic), have).items():
+        actual = {name: each.value for name, each in self._client.topic_configs(topic.into).items()}
+        for name, value in config_differences(self._topic_configs(topic), actual).items():
             if name not in self._configs:
                 self.missing[f"{name}={value} of topic {topic.into} (it was open already, with another value)"] = None
 
     def fill_topics(self, topics: list[TopicToRestore], on_progress: Callable[[int], object]) -> None:
         """Create the topics and fill them. `on_progress` is called with the number of offsets just covered."""
-        there, nodes = set(self._client.topics(internal=True)), len(self._client.nodes())
+        existing, nodes = set(self._client.topics(internal=True)), len(self._client.nodes())
         self.check_cluster(refresh=False)
 
         def prepare(topic: TopicToRestore) -> None:
             saved = self._catalog.topics[topic.name]
-            count, given = len(saved.partitions), self._given(topic)
+            count, overrides = len(saved.partitions), self._overrides(topic)
             if topic.into in self._opened:
                 return
-            if topic.into in there:
+            if topic.into in existing:
                 self._is_continued = True
-                own, wanted = self._cluster.own_configs(topic.into), self._own(topic) | WHILE_FILLED
-                if self._will_be_compacted(topic) and TIERED not in given and own.get(TIERED) == "true":
-                    raise BackupFailed(f"{topic.into} is tiered here, and compacted in this backup. {START_AGAIN}")
-                outdated = self._closed.outdated_configs(*topic, own, wanted, given, self.notes)
-                self._cluster.set_configs(topic.into, {**dict.fromkeys(outdated), **given, **WHILE_FILLED})
-                have = self._cluster.partition_count(topic.into)
-                if (lacking := missing_partitions(count, have)) is None:
-                    raise BackupFailed(f"{topic.into} has {have} partitions, and {count} in this backup. {START_AGAIN}")
+                own, wanted = self._cluster.own_configs(topic.into), self._topic_configs(topic) | CONFIGS_WHILE_FILLING
+                if self._will_be_compacted(topic) and TIERED not in overrides and own.get(TIERED) == "true":
+                    raise BackupFailed(
+                        f"{topic.into} is tiered here, and compacted in this backup. {START_AGAIN_ADVICE}"
+                    )
+                outdated = self._closed.outdated_configs(*topic, own, wanted, overrides, self.notes)
+                self._cluster.set_configs(topic.into, {**dict.fromkeys(outdated), **overrides, **CONFIGS_WHILE_FILLING})
+                actual = self._cluster.partition_count(topic.into)
+                if (lacking := missing_partitions(count, actual)) is None:
+                    raise BackupFailed(
+                        f"{topic.into} has {actual} partitions, and {count} in this backup. {START_AGAIN_ADVICE}"
+                    )
                 if lacking:
                     self._client.add_partitions(topic.into, count)
                 return
-            required = {**given, **WHILE_FILLED}
-            if ORDINARY in self._own(topic):
+            required = {**overrides, **CONFIGS_WHILE_FILLING}
+            if ORDINARY in self._topic_configs(topic):
                 required[ORDINARY] = "true"
             try:
-                self._writer.create_topic(topic.into, count, min(saved.replicas, nodes), self._own(topic), required)
-            except ClientError as failed:
-                if (
-                    isinstance(failed, InvalidConfig) or len(topics) == 1
-                ):  # a mistake in the command, or nothing else to do
+                self._writer.create_topic(
+                    topic.into, count, min(saved.replicas, nodes), self._topic_configs(topic), required
+                )
+            except ClientError as error:
+                # Skipping the topic does not help after a mistake in the command, or if it is the only one.
+                if isinstance(error, InvalidConfig) or len(topics) == 1:
                     raise
                 self._refused.add(topic.into)
                 with self._writer.unless_refused(f"topic {topic.into}"):
@@ -434,7 +453,7 @@ class Restorer:
         if isinstance(self._store, BackupBucket) and len(partitions) > 1:
             return self._fill_concurrently(partitions, on_progress)
         for each in partitions:
-            self._partition(*each, on_progress)
+            self._fill_partition(*each, on_progress)
 
     def _fill_concurrently(
         self,
@@ -443,7 +462,7 @@ class Restorer:
     ) -> None:
         """Fill several partitions at a time.
         After an error or an interruption, each stops after its current request."""
-        threads = min(PARTITIONS_AT_ONCE, max(1, sum(first < end for _topic, _store, first, end in partitions)))
+        threads = min(MAX_CONCURRENT_PARTITIONS, max(1, sum(first < end for _saved, _tp, first, end in partitions)))
         self._downloads = DOWNLOADS // threads
         lock, stopped = threading.Lock(), threading.Event()
 
@@ -455,14 +474,14 @@ class Restorer:
 
         pool = ThreadPoolExecutor(threads, "restore")
         try:
-            filling = [pool.submit(self._partition, *each, advance) for each in partitions]
+            filling = [pool.submit(self._fill_partition, *each, advance) for each in partitions]
             for ended in wait(filling, return_when=FIRST_EXCEPTION).done:
                 ended.result()
         finally:
             stopped.set()
             pool.shutdown(cancel_futures=True)
 
-    def _partition(
+    def _fill_partition(
         self,
         saved: CatalogTopic,
         tp: TopicPartition,
@@ -470,36 +489,37 @@ class Restorer:
         end: Offset,
         on_progress: Callable[[int], object],
     ) -> None:
-        at = checked = self._resume(saved, tp, first)
-        tries = 0
+        at = checked = self._resume_offset(saved, tp, first)
+        attempts = 0
         for _batch in self._batches(saved.id, tp, first, min(at, end)):
             pass  # the interrupted command did not report the corruption in this range
         on_progress(max(0, min(at, end) - first))
         while at < end:
             try:
-                for data, behind in self._requests(saved.id, tp, first, at, end):
+                for data, request_end in self._requests(saved.id, tp, first, at, end):
                     began = monotonic()
-                    self._cluster.put_back(tp, data)
+                    self._cluster.restore_batches(tp, data)
                     self._is_link_fast = len(data) >= (monotonic() - began) * FAST_BYTES_PER_S
-                    on_progress(behind - max(at, first))
-                    at, tries = behind, 0
-            except ClientError as failed:  # some of it may be there
-                tries += 1
+                    on_progress(request_end - max(at, first))
+                    at, attempts = request_end, 0
+            except ClientError as error:  # some batches may have been stored
+                attempts += 1
                 self._is_link_fast = False
-                if not failed.retriable and not isinstance(failed, OutOfOrderSequence):  # that waits for a majority yet
+                # OutOfOrderSequence means that earlier batches are not committed yet.
+                if not error.retriable and not isinstance(error, OutOfOrderSequence):
                     raise
-                if tries == TRIES:
+                if attempts == MAX_ATTEMPTS:
                     text = (
                         f"{tp} no longer accepts records. "
-                        f"Run `nebula doctor` for the reason ({failed.text or failed.what})"
+                        f"Run `nebula doctor` for the reason ({error.text or error.what})"
                     )
-                    raise BackupFailed(f"{text}. Then rerun the command: it resumes where it stopped") from failed
-                self._cluster.pause(PAUSE_S * tries)
-                at = self._resume(saved, tp, max(first, checked), is_retry=True)
+                    raise BackupFailed(f"{text}. Then rerun the command: it resumes where it stopped") from error
+                self._cluster.pause(RETRY_BACKOFF_S * attempts)
+                at = self._resume_offset(saved, tp, max(first, checked), is_retry=True)
         if first:
             self._client.delete_records(*tp, first)
 
-    def _resume(self, saved: CatalogTopic, tp: TopicPartition, first: Offset, is_retry: bool = False) -> Offset:
+    def _resume_offset(self, saved: CatalogTopic, tp: TopicPartition, first: Offset, is_retry: bool = False) -> Offset:
         """The end of a partition that is being filled. Its records from `first` on must be those of the backup.
 
         Below level 5, a change of the partition's members, as after the loss of a disk, takes an offset.
@@ -512,13 +532,13 @@ class Restorer:
         if tp.topic in self._opened:
             return at
         if low > first:
-            raise BackupFailed(f"{tp} starts at offset {low}, and at {first} in this backup. {START_AGAIN}")
-        is_whole = not is_retry and "compact" in self._effective(saved, "cleanup.policy")
-        begin = first if is_whole else max(first, at - COMPARED)
+            raise BackupFailed(f"{tp} starts at offset {low}, and at {first} in this backup. {START_AGAIN_ADVICE}")
+        compares_all = not is_retry and "compact" in self._effective_config(saved, "cleanup.policy")
+        begin = first if compares_all else max(first, at - COMPARED_OFFSETS)
         for offset, only_in in self._differences(saved, tp, begin, at) if begin < at else ():
             if only_in != "source":
                 raise BackupFailed(
-                    f"{tp} has a record at offset {offset} that this backup does not have. {START_AGAIN}"
+                    f"{tp} has a record at offset {offset} that this backup does not have. {START_AGAIN_ADVICE}"
                 )
             why = "a replica change has used the offset; delete the topic, and restore it again"
             self.missing[f"offset {offset} of {tp} ({why})"] = None
@@ -527,11 +547,11 @@ class Restorer:
     def _requests(
         self, topic_id: str, tp: TopicPartition, first: Offset, at: Offset, end: Offset
     ) -> Iterator[tuple[bytes, Offset]]:
-        """Batches from `at` on as they are sent, and where the log ends with them."""
+        """Yield the batches of each request from offset `at` on, with the log end offset after them."""
         parts: list[bytearray] = []
         size = 0
         for batch, base, after in _from_offset(self._batches(topic_id, tp, max(at, first), end), at):
-            limit = LARGE_REQUEST_BYTES if self._is_link_fast and len(parts) < LARGE_REQUEST_BATCHES else SENT
+            limit = LARGE_REQUEST_BYTES if self._is_link_fast and len(parts) < LARGE_REQUEST_BATCHES else REQUEST_BYTES
             if parts and size + len(batch) > limit:
                 yield b"".join(parts), at
                 parts, size = [], 0
@@ -547,7 +567,7 @@ class Restorer:
     ) -> Iterator[tuple[memoryview, Offset, Offset]]:
         """The whole batches between two offsets, each with its first offset and its end."""
 
-        def lost(gap: Gap) -> None:
+        def note_gap(gap: Gap) -> None:
             if gap.end <= at or gap.first >= end:
                 return
             what = f"offsets {gap.first} to {gap.end - 1} of {tp} ({gap.why})"
@@ -559,8 +579,8 @@ class Restorer:
         if at >= end:
             return
         key = topic_id, tp.partition
-        row = merged(self._copied.get(key, ()), self._tier.objects(*key, self._ranges.get(key, ()), at))
-        for batch, header in batches_between(self._store, row, at, end, lost, self._downloads):
+        sources = merged(self._copied.get(key, ()), self._tier.objects(*key, self._ranges.get(key, ()), at))
+        for batch, header in batches_between(self._store, sources, at, end, note_gap, self._downloads):
             if header.max_timestamp >= 0:
                 self._oldest_ms.setdefault(tp, header.max_timestamp)
             yield batch, header.base_offset, header.end_offset
@@ -573,7 +593,7 @@ class Restorer:
             self.access()
         else:
             self.groups_of(topics)
-        self._schemas(topics, with_mirrors=is_whole)
+        self._protect_schema_ids(topics, with_mirrors=is_whole)
         self.open(topics)
         self._note_expiry(topics)
         if is_whole:
@@ -584,7 +604,7 @@ class Restorer:
         self._mirrors.end_others([topic for topic in topics if topic.into not in self._refused], is_whole)
         self.reconcile_schedules()
 
-    def _schemas(self, topics: list[TopicToRestore], with_mirrors: bool) -> None:
+    def _protect_schema_ids(self, topics: list[TopicToRestore], with_mirrors: bool) -> None:
         """Reserve the schema IDs that may have been given out after the backup, and name those that the newest records
         need.
 
@@ -597,7 +617,7 @@ class Restorer:
         for topic in (topic for topic in filled if topic.name in self._extended):
             for number, (first, end) in enumerate(self._catalog.topics[topic.name].partitions):
                 tp = TopicPartition(topic.into, number)
-                named |= named_schemas(self._cluster.committed_records(tp, max(first, end - COMPARED), end))
+                named |= named_schemas(self._cluster.committed_records(tp, max(first, end - COMPARED_OFFSETS), end))
         is_filled = any(topic.into == SCHEMAS_TOPIC for topic in filled)
         if not (is_filled or named) or (with_mirrors and self._mirrors.may_adopt(SCHEMAS_TOPIC)):
             return
@@ -607,35 +627,37 @@ class Restorer:
             if is_filled:  # before it opens, because clients may be waiting to register
                 tp = TopicPartition(SCHEMAS_TOPIC, 0)
                 batch = build_batch((*each, (), int(time() * 1000)) for each in reservations(store))
-                self._cluster.put_back(tp, bytes(batch_for_restore(batch, self._cluster.offsets([tp])[tp][1])))
+                self._cluster.restore_batches(tp, bytes(batch_for_restore(batch, self._cluster.offsets([tp])[tp][1])))
             elif unknown:
                 reserve_schema_ids(self._client)
             if unknown:
                 self.notes.append(
                     f"not restored: the schemas that no backup has. Records from the tier seem to name the IDs"
-                    f" {join_faults(unknown, ', ')}. No other schema gets those; register them again in the"
+                    f" {join_abridged(unknown, ', ')}. No other schema gets those; register them again in the"
                     " registry's IMPORT mode"
                 )
 
     def open(self, topics: list[TopicToRestore]) -> None:
-        """Give the topics their own configs: from now on they take records."""
+        """Set the topics' own configs, so that they accept records."""
         self.check_cluster()
         closed = [topic for topic in topics if topic.into not in self._opened | self._refused]
-        send_concurrently(lambda topic: self._writer.open_topic(topic.into, self._own(topic), WHILE_FILLED), closed)
+        send_concurrently(
+            lambda topic: self._writer.open_topic(topic.into, self._topic_configs(topic), CONFIGS_WHILE_FILLING), closed
+        )
 
     def _note_expiry(self, topics: list[TopicToRestore]) -> None:
         """Warn of the topics whose oldest records retention is going to delete."""
         oldest_ms = {tp.topic: ms for tp, ms in sorted(self._oldest_ms.items(), key=lambda each: -each[1])}
         expiring = []
         for name, into in topics:
-            saved = replace(self._catalog.topics[name], configs=self._own(TopicToRestore(name, into)))
-            retention = self._effective(saved, "retention.ms")
-            deletes = "delete" in self._effective(saved, "cleanup.policy") and retention.isdecimal()
+            saved = replace(self._catalog.topics[name], configs=self._topic_configs(TopicToRestore(name, into)))
+            retention = self._effective_config(saved, "retention.ms")
+            deletes = "delete" in self._effective_config(saved, "cleanup.policy") and retention.isdecimal()
             if deletes and into in oldest_ms and oldest_ms[into] < time() * 1000 - int(retention):
                 expiring.append(into)
         if expiring:
             self.notes.append(
-                f"retention.ms will soon delete the oldest records of {join_faults(expiring, ', ')}, which keep their"
+                f"retention.ms will soon delete the oldest records of {join_abridged(expiring, ', ')}, which keep their"
                 " timestamps. To keep them, restore with -c retention.ms=-1"
             )
 
@@ -660,7 +682,7 @@ class Restorer:
             self._catalog.topics.keys() - self._refused, only_missing=bool(self._opened)
         ):
             raise BackupFailed(
-                f"the topics stay closed, because this user may not set the positions of {join_faults(denied, ', ')}."
+                f"the topics stay closed, because this user may not set the positions of {join_abridged(denied, ', ')}."
                 " Grant it `read` on them and on their topics, and rerun the command"
             )
 
@@ -668,21 +690,24 @@ class Restorer:
         """Set the missing positions in the topics that return to the backup's cluster under their own names. Name the
         other groups."""
         self.check_cluster()
-        returned = self._returned(topics)
-        others = {topic.name for topic in topics} - returned
-        left = self._groups.set_positions(returned - self._refused, only_missing=True)
-        for what in left:
+        in_place = self._topics_in_place(topics)
+        others = {topic.name for topic in topics} - in_place
+        without_positions = self._groups.set_positions(in_place - self._refused, only_missing=True)
+        for what in without_positions:
             del self.missing[self._writer.denied[what]]
-        left += [f"group {name}" for name, rows in self._catalog.groups.items() if any(r.topic in others for r in rows)]
+        without_positions += [
+            f"group {name}" for name, rows in self._catalog.groups.items() if any(r.topic in others for r in rows)
+        ]
         shares = self._catalog.share_groups.items()
-        left += [f"share group {name}" for name, rows in shares if any(row[0] in others for row in rows)]
-        if left:
+        without_positions += [f"share group {name}" for name, rows in shares if any(row[0] in others for row in rows)]
+        if without_positions:
             self.notes.append(
-                f"not restored with -t: the positions of {join_faults(left, ', ')}. See `nebula group reset`"
+                f"not restored with -t: the positions of {join_abridged(without_positions, ', ')}. "
+                "See `nebula group reset`"
             )
 
     def access(self) -> None:
-        """Put back users, ACLs and quotas. What the cluster has beside them stays."""
+        """Restore users, ACLs and quotas. The cluster keeps its other ones."""
         self.check_cluster()
         self._writer.access(self._catalog)
 
@@ -704,7 +729,7 @@ class Restorer:
         self.missing |= dict.fromkeys(failures)
 
 
-def _marked(name: str, saved: CatalogTopic) -> CatalogTopic:
+def _mark_if_ordinary(name: str, saved: CatalogTopic) -> CatalogTopic:
     """The topic, with `ORDINARY` if only its name is that of a schedule topic.
     Releases before 0.4.0 had no schedules, and did not seal chunks."""
     if target_of(name) and not (saved.sealed_from and saved.may_hold_schedules):
@@ -712,7 +737,7 @@ def _marked(name: str, saved: CatalogTopic) -> CatalogTopic:
     return saved
 
 
-def _applicable(own: dict[str, str], topic: TopicToRestore, cluster: ClusterAccess) -> dict[str, str]:
+def _applicable_configs(own: dict[str, str], topic: TopicToRestore, cluster: ClusterAccess) -> dict[str, str]:
     """A topic's configs, without those that its new name or the cluster's level rules out."""
     if ORDINARY in own and (not target_of(topic.into) or cluster.level() < SCHEDULES):
         own = {key: value for key, value in own.items() if key != ORDINARY}
@@ -726,17 +751,17 @@ def _needs_compaction(into: str, saved: CatalogTopic) -> bool:
     return into == SCHEMAS_TOPIC or (bool(target_of(into)) and ORDINARY not in saved.configs)
 
 
-def _unverified(unknown_ends: list[str], undescribed: list[str]) -> Iterator[str]:
+def _unverified_notes(unknown_ends: list[str], undescribed: list[str]) -> Iterator[str]:
     """Notes about the tiered partitions whose losses the bucket cannot show."""
     if unknown_ends:
         yield (
             "not verified: the ends of tiered partitions. It is unknown whether later records were never uploaded, or"
-            f" were in a lost object of the cluster's last {DESCRIBE_UPLOADS_S:.0f} s: {join_faults(unknown_ends)}"
+            f" were in a lost object of the cluster's last {DESCRIBE_UPLOADS_S:.0f} s: {join_abridged(unknown_ends)}"
         )
     if undescribed:
         yield (
             "not verified: the bucket has no intact description of these partitions, so it cannot show whether their"
-            f" oldest or newest objects are lost: {join_faults(undescribed)}"
+            f" oldest or newest objects are lost: {join_abridged(undescribed)}"
         )
 
 

@@ -130,7 +130,7 @@ class StateWriter:
             if not (positions := {tp: at for tp, at in positions.items() if tp not in known}):
                 return differs
             spans = {tp: at.spans for tp, at in positions.items() if at.spans}
-            self._cluster.begin_share(group, {tp: at.start for tp, at in positions.items()}, spans)
+            self._cluster.set_share_offsets(group, {tp: at.start for tp, at in positions.items()}, spans)
             if spans and any(at.spans is None for at in self._cluster.share_positions(group).values()):
                 why = "the cluster supports them only from level 5, so they are delivered again"
                 self.missing[f"the finished and delayed jobs of share group {group} ({why})"] = None

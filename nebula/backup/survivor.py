@@ -114,7 +114,7 @@ def _replayed(files: PartitionFiles) -> ClusterState | None:
     return None if files.corruptions or files.quarantined else state
 
 
-def catalog_of(state: ClusterState) -> Catalog:
+def read_catalog(state: ClusterState) -> Catalog:
     """The cluster's configs, users, ACLs and quotas, as a backup has them."""
     return Catalog(
         "",

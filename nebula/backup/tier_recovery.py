@@ -13,8 +13,8 @@ from typing import NamedTuple
 
 from nebula.backup.catalog import ID_DIGITS, BackupFailed, Catalog, CatalogOffset, CatalogTopic
 from nebula.backup.chunk_files import ChunkName
-from nebula.backup.making import TIME_FORMAT, choose_catalog, made_at
 from nebula.backup.places import BackupBucket, Place
+from nebula.backup.restore_points import TIME_FORMAT, choose_catalog, stored_restore_points
 from nebula.backup.tier_references import TierListing, clusters_in
 from nebula.client.core.records.committed_batches import committed_between
 from nebula.cluster.configs import RESTORING, is_tiered
@@ -67,7 +67,7 @@ def restore_plan(
     """
     if restore_point is not None or not isinstance(store, BackupBucket):
         return RestorePlan(choose_catalog(store, restore_point), {}, [], [])
-    catalog = choose_catalog(store, None) if not tier_only and made_at(store) else None
+    catalog = choose_catalog(store, None) if not tier_only and stored_restore_points(store) else None
     clusters, notes = clusters_in(store), []
     if catalog is None or cluster not in ("", catalog.cluster):
         tiers = {each: TierListing(store, each) for each in clusters}

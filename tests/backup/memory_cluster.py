@@ -154,7 +154,7 @@ class MemoryCluster(ClusterAccess):
         found = [batch for batch in log.batches.values() if offset < read_header(batch).end_offset <= end]
         return Fetched(memoryview(b"".join(found[:2])), [row for marker, row in log.aborted if marker >= offset])
 
-    def put_back(self, tp, batches):
+    def restore_batches(self, tp, batches):
         if RESTORING not in self.topic(tp.topic).configs:
             raise RecordRefused("the topic is not being restored")
         log = self.log(*tp)
@@ -178,7 +178,7 @@ class MemoryCluster(ClusterAccess):
     def has_retry_owners(self):
         return self.level() >= OWNED_RETRIES
 
-    def begin_share(self, group, starts, spans):
+    def set_share_offsets(self, group, starts, spans):
         self.shares.setdefault(group, {}).update(
             {tp: ShareProgress(at, spans.get(tp, [])) for tp, at in starts.items()}
         )

@@ -21,9 +21,10 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.backup.catalog import BackupFailed, Catalog, CatalogOffset, CatalogTopic
 from nebula.backup.checking import verify_backup
 from nebula.backup.cluster_access import ClusterAccess
-from nebula.backup.making import BackupWriter, catalogs, choose_catalog, prune
-from nebula.backup.places import PART, BackupDirectory, BackupFile, place_at
+from nebula.backup.making import BackupWriter
+from nebula.backup.places import PARTIAL_SUFFIX, BackupDirectory, BackupFile, place_at
 from nebula.backup.procedures import Restore, RestoreOptions, create_backup
+from nebula.backup.restore_points import catalogs, choose_catalog, prune
 from nebula.backup.restoring import Restorer, TopicToRestore
 from nebula.client import NebulaClient
 from nebula.client.core.administration.acls import Acl
@@ -208,7 +209,7 @@ class BackupTests(BackupCase):
                     self.fill("payments", 200, **{"retention.ms": -1})
                     making = back_up(self.client, place)
                     self.assertEqual("no topic IDs" in " ".join(making.notes), is_continued)
-            self.assertEqual((making.left, making.catalog.incomplete), (300, []))
+            self.assertEqual((making.offsets_to_copy, making.catalog.incomplete), (300, []))
             self.assertEqual(restore(self.other, place).missing, [])
             for topic in ("orders", "payments"):
                 self.assertEqual(records(self.other, topic), records(self.client, topic))
@@ -247,7 +248,7 @@ class BackupTests(BackupCase):
             self.client.delete_records("emptied", 0, -1)
             self.client.reset_group("billing", "orders", 60)
             starts = {TopicPartition("orders", 0): 60, TopicPartition("orders", 1): 70}
-            ClusterAccess(self.client).begin_share("packing", starts)
+            ClusterAccess(self.client).set_share_offsets("packing", starts)
             back_up(self.client, place)
             restore(self.other, place)
             self.assertEqual(records(self.other, "orders"), records(self.client, "orders"))
@@ -276,7 +277,7 @@ class BackupTests(BackupCase):
         self.client.publish("orders", "k", "late", partition=0)
         second = BackupWriter(ClusterAccess(self.client), self.place)
         second.read_metadata()
-        self.assertEqual((first.left, second.left), (300, 1))
+        self.assertEqual((first.offsets_to_copy, second.offsets_to_copy), (300, 1))
         second.read(ignore)
         new = set(self.place.names()) - set(before)
         self.assertEqual(len(new), 2)  # the record, and the catalog
@@ -288,7 +289,7 @@ class BackupTests(BackupCase):
         because a majority has no room for what was sent last."""
         self.fill("orders")
         back_up(self.client, self.place)
-        real, waits = ClusterAccess.put_back, OutOfOrderSequence("the log ends at 7, but the batch begins at 0")
+        real, waits = ClusterAccess.restore_batches, OutOfOrderSequence("the log ends at 7, but the batch begins at 0")
         tries = [waits, waits]
 
         def late(cluster, place, batches):
@@ -297,10 +298,10 @@ class BackupTests(BackupCase):
             real(cluster, place, batches)
 
         self.enterContext(mock.patch.object(ClusterAccess, "pause"))
-        with mock.patch.object(ClusterAccess, "put_back", late):
+        with mock.patch.object(ClusterAccess, "restore_batches", late):
             restore(self.other, self.place)
         self.assertEqual(records(self.other, "orders"), records(self.client, "orders"))
-        with mock.patch.object(ClusterAccess, "put_back", side_effect=waits):
+        with mock.patch.object(ClusterAccess, "restore_batches", side_effect=waits):
             failed = self.assertRaises(
                 BackupFailed, restore, self.other, self.place, [TopicToRestore("orders", "again")]
             )
@@ -366,7 +367,7 @@ class BackupTests(BackupCase):
             path.write_bytes(corrupt := intact[:at] + fill + intact[at + len(fill) :])
             place = place_at(str(path))
             self.assertEqual(len(place.names()), len(starts) - 1)
-            for refused in (lambda place=place: verify_backup(place, ignore), place.alone().__enter__):
+            for refused in (lambda place=place: verify_backup(place, ignore), place.write_lock().__enter__):
                 self.assertRegex(str(self.assertRaises(BackupFailed, refused)), f"corrupt header at byte {at}[.;]")
             self.assertEqual(path.read_bytes(), corrupt)
         ran = nebula("backup", "restore", str(path), "-t", "orders=older", "-b", self.new.bootstrap)
@@ -383,7 +384,9 @@ class BackupTests(BackupCase):
         began = datetime(2026, 1, 1, tzinfo=UTC)
         for hours, new, left in ((0, 0, 100), (1, 1, 1), (30, 0, 0), (31, 1, 102), (32, 1, 1)):
             self.client.publish_many("users", [("k1", None)] * new)
-            self.assertEqual(back_up(self.client, self.place, now=began + timedelta(hours=hours)).left, left, hours)
+            self.assertEqual(
+                back_up(self.client, self.place, now=began + timedelta(hours=hours)).offsets_to_copy, left, hours
+            )
         prune(self.place, 1)
         self.assertEqual(len({name.split("/")[1] for name in self.place.names() if name.startswith("topics")}), 1)
         restore(self.other, self.place)
@@ -496,10 +499,10 @@ class PlaceTests(SynchronousTestCase):
         or both write to the same place of a file."""
         for path in self.paths:
             first, second = place_at(path), place_at(path)
-            with first.alone():
-                self.assertIn("another", str(self.assertRaises(BackupFailed, second.alone().__enter__)))
+            with first.write_lock():
+                self.assertIn("another", str(self.assertRaises(BackupFailed, second.write_lock().__enter__)))
                 first.write("topics/a", b"1")
-            with second.alone():
+            with second.write_lock():
                 second.write("topics/b", b"2")
             self.assertEqual([place_at(path).read(name) for name in place_at(path).names()], [b"1", b"2"])
 
@@ -508,7 +511,7 @@ class PlaceTests(SynchronousTestCase):
         full = OSError(errno.ENOSPC, "No space left on device")
         for path in self.paths:
             place = place_at(path)
-            with place.alone(), mock.patch("os.fsync", side_effect=full):
+            with place.write_lock(), mock.patch("os.fsync", side_effect=full):
                 text = str(self.assertRaises(BackupFailed, place.write, "a/b", b"1" * 1000))
             self.assertEqual(text, f"{path} cannot be written: No space left on device")
         self.assertEqual(os.listdir(os.path.join(self.paths[0], "a")), [])
@@ -517,11 +520,11 @@ class PlaceTests(SynchronousTestCase):
         """Broken: each killed backup takes room for good."""
         place = place_at(self.paths[0])
         place.write("topics/a", b"1")
-        left, other = (os.path.join(self.paths[0], name + PART) for name in ("topics/b", "film"))
+        left, other = (os.path.join(self.paths[0], name + PARTIAL_SUFFIX) for name in ("topics/b", "film"))
         for path in (left, other):
             with open(path, "wb") as file:
                 file.write(b"half")
-        with place.alone():
+        with place.write_lock():
             self.assertEqual(
                 (os.path.exists(left), os.path.exists(other)), (False, True), "the other is somebody else's"
             )

@@ -14,7 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula import buckets
 from nebula.backup import places
 from nebula.backup.catalog import BackupFailed
-from nebula.backup.places import LEASES, BackupBucket
+from nebula.backup.places import LEASE_FOLDER, BackupBucket
 from nebula.buckets import S3Bucket, StoreError
 from nebula.cli import bucket_access
 from nebula.testing import Broker
@@ -153,12 +153,12 @@ class LeaseTests(BucketCase):
 
     def test_two_at_once(self) -> None:
         """If this failed, one command could delete the chunks that another has just written."""
-        with BackupBucket(self.store).alone():
-            refusal = self.assertRaises(BackupFailed, BackupBucket(self.store).alone().__enter__)
-            (lease,) = self.names(LEASES)
+        with BackupBucket(self.store).write_lock():
+            refusal = self.assertRaises(BackupFailed, BackupBucket(self.store).write_lock().__enter__)
+            (lease,) = self.names(LEASE_FOLDER)
             self.assertRegex(str(refusal), f"another .* or delete {self.url}/{lease}")
-        with BackupBucket(self.store).alone():
-            self.assertEqual(len(self.names(LEASES)), 1)
+        with BackupBucket(self.store).write_lock():
+            self.assertEqual(len(self.names(LEASE_FOLDER)), 1)
         self.assertEqual(self.names(), [])
 
     def test_simultaneous_start(self) -> None:
@@ -167,26 +167,26 @@ class LeaseTests(BucketCase):
         put = self.store.put
 
         def overtaken(name: str, data: bytes) -> None:
-            self.enterContext(second.alone())
+            self.enterContext(second.write_lock())
             put(name, data)
 
         with mock.patch.object(self.store, "put", overtaken):
-            self.assertRaises(BackupFailed, BackupBucket(self.store).alone().__enter__)
+            self.assertRaises(BackupFailed, BackupBucket(self.store).write_lock().__enter__)
         second.write("topics/a", b"1")
 
     def test_killed_command(self) -> None:
         """If this failed, a killed command would block all later backups."""
-        self.store.put(LEASES + "killed", b"")
-        self.assertRaises(BackupFailed, BackupBucket(self.store).alone().__enter__)
-        with mock.patch.object(places, "EXPIRY_S", 0), BackupBucket(self.store).alone():
-            self.assertNotIn(LEASES + "killed", self.names())
+        self.store.put(LEASE_FOLDER + "killed", b"")
+        self.assertRaises(BackupFailed, BackupBucket(self.store).write_lock().__enter__)
+        with mock.patch.object(places, "EXPIRY_S", 0), BackupBucket(self.store).write_lock():
+            self.assertNotIn(LEASE_FOLDER + "killed", self.names())
 
     def test_renewal(self) -> None:
         """If this failed, a long backup would lose its lock, or would go on deleting after it has lost it."""
         place = BackupBucket(self.store)
-        with mock.patch.object(places, "RENEW_S", 0.05), place.alone():
-            first = self.store.list(LEASES)
-            eventually("the lease is renewed", lambda: self.store.list(LEASES) != first)
+        with mock.patch.object(places, "RENEW_S", 0.05), place.write_lock():
+            first = self.store.list(LEASE_FOLDER)
+            eventually("the lease is renewed", lambda: self.store.list(LEASE_FOLDER) != first)
             place.write("topics/a", b"1")
             with mock.patch.object(places, "TRUSTED_S", 0):
                 self.assertRaises(BackupFailed, place.write, "topics/b", b"1")

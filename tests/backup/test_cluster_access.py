@@ -47,10 +47,12 @@ class RequestTests(SynchronousTestCase):
         ):
             cluster.commit(group, {T0: offset, T1: offset._replace(offset=-1)})
             self.assertEqual(cluster.stored_offsets(group), {T0: offset})
-        cluster.begin_share("q", {T0: 0}, {T0: spans})
+        cluster.set_share_offsets("q", {T0: 0}, {T0: spans})
         self.assertEqual(cluster.share_positions("q"), {T0: (0, spans)})
-        self.assertRaises(ClientError, cluster.begin_share, "q", {TopicPartition("t", 9): 0})
-        self.assertRaises(ClientError, cluster.put_back, T0, bytes(build_batch([(b"k", b"v", (), 0)]))[:-1] + b"?")
+        self.assertRaises(ClientError, cluster.set_share_offsets, "q", {TopicPartition("t", 9): 0})
+        self.assertRaises(
+            ClientError, cluster.restore_batches, T0, bytes(build_batch([(b"k", b"v", (), 0)]))[:-1] + b"?"
+        )
         self.assertRaises(ClientError, cluster.set_node_configs, 1, {"log.cleaner.backoff.ms": "soon"})
         cluster.set_node_configs(1, {"log.cleaner.backoff.ms": "9000"})
         cluster.set_configs(None, {"log.retention.ms": "-1"})

@@ -48,7 +48,7 @@ class StateTests(MemoryCase):
         super().setUp()
         old = self.old
         old.commit("g", {T0: StoredOffset(2, "m", 7, 1)})
-        old.begin_share("q", {T0: 1}, {T0: [StoredSpan(2, 3, 2, 1)]})
+        old.set_share_offsets("q", {T0: 1}, {T0: [StoredSpan(2, 3, 2, 1)]})
         old.set_configs(None, {"producer.id.expiration.ms": "9", "group.share.max.size": "9"})
         old.set_node_configs(1, {"log.cleaner.backoff.ms": "9"})
         old.alter_group_configs("q", {"share.isolation.level": "read_committed"})
@@ -83,7 +83,7 @@ class StateTests(MemoryCase):
     def test_positions_stay_within_the_copy(self):
         """If this failed, groups would skip the first records that are produced after a restore."""
         self.old.commit("g", {T0: StoredOffset(5, ""), T1: StoredOffset(1, "")})
-        self.old.begin_share("q", {T0: 5}, {T0: [StoredSpan(6, 7, 2, 1)]})
+        self.old.set_share_offsets("q", {T0: 5}, {T0: [StoredSpan(6, 7, 2, 1)]})
         self.back_up()
         self.restore()
         self.assertEqual(self.state(self.new)[:2], [{"g": {T0: StoredOffset(4, "")}}, {"q": {T0: (4, [])}}])
@@ -95,7 +95,7 @@ class StateTests(MemoryCase):
             self.restore(topic, notes=["the positions of group g, share group q"])
             self.assertFalse(any(self.state(self.new)))
         self.new.known.clear()
-        self.new.begin_share("q", {T0: 3}, {})
+        self.new.set_share_offsets("q", {T0: 3}, {})
         self.restore("t")
         self.assertEqual((self.new.committed, self.new.shares["q"][T0].start), (self.old.committed, 3))
 
@@ -132,7 +132,7 @@ class StateTests(MemoryCase):
         """If this failed, one unavailable coordinator would rewind the groups of all others."""
         self.back_up()
         self.old.commit("g", {T0: StoredOffset(3, "")})
-        self.old.begin_share("q", {T0: 3}, {})
+        self.old.set_share_offsets("q", {T0: 3}, {})
         before(self.old, "all_groups", TimedOut())
         catalog = self.back_up(incomplete=["some groups"]).catalog
         self.assertEqual((catalog.groups["g"][0].offset, catalog.share_groups["q"]), (3, [["t", 0, 3]]))
@@ -163,7 +163,7 @@ class StateTests(MemoryCase):
         self.back_up()
         for method, *missing in (
             ("commit", "^group g"),
-            ("begin_share", "^share group q"),
+            ("set_share_offsets", "^share group q"),
             ("set_node_configs", "of node 1"),
             ("alter_group_configs", "of group q"),
             ("order", "the user ada"),
@@ -223,7 +223,7 @@ class StateTests(MemoryCase):
     def test_a_share_group_with_members(self):
         """If this failed, a running group would fail the restore, or keep its position without a word."""
         self.back_up()
-        before(self.new, "begin_share", GroupNotEmpty())
+        before(self.new, "set_share_offsets", GroupNotEmpty())
         self.restore(notes=["share group q has members"])
 
     def test_groups_with_members_stop_a_restore(self):
@@ -240,10 +240,12 @@ class StateTests(MemoryCase):
     def test_members_that_join_during_a_restore(self):
         """If this failed, the topic would open without its groups' positions."""
         self.back_up()
-        before(self.new, "put_back", lambda: setattr(self.new, "groups", lambda: [GroupRow("q", "Stable", "share")]))
+        before(
+            self.new, "restore_batches", lambda: setattr(self.new, "groups", lambda: [GroupRow("q", "Stable", "share")])
+        )
         self.assertRaisesRegex(BackupFailed, "have members: q", self.restore)
         self.assertIn(RESTORING, self.new.topic().configs)
-        del self.new.groups, self.new.put_back
+        del self.new.groups, self.new.restore_batches
         self.restore(notes=None)
         self.assertEqual(self.new.share_starts("q"), self.old.share_starts("q"))
 
@@ -288,7 +290,7 @@ class StateTests(MemoryCase):
     def test_share_positions_that_acls_refuse(self):
         """If this failed, topics would open without a share group's position, so that its jobs run again."""
         self.back_up()
-        before(self.new, "begin_share", NotAuthorised())
+        before(self.new, "set_share_offsets", NotAuthorised())
         self.assertRaisesRegex(BackupFailed, "the topics stay closed.* share group q", self.restore)
         self.new.id = "old"
         self.restore("t", notes=["not restored with -t: the positions of share group q"])
@@ -340,7 +342,7 @@ class MirrorTests(MemoryCase):
         """Back up a mirrored queue of "t", whose retry topic the mirror's pattern does not match."""
         self.old.create_topic("retry.q", configs={MIRROR: "east/", **RetryOwner("q", ("t",)).configs()})
         self.old.create_topic("__schedules.retry.q", configs={MIRROR: "east/", **COMPACTED})
-        self.old.begin_share("q", {T0: 1, TopicPartition("retry.q", 0): 0}, {})
+        self.old.set_share_offsets("q", {T0: 1, TopicPartition("retry.q", 0): 0}, {})
         self.back_up()
 
     def test_retries_wait_for_their_mirror(self):

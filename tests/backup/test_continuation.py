@@ -8,10 +8,10 @@ from pathlib import Path
 from nebula.backup import making
 from nebula.backup.catalog import BackupFailed
 from nebula.backup.chunk_files import ChunkName
-from nebula.backup.cluster_access import PREFETCHED
+from nebula.backup.cluster_access import PREFETCH_BYTES
 from nebula.backup.continuation import has_last_records
-from nebula.backup.making import choose_catalog, made_at, prune
 from nebula.backup.places import BackupDirectory
+from nebula.backup.restore_points import choose_catalog, prune, stored_restore_points
 from nebula.cluster.configs import RESTORING
 from nebula.errors.client import (
     NotAuthorised,
@@ -30,11 +30,11 @@ DIVERGED = ["t-0 from offset 4 on .the cluster has lost records"]
 class ReadingTests(MemoryCase):
     def test_chunks_and_ends(self):
         """If this failed, a backup would lose records between chunks, or copy some beyond its end."""
-        self.patch(making, "CHUNK", 1)
+        self.patch(making, "CHUNK_BYTES", 1)
         self.log.start = 1
         before(self.old, "fetch", partial(self.log.write, "e"), times=1)
-        self.assertEqual((self.back_up().left, len(self.chunks()), self.restored()), (3, 2, ".bcd"))
-        self.assertEqual((self.back_up().left, self.verify(), self.restored()), (1, 4, ".bcde"))
+        self.assertEqual((self.back_up().offsets_to_copy, len(self.chunks()), self.restored()), (3, 2, ".bcd"))
+        self.assertEqual((self.back_up().offsets_to_copy, self.verify(), self.restored()), (1, 4, ".bcde"))
 
     def test_the_first_fetches_are_made_together(self):
         """If this failed, each partition would cost a round trip, or an early fetch that fails would leave one out."""
@@ -43,7 +43,7 @@ class ReadingTests(MemoryCase):
         sizes = []
         before(self.old, "_fetch", TimedOut(), lambda tp, _offset, size, *_: sizes.append(size) or tp == T1, times=1)
         self.back_up()
-        self.assertEqual(sizes[:2], [PREFETCHED] * 2)
+        self.assertEqual(sizes[:2], [PREFETCH_BYTES] * 2)
         self.assertEqual((self.restored(), self.new.text(*T1)), ("abcd", "xyz"))
 
     def test_a_partition_without_a_leader(self):
@@ -64,7 +64,7 @@ class ReadingTests(MemoryCase):
         before(self.old, "fetch", TimedOut(), lambda _tp, offset: offset == 2, times=1)
         self.back_up(incomplete=["t-0 from offset 2 on"])
         self.assertEqual(self.restored(missing=["from offset 2 on"]), "ab")
-        self.assertEqual((self.back_up().left, self.restored()), (2, "abcd"))
+        self.assertEqual((self.back_up().offsets_to_copy, self.restored()), (2, "abcd"))
 
     def test_a_cluster_that_goes_down(self):
         """If this failed, an empty restore point would become the newest one."""
@@ -73,7 +73,7 @@ class ReadingTests(MemoryCase):
         self.assertRaises(TimedOut, self.back_up)
         before(self.old, "offsets", TimedOut(), lambda partitions, *_: partitions)
         self.assertRaises(TimedOut, self.back_up, ["t"])
-        self.assertEqual(made_at(self.place), [])
+        self.assertEqual(stored_restore_points(self.place), [])
 
     def test_retention_during_the_backup(self):
         """If this failed, expired records would count as missing, or the others would not be copied."""
@@ -155,7 +155,7 @@ class HistoryTests(MemoryCase):
         self.bucket.failing = {"put": "backup/catalogs"}
         self.assertRaises(BackupFailed, self.back_up)
         files, self.bucket.failing = dict(self.bucket.objects), {}
-        self.assertEqual(self.back_up().left, 0)
+        self.assertEqual(self.back_up().offsets_to_copy, 0)
         self.bucket.objects = files
         self.rewrite(5, "x")
         self.back_up(incomplete=DIVERGED)
@@ -165,10 +165,10 @@ class HistoryTests(MemoryCase):
         self.back_up()
         self.log.write("ef")
         self.log.start = 5
-        self.assertEqual((self.back_up().left, self.restored()), (1, ".....f"))
+        self.assertEqual((self.back_up().offsets_to_copy, self.restored()), (1, ".....f"))
         self.old.known.clear()
         self.old.create_topic("t").write("stuvwxyz")
-        self.assertEqual((self.back_up().left, self.restored()), (8, "stuvwxyz"))
+        self.assertEqual((self.back_up().offsets_to_copy, self.restored()), (8, "stuvwxyz"))
 
     def test_the_comparison_of_last_records(self):
         """If this failed, records that may have been compacted would count as proof of one history or of two."""
@@ -215,7 +215,7 @@ class HistoryTests(MemoryCase):
 class CompactionTests(MemoryCase):
     def copied(self, letters, after_s=1):
         self.log.write(letters)
-        return self.back_up(after_s=after_s).left
+        return self.back_up(after_s=after_s).offsets_to_copy
 
     def test_the_age_of_a_copy(self):
         """If this failed, a key would come back whose tombstone was removed between two backups."""
@@ -316,7 +316,9 @@ class ThinningTests(MemoryCase):
         """If this failed, backups of one topic would push out the only backup of the others."""
         self.old.create_topic("u").write("x")
         made = [self.back_up(), self.back_up(["u"], notes=["such as t"]), self.back_up(["u"])]
-        self.assertEqual((prune(self.place, 1), made_at(self.place)), (1, [each.catalog.made for each in made[::2]]))
+        self.assertEqual(
+            (prune(self.place, 1), stored_restore_points(self.place)), (1, [each.catalog.made for each in made[::2]])
+        )
 
     def test_a_corrupt_catalog(self):
         """If this failed, one flipped bit would make --keep delete all records."""
@@ -346,7 +348,9 @@ class ThinningTests(MemoryCase):
         """If this failed, chunks that only an unreadable restore point needs would be deleted."""
         made = [self.back_up().catalog.made for self.log.start in (0, 4, 4, 4)]
         self.place.write(f"catalogs/{made[2]}.json", b"{")
-        self.assertEqual((prune(self.place, 3), made_at(self.place), len(self.chunks())), (1, made[1:], 1))
+        self.assertEqual(
+            (prune(self.place, 3), stored_restore_points(self.place), len(self.chunks())), (1, made[1:], 1)
+        )
 
     def test_a_check_covers_older_restore_points(self):
         """If this failed, a check would pass although --at cannot restore a partition."""

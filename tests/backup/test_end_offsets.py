@@ -5,8 +5,8 @@ from __future__ import annotations
 from functools import partial
 
 from nebula.backup.cluster_access import StoredOffset
-from nebula.backup.making import choose_catalog
 from nebula.backup.restore_notes import restore_notes
+from nebula.backup.restore_points import choose_catalog
 from nebula.backup.schedule_cut import NO_DELIVERIES
 from nebula.backup.transaction_cut import MARKERS_S, OPEN_S, after_committed, topics_with_commits
 from nebula.errors.client import (

@@ -17,9 +17,9 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.backup.catalog import Catalog
 from nebula.backup.checking import verify_backup
 from nebula.backup.cluster_access import ClusterAccess
-from nebula.backup.making import choose_catalog, prune
 from nebula.backup.places import BackupDirectory
-from nebula.backup.restoring import WHILE_FILLED
+from nebula.backup.restore_points import choose_catalog, prune
+from nebula.backup.restoring import CONFIGS_WHILE_FILLING
 from nebula.broker.coordinators.consumer_groups import Coordinators
 from nebula.client.core.records.committed_batches import batch_for_restore
 from nebula.cluster.shares.spans import StoredSpan
@@ -209,8 +209,8 @@ class PartialTests(SynchronousTestCase):
         """If this failed, a disk that is replaced during a restore would cost records without a word,
         or end the restore."""
         self.create()
-        self.other.create_topic("orders", 2, 1, WHILE_FILLED)
-        ClusterAccess(self.other).put_back(DEAD, bytes(batch_for_restore(filler_batch(0, 2, 0), 0)))
+        self.other.create_topic("orders", 2, 1, CONFIGS_WHILE_FILLING)
+        ClusterAccess(self.other).restore_batches(DEAD, bytes(batch_for_restore(filler_batch(0, 2, 0), 0)))
         ran = self.restore()
         self.assertEqual(ran.code, 1)
         self.assertIn("offset 1 of orders-0 (a replica change has used the offset", ran.err)
@@ -222,7 +222,7 @@ class PartialTests(SynchronousTestCase):
         self.create()
         self.new = self.enterContext(Broker(2))
         self.other = self.new.client()
-        self.other.create_topic("orders", 2, 1, WHILE_FILLED)
+        self.other.create_topic("orders", 2, 1, CONFIGS_WHILE_FILLING)
         self.other.move_replicas({DEAD: [1, 2]})
         eventually("the move ends", lambda: not self.other.moving())
         self.assertEqual(self.restore().code, 0)
@@ -234,10 +234,10 @@ class PartialTests(SynchronousTestCase):
         for node in broker.cluster.nodes.values():
             node.view.state.level = FOURTH
         client = broker.client()
-        client.create_topic("orders", 1, 1, WHILE_FILLED)
+        client.create_topic("orders", 1, 1, CONFIGS_WHILE_FILLING)
         refused = self.assertRaises(InvalidReplication, client.move_replicas, {DEAD: [1, 2]})
         self.assertIn("orders is being restored from a backup", str(refused))
-        client.alter_topic_configs("orders", dict.fromkeys(WHILE_FILLED))
+        client.alter_topic_configs("orders", dict.fromkeys(CONFIGS_WHILE_FILLING))
         client.move_replicas({DEAD: [1, 2]})
 
     def test_catching_up(self) -> None:
@@ -268,7 +268,7 @@ class PartialTests(SynchronousTestCase):
         or older nodes would get calls that they do not know."""
         state = self.old.cluster.node.view.state
         state.spread_topics = frozenset(state.topics.by_id)  # where the level that is set below has the states
-        ClusterAccess(self.client).begin_share("workers", {DEAD: 1}, {DEAD: [StoredSpan(2, 99, 2, 1)]})
+        ClusterAccess(self.client).set_share_offsets("workers", {DEAD: 1}, {DEAD: [StoredSpan(2, 99, 2, 1)]})
         catalog = back_up(self.client, self.place).catalog
         self.assertEqual(catalog.share_groups, {"workers": [["orders", 0, 1, (2, 5, 2, 1, 0)]]})
         for broker in (self.old, self.new):
@@ -281,7 +281,7 @@ class PartialTests(SynchronousTestCase):
         """If this failed, a request could store a state with which the partition's leader fails."""
         for spans in ([(3, 2, 2, 1)], [(1, 3, 2, 1), (2, 4, 2, 1)], [(1, 2, 1, 1)], [(1, 2, 9, 1)], [(1, 2, 0, -1)]):
             rows = {DEAD: [StoredSpan(*span) for span in spans]}
-            self.assertRaises(InvalidRequest, ClusterAccess(self.client).begin_share, "workers", {DEAD: 0}, rows)
+            self.assertRaises(InvalidRequest, ClusterAccess(self.client).set_share_offsets, "workers", {DEAD: 0}, rows)
 
     def test_form(self) -> None:
         """If this failed, older releases would refuse backups that they can restore,

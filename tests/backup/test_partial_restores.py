@@ -8,8 +8,8 @@ from confluent_kafka import Consumer
 
 from nebula.backup.catalog import BackupFailed
 from nebula.backup.cluster_access import ClusterAccess
-from nebula.backup.making import choose_catalog
 from nebula.backup.places import BackupDirectory
+from nebula.backup.restore_points import choose_catalog
 from nebula.client import NebulaClient
 from nebula.client.core.membership.commits import CommittedOffset
 from nebula.errors import ClientError
@@ -43,7 +43,7 @@ class BackupTests(BackupCase):
         self.client.publish_many("orders", [(None, str(number)) for number in range(10)])
         for group in ("python", "librdkafka"):
             self.client.reset_group(group, "orders", 7)
-        ClusterAccess(self.client).begin_share("queue", {TopicPartition("orders", 0): 7})
+        ClusterAccess(self.client).set_share_offsets("queue", {TopicPartition("orders", 0): 7})
         back_up(self.client, self.place)
         restore = ("backup", "restore", self.place.path, "-b", self.new.bootstrap)
         self.assertEqual(nebula(*restore, "--keep-closed").code, 0)
@@ -88,7 +88,7 @@ class BackupTests(BackupCase):
         self.client.create_topic("idle", 1, 1, {"retention.ms": -1})
         self.client.reset_group("billing", "orders", 20)
         starts = {TopicPartition("orders", 0): 30}
-        ClusterAccess(self.client).begin_share("packing", starts)
+        ClusterAccess(self.client).set_share_offsets("packing", starts)
         back_up(self.client, self.place)
         restore = ("backup", "restore", self.place.path, "-b", self.new.bootstrap)
         self.assertEqual(nebula(*restore, "-t", "orders", "--keep-closed").code, 0)
@@ -144,7 +144,7 @@ class BackupTests(BackupCase):
         with writer.transaction():
             writer.publish_many("orders", [("k", "in work")] * 20)
             self.client.reset_group("billing", "orders", 25)
-            ClusterAccess(self.client).begin_share("packing", {place: 25})
+            ClusterAccess(self.client).set_share_offsets("packing", {place: 25})
             back_up(self.client, self.place)
         restore(self.other, self.place)
         self.assertEqual(self.other.group_offsets("billing"), {place: 5})

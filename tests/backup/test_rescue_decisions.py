@@ -318,7 +318,7 @@ class StateTests(RescueCase):
         )
         self.rescue(notes=[SUMMARY])
         self.new.commit("g", {T0: StoredOffset(3, "")})
-        self.new.begin_share("q", {T0: 0}, {})
+        self.new.set_share_offsets("q", {T0: 0}, {})
         self.rescue(notes=[SUMMARY, "keep their positions.*: g, q$"])
         self.assertEqual((self.offsets()["g"], self.new.shares["q"][T0].spans), (3, []))
 

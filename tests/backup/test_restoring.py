@@ -9,7 +9,7 @@ from nebula.backup.catalog import BackupFailed
 from nebula.backup.cluster_access import StoredOffset
 from nebula.backup.making import TIERED
 from nebula.backup.restore_notes import restore_notes
-from nebula.backup.restoring import WHILE_FILLED, Restorer, TopicToRestore
+from nebula.backup.restoring import CONFIGS_WHILE_FILLING, Restorer, TopicToRestore
 from nebula.client import Node
 from nebula.client.core.administration.acls import Acl
 from nebula.cluster.config_edits import GRACE_PERIOD
@@ -63,8 +63,8 @@ class FillingTests(MemoryCase):
 
     def test_a_rerun_repeats_what_is_missing(self):
         """If this failed, the second run of a restore would report success despite a missing chunk."""
-        self.patch(making, "CHUNK", 1)
-        self.patch(restoring, "COMPARED", 1)
+        self.patch(making, "CHUNK_BYTES", 1)
+        self.patch(restoring, "COMPARED_OFFSETS", 1)
         self.back_up()
         self.bucket.delete(self.chunks()[:1])
         self.assertRaisesRegex(BackupFailed, "lacks offsets 0 to 1", self.verify)
@@ -76,10 +76,10 @@ class FillingTests(MemoryCase):
         self.old.add_partitions("t", 2)
         self.back_up()
         for error, raised in (NotAuthorised(), NotAuthorised), (NotLeader(), BackupFailed):
-            before(self.new, "put_back", error)
+            before(self.new, "restore_batches", error)
             self.assertRaises(raised, self.restore)
-            del self.new.put_back
-        before(self.new, "put_back", partial(self.new.log().write, "ab"), times=1)
+            del self.new.restore_batches
+        before(self.new, "restore_batches", partial(self.new.log().write, "ab"), times=1)
         self.restore()
         self.assertEqual(self.new.text(), "abcd")
 
@@ -172,7 +172,9 @@ class FillingTests(MemoryCase):
         self.old.log(*T1).start = 2
         self.old.commit("g", dict.fromkeys((T0, T1), StoredOffset(3, "")))
         self.back_up()
-        before(self.new, "put_back", lambda: self.assertEqual(self.new.own_configs("t")["min.insync.replicas"], "1"))
+        before(
+            self.new, "restore_batches", lambda: self.assertEqual(self.new.own_configs("t")["min.insync.replicas"], "1")
+        )
         self.restore()
         self.assertEqual(self.new.offsets("t"), {0: (0, 4), 1: (2, 2)})
         self.assertEqual([each.offset for each in self.new.committed["g"].values()], [3, 2])
@@ -181,7 +183,7 @@ class FillingTests(MemoryCase):
 class RerunTests(MemoryCase):
     def test_closed_topics_that_differ(self):
         """If this failed, a restore would continue a topic that is no copy of the backup's."""
-        self.patch(restoring, "COMPARED", 1)
+        self.patch(restoring, "COMPARED_OFFSETS", 1)
         self.old.set_configs("t", COMPACTED)
         self.back_up()
         for letters, start, partitions, configs, reason in (
@@ -192,7 +194,7 @@ class RerunTests(MemoryCase):
             ("", 0, 1, {TIERED: "true"}, "is tiered here"),
         ):
             self.new.known.clear()
-            self.new.create_topic("t", partitions, configs=WHILE_FILLED | configs).write(letters)
+            self.new.create_topic("t", partitions, configs=CONFIGS_WHILE_FILLING | configs).write(letters)
             self.new.log().start = start
             self.assertRaisesRegex(BackupFailed, reason, self.restore)
 
@@ -211,7 +213,7 @@ class RerunTests(MemoryCase):
 
     def test_a_backup_that_switches_tiering_off(self):
         """If this failed, opening a topic would delete the restored records that are only in its bucket."""
-        self.new.create_topic("t", configs=WHILE_FILLED | {TIERED: "true"})
+        self.new.create_topic("t", configs=CONFIGS_WHILE_FILLING | {TIERED: "true"})
         self.old.set_configs("t", {TIERED: "false", "remote.log.delete.on.disable": "true"})
         self.back_up()
         self.assertRaisesRegex(BackupFailed, "switches tiered storage off", self.restore)
@@ -227,7 +229,7 @@ class RerunTests(MemoryCase):
             self.new.known.clear()
             self.new.create_topic("t").write(letters)
             if of_closed is not None:
-                self.new.create_topic("u", configs=WHILE_FILLED).write(of_closed)
+                self.new.create_topic("u", configs=CONFIGS_WHILE_FILLING).write(of_closed)
             self.assertRaisesRegex(BackupFailed, "already has a topic 't'", self.restore)
         self.new.log("u").write("x")
         self.new.commit("g", {T0: StoredOffset(5, "")})
@@ -240,7 +242,7 @@ class RerunTests(MemoryCase):
     def test_leftovers_of_an_earlier_restore(self):
         """If this failed, removed users and ACLs would stay in force, or topics closed, without a word."""
         self.back_up()
-        for name, configs in ("t", WHILE_FILLED), ("closed", WHILE_FILLED), ("open", {}):
+        for name, configs in ("t", CONFIGS_WHILE_FILLING), ("closed", CONFIGS_WHILE_FILLING), ("open", {}):
             self.new.create_topic(name, configs=configs)
         self.new.credentials.append(["eve"])
         self.new.add_acls([Acl("User:eve", "all", "cluster")])
@@ -264,7 +266,7 @@ class RerunTests(MemoryCase):
         self.back_up()
         for contents in ["abcd"], ["abcd", "x"], ["abcd", "?y"]:
             self.new.known.clear()
-            self.new.create_topic("u", configs=WHILE_FILLED)
+            self.new.create_topic("u", configs=CONFIGS_WHILE_FILLING)
             self.new.create_topic("t", len(contents))
             for number, letters in enumerate(contents):
                 self.new.log("t", number).write(letters)
@@ -273,14 +275,16 @@ class RerunTests(MemoryCase):
     def test_a_closed_topic_without_compaction_is_compared(self):
         """If this failed, a restore would continue the records of another backup, or take over an opened topic."""
         self.back_up()
-        self.new.create_topic("t", configs=WHILE_FILLED).write("xb")
+        self.new.create_topic("t", configs=CONFIGS_WHILE_FILLING).write("xb")
         self.assertRaisesRegex(BackupFailed, "a record at offset 0", self.restore)
         self.new.set_configs("t", {RESTORING: "false"})
         self.assertRaisesRegex(BackupFailed, "already has a topic", self.restore)
 
     def test_tiering_is_switched_off_with_a_config_of_the_topic(self):
         """If this failed, a config that only the closed topic has would delete restored records in the bucket."""
-        self.new.create_topic("t", configs=WHILE_FILLED | {TIERED: "true", "remote.log.delete.on.disable": "true"})
+        self.new.create_topic(
+            "t", configs=CONFIGS_WHILE_FILLING | {TIERED: "true", "remote.log.delete.on.disable": "true"}
+        )
         self.old.set_configs("t", {TIERED: "false"})
         self.back_up()
         self.assertRaisesRegex(BackupFailed, "switches tiered storage off", self.restore)

@@ -19,8 +19,8 @@ from nebula.backup import places
 from nebula.backup.catalog import FORM, BackupFailed, Catalog, CatalogOffset, CatalogTopic
 from nebula.backup.checking import batches_between
 from nebula.backup.chunk_files import ChunkName
-from nebula.backup.making import prune
-from nebula.backup.places import EXPIRY_S, LEASES, TRUSTED_S, BackupBucket, place_at
+from nebula.backup.places import EXPIRY_S, LEASE_FOLDER, TRUSTED_S, BackupBucket, place_at
+from nebula.backup.restore_points import prune
 from nebula.model import DecodeError
 from tests.backup.memory_cluster import MemoryCase, before
 
@@ -30,25 +30,25 @@ TIER = "quick"
 class BucketLockTests(MemoryCase):
     def test_the_lease_of_another_command(self):
         """If this failed, two commands would write at once, or a killed one would block all later ones."""
-        self.bucket.put(LEASES + "other", b"")
+        self.bucket.put(LEASE_FOLDER + "other", b"")
         self.bucket.now_ms = EXPIRY_S * 1000 - 1
-        self.assertRaisesRegex(BackupFailed, "another `nebula backup create`", self.place.alone().__enter__)
-        self.assertEqual(list(self.bucket.objects), [LEASES + "other"])
+        self.assertRaisesRegex(BackupFailed, "another `nebula backup create`", self.place.write_lock().__enter__)
+        self.assertEqual(list(self.bucket.objects), [LEASE_FOLDER + "other"])
         self.bucket.now_ms += 1
-        with self.place.alone():
-            self.assertRaises(BackupFailed, BackupBucket(self.bucket).alone().__enter__)
+        with self.place.write_lock():
+            self.assertRaises(BackupFailed, BackupBucket(self.bucket).write_lock().__enter__)
         self.assertEqual(self.bucket.objects, {})
 
     def test_a_store_whose_listings_lag(self):
         """If this failed, the lock would seem to work where it cannot."""
         self.bucket.list = lambda _prefix: []
-        self.assertRaisesRegex(BackupFailed, "Use another store", self.place.alone().__enter__)
+        self.assertRaisesRegex(BackupFailed, "Use another store", self.place.write_lock().__enter__)
 
     def test_a_lease_that_has_lapsed(self):
         """If this failed, a suspended command would delete the chunks of its successor."""
         for name in ("time", "monotonic"):
             clocks = SimpleNamespace(time=float, monotonic=float)
-            with mock.patch.object(places, "time", clocks), self.place.alone():
+            with mock.patch.object(places, "time", clocks), self.place.write_lock():
                 setattr(clocks, name, lambda: TRUSTED_S - 1)
                 self.place.write("topics/a", b"1")
                 setattr(clocks, name, lambda: TRUSTED_S)
@@ -79,7 +79,7 @@ class BucketLockTests(MemoryCase):
         self.patch(places, "time", clocks)
         self.patch(places, "RENEW_S", 0)
         before(self.bucket, "put", renew, lambda name, _data: name in self.bucket.objects)
-        with self.place.alone():
+        with self.place.write_lock():
             self.assertTrue(renewed.wait(30))
             renewers[0].join(30)
         self.assertEqual(len(renewers), 1)
@@ -87,13 +87,13 @@ class BucketLockTests(MemoryCase):
     def test_a_live_lease_behind_an_expired_one(self):
         """If this failed, the lease of a killed command would let two commands write at once."""
         for self.bucket.now_ms, name in (0, "a"), (EXPIRY_S * 1000, "b"):
-            self.bucket.put(LEASES + name, b"")
-        self.assertRaisesRegex(BackupFailed, "locks/b", self.place.alone().__enter__)
-        self.assertIn(LEASES + "b", self.bucket.objects)
+            self.bucket.put(LEASE_FOLDER + name, b"")
+        self.assertRaisesRegex(BackupFailed, "locks/b", self.place.write_lock().__enter__)
+        self.assertIn(LEASE_FOLDER + "b", self.bucket.objects)
 
     def test_removals_in_several_requests(self):
         """If this failed, files would be reported as removed and stay, or chunks could go before their catalog."""
-        self.patch(places, "DELETED_AT_ONCE", 2)
+        self.patch(places, "MAX_DELETES_PER_REQUEST", 2)
         requests = []
         self.bucket.delete = requests.append
         self.assertEqual(self.place.remove(["catalogs/a", "topics/a", "topics/b", "topics/c"]), 4)
@@ -118,7 +118,7 @@ class FileTests(SynchronousTestCase):
             directory.write(name, b"{}")
         self.assertEqual(prune(directory, 1), 0)
         place_at(str(root / "photos.tar")).write("holiday.jpg", b"1")
-        self.assertRaisesRegex(BackupFailed, "other files", place_at(str(root / "photos.tar")).alone().__enter__)
+        self.assertRaisesRegex(BackupFailed, "other files", place_at(str(root / "photos.tar")).write_lock().__enter__)
 
     def test_catalog_formats(self):
         """If this failed, a release would ignore fields that it does not know, or refuse a catalog that it can read."""
@@ -179,8 +179,8 @@ class FileTests(SynchronousTestCase):
         """If this failed, a backup would run unlocked after an error, or not at all on a file system without locks."""
         place = place_at(self.mktemp())
         self.patch(places, "try_lock", mock.Mock(side_effect=[OSError(errno.EIO, ""), OSError(errno.ENOLCK, "")]))
-        self.assertRaises(OSError, place.alone().__enter__)
-        with place.alone():
+        self.assertRaises(OSError, place.write_lock().__enter__)
+        with place.write_lock():
             self.assertEqual(place.names(), [])
 
 

@@ -15,8 +15,8 @@ from nebula.backup import restoring, tier_references
 from nebula.backup.catalog import BackupFailed, Catalog, CatalogTopic
 from nebula.backup.checking import DOWNLOADS, Gap, batches_between, merged, take_inventory, verify_backup
 from nebula.backup.chunk_files import ChunkName, chunks
-from nebula.backup.making import list_restore_points, prune
 from nebula.backup.places import BackupBucket
+from nebula.backup.restore_points import list_restore_points, prune
 from nebula.backup.restoring import PARTITIONS_AT_ONCE, Restorer, TopicToRestore
 from nebula.backup.tier_recovery import restore_plan
 from nebula.backup.tier_references import CurrentTopic, TierChunk, TierListing, current_topic
@@ -281,9 +281,9 @@ class ReferenceTests(SynchronousTestCase):
         def batch_counts(seconds_per_request: int) -> list[int]:
             self.patch(restoring, "monotonic", itertools.count(0, seconds_per_request).__next__)
             self.assertEqual(self.reported()[0], "")
-            return [len(list(walk(call.args[1]))) for call in self.cluster.put_back.call_args_list]
+            return [len(list(walk(call.args[1]))) for call in self.cluster.restore_batches.call_args_list]
 
-        self.patch(restoring, "SENT", len(batches(10, 15)))
+        self.patch(restoring, "REQUEST_BYTES", len(batches(10, 15)))
         self.patch(restoring, "LARGE_REQUEST_BYTES", len(batches(10, 25)))
         self.assertEqual(batch_counts(0), [5, 15, 5])
         self.assertEqual(batch_counts(1), [5] * 5)

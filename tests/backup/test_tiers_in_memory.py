@@ -11,7 +11,8 @@ from unittest import mock
 from nebula.backup import cluster_access, tier_references
 from nebula.backup.catalog import BackupFailed
 from nebula.backup.checking import take_inventory
-from nebula.backup.making import TIERED, prune
+from nebula.backup.making import TIERED
+from nebula.backup.restore_points import prune
 from nebula.backup.schema_ids import is_reservation
 from nebula.backup.tier_recovery import include_deleted_records, restore_plan
 from nebula.backup.tier_references import TierListing, unkept_records
@@ -81,10 +82,14 @@ class ReferenceTests(TieredCase):
         """If this failed, a backup would copy the tier, or lack the records that are not uploaded."""
         self.patch(tier_references, "PAGE", 2)
         writer = self.back_up()
-        self.assertEqual((writer.left, writer.referenced, self.restored(notes=[UNKNOWN_END])), (2, ["t"], "abcdefgh"))
+        self.assertEqual(
+            (writer.offsets_to_copy, writer.referenced, self.restored(notes=[UNKNOWN_END])), (2, ["t"], "abcdefgh")
+        )
         self.log.write("ij")
         self.upload(6, 9)
-        self.assertEqual([self.back_up().left, self.back_up().left, prune(self.place, 1)], [1, 0, 3])
+        self.assertEqual(
+            [self.back_up().offsets_to_copy, self.back_up().offsets_to_copy, prune(self.place, 1)], [1, 0, 3]
+        )
         self.assertEqual(self.restored(notes=None), "abcdefghij")
 
     def test_objects_that_are_gone(self):
@@ -96,7 +101,7 @@ class ReferenceTests(TieredCase):
         self.bucket.delete([*self.objects, *self.bucket.names("metadata")])
         self.assertFalse(TierListing(self.place, "old").has_topics_of(catalog))
         self.upload(6, 8)
-        self.assertEqual((self.back_up().left, self.restored(notes=None)), (2, "abcdefgh"))
+        self.assertEqual((self.back_up().offsets_to_copy, self.restored(notes=None)), (2, "abcdefgh"))
 
     def test_objects_of_another_history(self):
         """If this failed, a restore would bring back records that the partition never had."""
@@ -110,7 +115,7 @@ class ReferenceTests(TieredCase):
     def test_a_leader_that_has_not_listed_yet(self):
         """If this failed, objects would be trusted silently before their leader has compared them."""
         self.status.update(uploaded=-1, stored_bytes=0)
-        with mock.patch.object(cluster_access, "LAST_TRY_S", 0):
+        with mock.patch.object(cluster_access, "SHORT_TIMEOUT_S", 0):
             self.back_up(notes=["not verified: whether the tier's objects"])
         before(self.old, "pause", partial(self.status.update, stored_bytes=1))
         self.back_up(notes=["t-0 is copied"])
@@ -118,7 +123,7 @@ class ReferenceTests(TieredCase):
     def test_a_lost_object(self):
         """If this failed, a backup would count as complete without its records."""
         self.status["holes"] = [[2, 4, "corrupt"]]
-        self.assertEqual(self.back_up(incomplete=["offsets 2 to 3 of t-0 .*corrupt"]).left, 2)
+        self.assertEqual(self.back_up(incomplete=["offsets 2 to 3 of t-0 .*corrupt"]).offsets_to_copy, 2)
 
     def test_a_chunk_has_the_records_of_a_lost_object(self):
         """If this failed, --keep would delete the last copy of those records."""
@@ -192,7 +197,7 @@ class ReferenceTests(TieredCase):
     def test_an_empty_object_is_no_copy(self):
         """If this failed, a backup would refer to an object that a crashed store has left empty."""
         self.bucket.put(self.objects[2], b"")
-        self.assertEqual((self.back_up().left, self.restored(notes=None)), (4, "abcdefgh"))
+        self.assertEqual((self.back_up().offsets_to_copy, self.restored(notes=None)), (4, "abcdefgh"))
 
 
 class RecoveryTests(TieredCase):

@@ -9,7 +9,7 @@ from unittest import mock
 from nebula.backup.catalog import BackupFailed, Catalog
 from nebula.backup.checking import verify_backup
 from nebula.backup.chunk_files import ChunkName, chunks
-from nebula.backup.making import choose_catalog
+from nebula.backup.restore_points import choose_catalog
 from nebula.levels import THIRD
 from nebula.records.batch import walk
 from tests.backup.test_backup import BackupCase, Interrupted, back_up, ignore, records, restore

@@ -54,7 +54,7 @@ class BackupTests(SynchronousTestCase):
             mock.patch.dict(os.environ, environ),
             mock.patch.object(ClusterAccess, "calls", 0, create=True),
             mock.patch.object(ClusterAccess, "fetch", told_once(ClusterAccess.fetch)),
-            mock.patch.object(ClusterAccess, "put_back", told_once(ClusterAccess.put_back)),
+            mock.patch.object(ClusterAccess, "restore_batches", told_once(ClusterAccess.restore_batches)),
         ):
             ran = nebula("backup", *arguments, "-b", cluster.bootstrap)
         self.assertEqual(ran.code, 0, ran.err)

@@ -2,7 +2,7 @@
 
 from nebula.backup.catalog import BackupFailed
 from nebula.backup.cluster_access import ShareProgress
-from nebula.backup.making import prune
+from nebula.backup.restore_points import prune
 from nebula.errors.client import NotAuthorised, TimedOut
 from nebula.levels import EIGHTH, OWNED_RETRIES
 from nebula.model import TopicPartition

@@ -10,7 +10,7 @@ from nebula import buckets
 from nebula.backup import checking, making, procedures, tier_recovery
 from nebula.backup.catalog import Catalog
 from nebula.backup.cluster_access import ClusterAccess
-from nebula.backup.places import IN_BUCKET, BackupFile, place_at
+from nebula.backup.places import BUCKET_FOLDER, BackupFile, place_at
 from nebula.backup.restoring import Restorer
 from nebula.backup.tier_references import TierListing
 from nebula.cli.bucket_access import is_url
@@ -105,7 +105,7 @@ class CreationTests(NodeCase):
         self.assertEqual(self.columns(0, f"backup list {self.place}", "moment"), [(made,) for made in recorded[1:]])
         self.client.create_topic("other", 1)
         self.expect(0, f"{create} -t orders", "has 1 topic")
-        with place_at(str(self.place)).alone():  # another backup is in progress
+        with place_at(str(self.place)).write_lock():  # another backup is in progress
             self.expect(1, create)
         self.patch(ClusterAccess, "all_groups", lambda _access: respond(TimedOut()))
         self.expect(1, create, "everything except")
@@ -180,7 +180,7 @@ class RestoreTests(NodeCase):
         store, extended, plan = MemoryStore(), [], tier_recovery.restore_plan
         self.expect(0, f"backup create {self.place}")
         files = (path for path in self.place.rglob("*") if path.is_file())
-        store.objects = {f"{IN_BUCKET}{path.relative_to(self.place)}": path.read_bytes() for path in files}
+        store.objects = {f"{BUCKET_FOLDER}{path.relative_to(self.place)}": path.read_bytes() for path in files}
         self.patch(backup, "bucket_at", lambda *_arguments: store)
         self.patch(procedures, "include_deleted_records", lambda _place, _catalog, names: extended.extend(names))
         self.patch(procedures, "restore_plan", lambda *arguments: plan(*arguments)._replace(left_out=["a topic"]))

@@ -84,7 +84,7 @@ class GroupTests(FakeClusterCase):
 
     def test_reset_of_a_new_queue(self):
         """If this failed, --queue would create a consumer group, or act without --yes."""
-        self.patch(ClusterAccess, "begin_share", lambda _access, *change: self.client.changes.append(change))
+        self.patch(ClusterAccess, "set_share_offsets", lambda _access, *change: self.client.changes.append(change))
         reset = "group reset jobs -t orders --to 12 --queue"
         self.expect(0, reset)
         self.expect(0, f"{reset} --yes", changes=[("jobs", {FIRST: 12, SECOND: 12})])

@@ -107,7 +107,7 @@ def create(
     interrupted, rerun it. Partitions and groups that cannot be read are reported and keep their state from the previous
     backup; the command then exits with status 1. The cluster may also be Apache Kafka.
     """
-    from nebula.backup.checking import join_faults
+    from nebula.backup.checking import join_abridged
     from nebula.backup.cluster_access import ClusterAccess
     from nebula.backup.procedures import create_backup
 
@@ -122,16 +122,16 @@ def create(
     catalog = writer.catalog
     text = (
         f"{place} has {format_count(len(catalog.topics), 'topic')} with {format_count(catalog.records, 'record')}, "
-        f"{writer.left:,} of them new"
+        f"{writer.offsets_to_copy:,} of them new"
     )
     _print_note(text + ("; it refers to the tier for the uploaded ones" if writer.referenced else ""))
     if catalog.incomplete:
         raise _failure(
-            f"the backup has everything except {join_faults([what for _topic, what in catalog.incomplete])}. "
+            f"the backup has everything except {join_abridged([what for _topic, what in catalog.incomplete])}. "
             "Run `nebula doctor`"
         )
     if strict and (warnings := warnings + writer.notes):
-        raise _failure(f"the restore point is stored, but --strict accepts no warning: {join_faults(warnings)}")
+        raise _failure(f"the restore point is stored, but --strict accepts no warning: {join_abridged(warnings)}")
 
 
 @click.command("list")
@@ -140,7 +140,7 @@ def create(
 @output_option
 def list_(place: str, s3_keys_file: str | None, s3_role: bool, output: str) -> int:
     """List the restore points of the backup in PLACE."""
-    from nebula.backup.making import list_restore_points, readable_catalogs
+    from nebula.backup.restore_points import list_restore_points, readable_catalogs
     from nebula.backup.tier_references import TierListing
 
     store = _open(place, s3_keys_file, s3_role)
@@ -257,14 +257,14 @@ def restore(
 
 def _report_restore(catalog: Catalog, options: RestoreOptions, result: RestoreResult) -> None:
     """Print the result. :raises BackupFailed: something is not restored."""
-    from nebula.backup.checking import join_faults
+    from nebula.backup.checking import join_abridged
 
     source = f"as of {catalog.made}" if catalog.made else "from tiered storage"
     offsets = format_count(result.offsets, "offset")
     copied = f"{format_count(len(result.topics), 'topic')} {source}, {offsets} copied"
     if options.dry_run:
         topics = [name if name == into else f"{name} as {into}" for name, into in result.topics]
-        listed = join_faults(topics, ", ") or "no topic"
+        listed = join_abridged(topics, ", ") or "no topic"
         click.echo(printable(f"would restore {offsets} of the cluster {catalog.cluster} {source}: {listed}"))
         advice.print_cluster()
         if_missing = "the restore would lack"
@@ -275,7 +275,7 @@ def _report_restore(catalog: Catalog, options: RestoreOptions, result: RestoreRe
         _print_note(copied)
         if_missing = "everything is restored and open to producers, except for"
     if result.missing:
-        raise _failure(f"{if_missing} {join_faults(result.missing)}")
+        raise _failure(f"{if_missing} {join_abridged(result.missing)}")
 
 
 def _validate_restore(topics: list[TopicToRestore], configs: Mapping[str, str]) -> None:
@@ -307,10 +307,10 @@ def _cluster_id(brokers: BrokerList) -> str:
 @bucket_options
 def check(place: str, strict: bool, s3_keys_file: str | None, s3_role: bool) -> None:
     """Verify the whole backup in PLACE. If a file is corrupt or missing, report it and exit with status 1."""
-    from nebula.backup.checking import GIVEN_UP, join_faults, take_inventory, verify_backup
-    from nebula.backup.making import choose_catalog
+    from nebula.backup.checking import GIVEN_UP, join_abridged, take_inventory, verify_backup
     from nebula.backup.places import BackupFile
     from nebula.backup.restore_notes import inexact_copy_notes
+    from nebula.backup.restore_points import choose_catalog
 
     store = _open(place, s3_keys_file, s3_role)
     inventory = take_inventory(store)
@@ -321,14 +321,14 @@ def check(place: str, strict: bool, s3_keys_file: str | None, s3_role: bool) -> 
             _print_note(f"{count:,} {'batch' if count == 1 else 'batches'} verified")
     finally:
         if given_up:
-            _print_note(f"not in the backup: {join_faults(given_up)} ({GIVEN_UP})")
+            _print_note(f"not in the backup: {join_abridged(given_up)} ({GIVEN_UP})")
     if inventory.unverified:
         why = "Below cluster level 6, the bucket does not say whether retention has deleted them"
-        _print_note(f"not verified: {join_faults(inventory.unverified)} are no longer in the tier. {why}")
+        _print_note(f"not verified: {join_abridged(inventory.unverified)} are no longer in the tier. {why}")
     newest = choose_catalog(store, None)
     for note in inexact_copy_notes(newest, newest.topics):
         _print_note(note)
     lacking = [what for _topic, what in newest.incomplete] + inventory.unverified
     lacking += ["the end of the file"] if isinstance(store, BackupFile) and store.is_cut_off() else []
     if strict and lacking:
-        raise _failure(f"the backup lacks {join_faults(lacking)}. Run `nebula backup create` again")
+        raise _failure(f"the backup lacks {join_abridged(lacking)}. Run `nebula backup create` again")

@@ -359,7 +359,7 @@ def reset(
         if is_new_queue and yes:
             from nebula.backup.cluster_access import ClusterAccess
 
-            ClusterAccess(client).begin_share(name, after)
+            ClusterAccess(client).set_share_offsets(name, after)
         members = len(client.describe_group(name).members) if before and not yes else 0
     rows = [
         {"topic": tp.topic, "partition": tp.partition, "from": before.get(tp), "to": offset}

@@ -230,7 +230,7 @@ def rescue(
     cluster still has. A partition is skipped, with status 1, if its records would be repeated, reordered or changed.
     """
     from nebula.backup.catalog import BackupFailed
-    from nebula.backup.checking import join_faults
+    from nebula.backup.checking import join_abridged
     from nebula.backup.cluster_access import ClusterAccess
     from nebula.backup.rescue import Rescue
     from nebula.backup.survivor import Survivor
@@ -274,7 +274,7 @@ def rescue(
         err=True,
     )
     if work.missing:
-        raise BackupFailed(f"everything is rescued, except for {join_faults(list(work.missing))}")
+        raise BackupFailed(f"everything is rescued, except for {join_abridged(list(work.missing))}")
 
 
 def _row(topic: str, partition: int, count: int, present: int | None) -> dict[str, Any]:

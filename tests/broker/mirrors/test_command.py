@@ -135,7 +135,7 @@ class FollowingTests(SynchronousTestCase):
         new = pair.new.client
         end = new.offsets("orders")[0][1]
         with self.assertRaisesRegex(NotEnoughReplicas, "is a mirror"):
-            ClusterAccess(new).put_back(
+            ClusterAccess(new).restore_batches(
                 TopicPartition("orders", 0), bytes(batch_for_restore(build_batch([(b"k", b"v", (), 0)]), end))
             )
         writer = pair.new.broker.client(transactional_id="local", delivery_timeout=0.1)

@@ -61,9 +61,9 @@ class QueueTests(SynchronousTestCase):
         old, new = with_jobs(pair.old.client), pair.new.client
         pair.new.mirror("create", "old")
         for start in (4, 2):
-            ClusterAccess(old).begin_share("mailers", {JOBS: start})
+            ClusterAccess(old).set_share_offsets("mailers", {JOBS: start})
             eventually("it follows", lambda start=start: new.group_offsets("mailers") == {JOBS: start})
-        ClusterAccess(new).begin_share("mailers", {JOBS: 5})
+        ClusterAccess(new).set_share_offsets("mailers", {JOBS: 5})
         eventually("an obstacle", lambda: "ahead of the source: mailers" in pair.new.run("mirror", "verify", "old").out)
         self.assertEqual(new.group_offsets("mailers"), {JOBS: 5})
 
@@ -130,7 +130,7 @@ class QueueTests(SynchronousTestCase):
         cluster.commit("billing", cluster.commits("billing"))
         client.reset_group("billing", "jobs", 2)
         with self.assertRaises(ClientError):
-            cluster.begin_share("billing", {JOBS: 0})
+            cluster.set_share_offsets("billing", {JOBS: 0})
         self.assertEqual(client.group_offsets("billing"), {JOBS: 2})
 
 

@@ -119,7 +119,7 @@ class Backups(CopyMachine):
     def restore_point(self, number: int, killed_at: int | None = None) -> None:
         restore_point, before, after = self.points[number % len(self.points)]
         site = self.world.start(self.world.new_site())
-        with suppress(Killed), at_call(ClusterAccess, "put_back", killed_at, kill):
+        with suppress(Killed), at_call(ClusterAccess, "restore_batches", killed_at, kill):
             result = site.run("backup", "restore", self.place, "--at", restore_point)
             killed_at = None
         if killed_at is not None:
@@ -362,7 +362,7 @@ class TieredBackups(CopyMachine):
             "--with-deleted",
             f"--cluster={live.client.cluster_id()}",
         ]
-        with suppress(Killed), at_call(ClusterAccess, "put_back", killed_at, kill):
+        with suppress(Killed), at_call(ClusterAccess, "restore_batches", killed_at, kill):
             result = site.run(*words)
             killed_at = None
         result = result if killed_at is None else site.run(*words)

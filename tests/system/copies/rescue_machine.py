@@ -91,7 +91,7 @@ class Rescues(CopyMachine):
             old.client.delete_records(LOG, 0, old.client.offsets(LOG)[0][1])
         if kind == "no timestamps":  # Kafka's clients can send them
             batch = build_batch([(b"undated", b"%d" % when, (), when) for when in (-1, -5000)])
-            ClusterAccess(old.client).put_back(TopicPartition(LOG, 0), bytes(batch))
+            ClusterAccess(old.client).restore_batches(TopicPartition(LOG, 0), bytes(batch))
         self.undecided = old.client.offsets(LOG)[0][1] if has_undecided else None
         """The offset of the record whose transaction is open in the directory."""
         with world.transaction(LOG, is_aborted=False) if has_undecided else nullcontext():

@@ -15,6 +15,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.backup import making
 from nebula.backup.cluster_access import ClusterAccess, StoredOffset
 from nebula.backup.places import BackupDirectory
+from nebula.backup.restore_points import choose_catalog
 from nebula.broker.mirrors.service import Mirrors
 from nebula.broker.tiers.partition import TieredPartition
 from nebula.cli.commands import backup
@@ -268,7 +269,7 @@ class BackupTests(MachineCase):
             self.live.client.publish(name, "k", "v")
         self.machine.create_backup()
         location = BackupDirectory(self.place)
-        catalog = making.choose_catalog(location, None)
+        catalog = choose_catalog(location, None)
         for is_from_0_3 in (False, True):
             for name in names if is_from_0_3 else ():
                 del catalog.topics[name].configs[ORDINARY]

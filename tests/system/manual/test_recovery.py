@@ -199,7 +199,7 @@ class UpgradeTests(RecoveryCase):
                 ClusterAccess(old.client()).commit(
                     "billing", {tp: StoredOffset(offset, "") for tp, offset in offsets.items()}
                 )
-                ClusterAccess(old.client()).begin_share(
+                ClusterAccess(old.client()).set_share_offsets(
                     "workers", dict.fromkeys(old.client().group_offsets("billing"), 3)
                 )
                 run(release, SCRIPT, "backup", "create", location, "-b", old.bootstrap)

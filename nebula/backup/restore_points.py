@@ -1,0 +1,151 @@
+"""Lists, chooses and prunes the restore points of a backup. Each is a catalog that is named after its time."""
+
+from __future__ import annotations
+
+import re
+from bisect import bisect_right
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
+
+from nebula.backup.catalog import BackupFailed, Catalog
+from nebula.backup.chunk_files import chunks
+from nebula.backup.places import BackupBucket, Place
+from nebula.backup.tier_references import clusters_in
+from nebula.client.core.consuming.starts import start_of
+from nebula.errors.client import (
+    InvalidArgument,
+)
+from nebula.model import DecodeError, Offset
+from nebula.records.schedules import target_of
+
+CATALOG_NAME = re.compile(r"catalogs/(\d.*)\.json")
+TIME_FORMAT = "%Y-%m-%dT%H-%M-%SZ"
+AFTER_ANY_SUFFIX = "~"
+"""Sorts after all characters of a time, so that a date includes the restore points of that day."""
+LISTED_TIME = re.compile(r"\d{4}-\d\d(-\d\dT\d\d(-\d\d(-\d\dZ?)?|:\d\d:\d\dZ))?")
+"""Matches a restore point as `nebula backup list` writes it, or its beginning. It is in UTC."""
+
+
+def stored_restore_points(store: Place) -> list[str]:
+    """The restore points of a place, oldest first."""
+    return [parts[1] for name in store.names() if (parts := CATALOG_NAME.fullmatch(name))]
+
+
+def read_catalog(store: Place, made: str) -> Catalog:
+    """Read one catalog. :raises nebula.model.DecodeError: it is corrupt."""
+    return Catalog.decode(store.read(f"catalogs/{made}.json"))
+
+
+def catalogs(store: Place) -> list[Catalog]:
+    """All catalogs of a backup target, oldest first. :raises nebula.model.DecodeError: one is corrupt."""
+    return [read_catalog(store, made) for made in stored_restore_points(store)]
+
+
+def readable_catalogs(store: Place, restore_points: Iterable[str], unreadable: list[str]) -> Iterator[Catalog]:
+    """The catalogs of these restore points that can be read. `unreadable` gets a sentence about each other one."""
+    for name in restore_points:
+        try:
+            yield read_catalog(store, name)
+        except DecodeError as error:
+            unreadable.append(f"catalogs/{name}.json cannot be read: {error}")
+
+
+def list_restore_points(store: Place) -> list[str]:
+    """The restore points of a place that should have some. :raises BackupFailed: it has none."""
+    restore_points = stored_restore_points(store)
+    if not restore_points and isinstance(store, BackupBucket) and clusters_in(store):
+        raise BackupFailed(
+            f"{store.path} contains no complete backup, but a cluster has used it for tiered storage. "
+            "`nebula backup restore` "
+            "without --at restores the uploaded records from there. To create a backup, run `nebula backup create`"
+        )
+    if not restore_points:
+        raise BackupFailed(
+            f"{store.path} contains no complete backup. Check the name, or create one with `nebula backup create`"
+        )
+    return restore_points
+
+
+def next_restore_point(names: Iterable[str], now: datetime) -> str:
+    """The name of a new catalog beside these files. It is the newest one even if a clock is or was wrong."""
+    made = now.strftime(TIME_FORMAT)
+    for other in sorted((parts[1] for name in names if (parts := CATALOG_NAME.fullmatch(name))), reverse=True):
+        if other > made:
+            with suppress(ValueError):
+                return (datetime.strptime(other, TIME_FORMAT).replace(tzinfo=UTC) + timedelta(seconds=1)).strftime(
+                    TIME_FORMAT
+                )
+    return made
+
+
+def prune(store: Place, keep: int) -> int:
+    """Delete all but the newest catalogs of each selection of topics, and the chunks that only those needed.
+
+    Returns how many files were removed.
+    """
+    names, counts, expired = store.names(), Counter[frozenset[str]](), list[str]()
+    needed: dict[tuple[str, int], Offset] = {}
+    has_corrupt_catalog = False
+    for made in reversed(stored_restore_points(store)):
+        catalog = next(readable_catalogs(store, [made], []), None)
+        topics = catalog.topics if catalog is not None else {}
+        selection = frozenset(target_of(name) or name for name, topic in topics.items() if topic.is_selected)
+        counts[selection] += 1
+        if counts[selection] > keep:
+            expired.insert(0, f"catalogs/{made}.json")
+            continue
+        if catalog is None:
+            has_corrupt_catalog = True
+            continue
+        for name, topic in catalog.topics.items():
+            for number, (start, _end) in enumerate(topic.partitions):
+                first = max(start, catalog.tier_ends.get(name, {}).get(str(number), start))
+                needed[topic.id, number] = min(first, needed.get((topic.id, number), first))
+    unneeded = [
+        chunk.name
+        for key, partition_chunks in chunks(names).items()
+        for chunk in partition_chunks
+        if key not in needed or chunk.end <= needed[key]
+    ]
+    return store.remove(
+        expired if has_corrupt_catalog else [*expired, *unneeded]
+    )  # it is unknown which chunks a corrupt catalog needs
+
+
+def choose_catalog(store: Place, at: str | None) -> Catalog:
+    """The newest catalog, or the newest that is not younger than the time `at`.
+
+    :raises BackupFailed: there is none, it is corrupt, or `at` is not a time.
+    """
+    restore_points = list_restore_points(store)
+    count = (
+        len(restore_points)
+        if at is None
+        else bisect_right(restore_points, _as_listed_time(at.strip(), restore_points) + AFTER_ANY_SUFFIX)
+    )
+    if not count:
+        raise BackupFailed(f"there is no backup from {at} or earlier; the first is from {restore_points[0]}")
+    unreadable: list[str] = []
+    for catalog in readable_catalogs(store, [restore_points[count - 1]], unreadable):
+        return catalog
+    earlier = f". To restore the previous restore point, use --at {restore_points[count - 2]}" if count > 1 else ""
+    raise BackupFailed(unreadable[0] + earlier)
+
+
+def _as_listed_time(at: str, restore_points: list[str]) -> str:
+    """A time in the form of catalogs' names. A day means its end; without a zone it is local time, as everywhere."""
+    if LISTED_TIME.fullmatch(at):
+        return at.replace(":", "-")
+    text = f"{at}T23:59:59" if re.fullmatch(r"\d{4}-\d\d-\d\d", at) else at
+    with suppress(InvalidArgument, OverflowError, ValueError):
+        start = start_of("--at", text, int(datetime.now(UTC).timestamp() * 1000))
+        if isinstance(start, str):
+            named = {"earliest": restore_points[0], "latest": restore_points[-1]}
+            return named.get(start) or datetime.fromtimestamp(int(start[1:]) // 1000, UTC).strftime(TIME_FORMAT)
+    raise BackupFailed(
+        f"--at {at!r} is not a valid time. "
+        f"Write it as shown by `nebula backup list` ({restore_points[-1]}), as 2026-11-25 or "
+        "2026-11-25T10:00:00, or as an age such as 2d"
+    )
