@@ -9,17 +9,31 @@ import click
 from nebula.cli.main import COMMANDS, root
 
 PAGES = {
-    "test": "failure-tests.md#in-any-language",
-    "storm": "reliability.md#chaos-testing", "node": "operations.md", "group": "groups.md", "sql": "tables.md",
-    "schema": "schemas.md", "txn": "transactions.md", "backup": "backup.md", "mirror": "mirroring.md",
-    "tier": "tiered-storage.md", "acl": "permissions.md", "quota": "quotas.md", "members": "scaling.md",
-    "doctor": "troubleshooting.md",
-    "explain": "troubleshooting.md", "upgrade": "upgrades.md", "user": "authentication.md",
-    "secret": "security.md#rotate-the-secret",
+    "acl": "permissions.md",
     "apply": "apply.md",
+    "backup": "backup.md",
+    "config": "settings.md",
+    "doctor": "troubleshooting.md",
+    "errors": "errors.md",
+    "explain": "troubleshooting.md",
+    "group": "groups.md",
+    "login": "security.md",
+    "members": "scaling.md",
+    "mirror": "mirroring.md",
+    "node": "operations.md",
+    "quota": "quotas.md",
+    "schedule": "schedules.md",
+    "schema": "schemas.md",
+    "secret": "security.md#rotate-the-secret",
+    "sql": "tables.md",
+    "storm": "reliability.md#chaos-testing",
+    "test": "failure-tests.md#in-any-language",
+    "tier": "tiered-storage.md",
     "token": "security.md#add-nodes",
-    "login": "security.md", "errors": "errors.md", "config": "settings.md", "schedule": "schedules.md",
-}  # fmt: skip
+    "txn": "transactions.md",
+    "upgrade": "upgrades.md",
+    "user": "authentication.md",
+}
 """The page to which a command's row links. A command needs none."""
 
 

@@ -58,11 +58,11 @@ returns a value that `json.dumps` accepts, or `None` if it does not recognize th
     [project.entry-points."nebula.decoders"]
     avro = "ourschemas:decode"
 """  # noqa: E501
-PLAIN = {str: "text", int: "integer", float: "number", bool: "boolean", Any: "anything"}
+TYPE_NAMES = {str: "text", int: "integer", float: "number", bool: "boolean", Any: "anything"}
 
 
-def answers() -> Iterator[tuple[str, type, Mapping[str, str]]]:
-    """Each path that is read once, the type of its answer, and its parameters."""
+def queries() -> Iterator[tuple[str, type, Mapping[str, str]]]:
+    """Yield each GET path that is not a stream, with its response type and its parameters."""
     details = get_type_hints(ApiDetailPages, include_extras=True)
     pages = get_type_hints(ApiPages, include_extras=True)
     for name in pages | details:
@@ -79,14 +79,17 @@ def _signature(hint: Any) -> tuple[type, Mapping[str, str]]:
 
 
 class ReferencePage:
-    """The page, and the types that it has to explain."""
+    """Builds the page, and collects the types that it has to describe."""
 
     def __init__(self) -> None:
         self._types: dict[str, type] = {}
 
     def text(self) -> str:
-        read = list(answers())
-        index = [f"| [`{path}`](#get-{_anchor(path)}) | {_about(response)} |\n" for path, response, _takes in read]
+        all_queries = list(queries())
+        index = [
+            f"| [`{path}`](#get-{_anchor(path)}) | {_description(response)} |\n"
+            for path, response, _takes in all_queries
+        ]
         index.append("| [`/api/events`](#get-apievents) | A stream of cluster events. |\n")
         index.append("| [`/api/records`](#get-apirecords) | A search through a topic's records. |\n")
         index.append("| [`/api/actions/NAME`](#post-apiactionsname) | Actions that change the cluster. |\n")
@@ -96,36 +99,42 @@ class ReferencePage:
             *index,
             "\n## Queries\n\nEvery response also has these fields:\n\n",
         ]
-        parts += [*self._fields(ResponseTime), "\n", LISTS, *_parameters(LIST)]
-        for path, response, takes in read:
-            own = {name: meaning for name, meaning in takes.items() if name not in LIST}
-            more = " It is a [list](#lists)." if LIST.items() <= takes.items() else ""
+        parts += [*self._field_table(ResponseTime), "\n", LISTS, *_parameter_table(LIST)]
+        for path, response, parameters in all_queries:
+            own = {name: meaning for name, meaning in parameters.items() if name not in LIST}
+            list_note = " It is a [list](#lists)." if LIST.items() <= parameters.items() else ""
             parts += [
-                f"### GET {path}\n\n{_about(response)}{more}\n\n",
-                *_parameters(own),
-                *self._fields(response),
+                f"### GET {path}\n\n{_description(response)}{list_note}\n\n",
+                *_parameter_table(own),
+                *self._field_table(response),
                 "\n",
             ]
-        parts += ["### GET /api/events\n\n", EVENTS, "\n\n", *_parameters(FOLLOW)]
-        parts += ["### GET /api/records\n\n", RECORDS, "\n\n", *_parameters(SEARCH), *self._fields(SearchLine)]
+        parts += ["### GET /api/events\n\n", EVENTS, "\n\n", *_parameter_table(FOLLOW)]
+        parts += [
+            "### GET /api/records\n\n",
+            RECORDS,
+            "\n\n",
+            *_parameter_table(SEARCH),
+            *self._field_table(SearchLine),
+        ]
         parts += ["\n## Actions\n\n### POST /api/actions/NAME\n\n", CHANGES]
         parts += [
             "| Name | Parameters |\n|---|---|\n",
-            *(f"| `{name}` | {takes} |\n" for name, takes in ACTIONS.items()),
+            *(f"| `{name}` | {parameters} |\n" for name, parameters in ACTIONS.items()),
         ]
-        parts += ["\n", *self._fields(ActionResponse), "\n## Types\n"]
+        parts += ["\n", *self._field_table(ActionResponse), "\n## Types\n"]
         for each in (Event, EventGap, WatchedResponse):
             self._type(each)
         sections: dict[str, str] = {}
-        while left := self._types.keys() - sections.keys():  # a type may name others
-            sections |= {name: "".join(self._fields(self._types[name])) for name in left}
-        parts += [f"\n### {name}\n\n{_about(self._types[name])}\n\n{sections[name]}" for name in sorted(sections)]
+        while undescribed := self._types.keys() - sections.keys():  # a type may name others
+            sections |= {name: "".join(self._field_table(self._types[name])) for name in undescribed}
+        parts += [f"\n### {name}\n\n{_description(self._types[name])}\n\n{sections[name]}" for name in sorted(sections)]
         return "".join([*parts, "\n", DECODERS])
 
-    def _fields(self, of: type) -> Iterator[str]:
+    def _field_table(self, response_type: type) -> Iterator[str]:
         """A table of a type's fields."""
         yield "| Field | Type | Description |\n|---|---|---|\n"
-        for name, hint in get_type_hints(of, include_extras=True).items():
+        for name, hint in get_type_hints(response_type, include_extras=True).items():
             kind, meaning = get_args(get_args(hint)[0] if get_origin(hint) is NotRequired else hint)
             yield f"| `{name}` | {self._type(kind)} | {meaning} |\n"
 
@@ -143,11 +152,11 @@ class ReferencePage:
         if is_typeddict(hint):
             self._types[hint.__name__] = hint
             return f"[{hint.__name__}](#{hint.__name__.lower()})"
-        return PLAIN[hint]
+        return TYPE_NAMES[hint]
 
 
-def _about(of: type) -> str:
-    return cleandoc(of.__doc__ or "").replace("\n", " ")
+def _description(response_type: type) -> str:
+    return cleandoc(response_type.__doc__ or "").replace("\n", " ")
 
 
 def _anchor(path: str) -> str:
@@ -155,10 +164,10 @@ def _anchor(path: str) -> str:
     return path.replace("/", "").lower()
 
 
-def _parameters(takes: Mapping[str, str]) -> Iterator[str]:
-    if takes:
+def _parameter_table(parameters: Mapping[str, str]) -> Iterator[str]:
+    if parameters:
         yield "| Parameter | Description |\n|---|---|\n"
-        yield from (f"| `{name}` | {meaning} |\n" for name, meaning in takes.items())
+        yield from (f"| `{name}` | {meaning} |\n" for name, meaning in parameters.items())
         yield "\n"
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from nebula.errors.registry import FORMER_NAMES, REGISTRY
 
-PARTS = {
+SECTIONS = {
     "NEB-0": "Internal errors",
     "NEB-10": "Records and producers",
     "NEB-11": "Topics",
@@ -21,7 +21,7 @@ PARTS = {
     "NEB-36": "Schemas in the client",
     "NEB-9": "Testing",
 }
-"""How codes begin → title of their part."""
+"""The title of each section, by the prefix of its codes."""
 HEAD = """# Errors
 
 This page lists the cause and the remedy of every error. `nebula errors CODE` shows one of them in the terminal. "Kafka" lists the Kafka
@@ -32,15 +32,15 @@ until its timeout.
 
 def page() -> str:
     lines = [HEAD]
-    for start, title in PARTS.items():
+    for prefix, title in SECTIONS.items():
         lines += [f"## {title}", ""]
         for entry in REGISTRY.values():
-            if entry.code.startswith(start):
+            if entry.code.startswith(prefix):
                 kafka = f" · Kafka {', '.join(map(str, entry.kafka))}" if entry.kafka else ""
-                again = " · retriable" if entry.retriable else ""
+                retriable = " · retriable" if entry.retriable else ""
                 former = f" Formerly `{FORMER_NAMES[entry.code]}`." if entry.code in FORMER_NAMES else ""
                 lines += [
-                    f"### {entry.code} {entry.name}{kafka}{again}",
+                    f"### {entry.code} {entry.name}{kafka}{retriable}",
                     "",
                     f"{entry.what}{former}",
                     "",

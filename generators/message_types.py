@@ -27,11 +27,11 @@ TYPES = {
     "int8": "int", "int16": "int", "uint16": "int", "int32": "int", "int64": "int",
 }  # fmt: skip
 RECORDS = {"Request": "memoryview", "Response": "list[Buffer] | Buffer"}
-"""In a request they are a view of its frame. In an answer they may also be the chunks that a log was read in."""
+"""The type of a `records` field: a view of a request's frame or, in a response, also the chunks read from a log."""
 DIRECTIONS = {"request": "Request", "response": "Response"}
 
 
-def camel(name: str) -> str:
+def camel_case(name: str) -> str:
     """``topic_data`` → ``TopicData``."""
     return "".join(part.capitalize() for part in name.split("_"))
 
@@ -39,18 +39,18 @@ def camel(name: str) -> str:
 def classes(schema: Schema, suffix: str) -> Iterator[str]:
     """The source of one message's classes, the inner ones first."""
     message = schema.name + suffix
-    taken = {message}
+    used_names = {message}
 
-    def one(name: str, fields: list[Field]) -> Iterator[str]:
+    def class_sources(name: str, fields: list[Field]) -> Iterator[str]:
         lines = []
         for field in fields:
             kind = field.type.removesuffix("[]")
             if field.fields:
-                inner = message + camel(field.name)
-                if inner in taken:
-                    inner = name + camel(field.name)
-                taken.add(inner)
-                yield from one(inner, field.fields)
+                inner = message + camel_case(field.name)
+                if inner in used_names:
+                    inner = name + camel_case(field.name)
+                used_names.add(inner)
+                yield from class_sources(inner, field.fields)
                 kind = inner
             else:
                 kind = RECORDS[suffix] if kind == "records" else TYPES[kind]
@@ -61,7 +61,7 @@ def classes(schema: Schema, suffix: str) -> Iterator[str]:
             lines.append(f"    {field.name}: {kind}{_versions(field)}")
         yield "\n".join([f"class {name}(TypedDict, total=False):", *(lines or ["    ..."])])
 
-    yield from one(message, schema.fields)
+    yield from class_sources(message, schema.fields)
 
 
 def _versions(field: Field) -> str:
@@ -73,8 +73,8 @@ def _versions(field: Field) -> str:
 
 def module(name: str) -> str:
     """The source of the module for the schema module called `name`."""
-    found = parse(import_module(f"{schemas.__name__}.{name}").TEXT)
-    parts = [part for (way, _key), schema in found.items() for part in classes(schema, DIRECTIONS[way])]
+    messages = parse(import_module(f"{schemas.__name__}.{name}").TEXT)
+    parts = [part for (direction, _key), schema in messages.items() for part in classes(schema, DIRECTIONS[direction])]
     body = "\n\n\n".join(parts)
     imports = "from typing import TypedDict"
     if "Buffer" in body:
@@ -87,6 +87,6 @@ def module(name: str) -> str:
 
 def modules() -> dict[str, str]:
     """The source of each module of the package, by name."""
-    names = [found.name for found in iter_modules(schemas.__path__)]
+    names = [each.name for each in iter_modules(schemas.__path__)]
     imports = "".join(f"    from nebula.wire.bodies.{name} import *  # noqa: F403\n" for name in names)
     return {"__init__": PACKAGE + imports} | {name: module(name) for name in names}

@@ -22,9 +22,9 @@ starts. A histogram's series end in `_bucket`, `_sum` and `_count`. `process_*` 
 
 def page() -> str:
     rows = []
-    for name, about in METRICS.items():
-        shown = name + "_total" if about.kind == "counter" else name
-        labels = ", ".join(f"`{label}`" for label in about.labels)
-        meaning = re.sub(r"(--\w+|/\w+z)", r"`\1`", about.help)
-        rows.append(f"| `{shown}` | {about.kind} | {labels} | {meaning} |\n")
+    for name, metric in METRICS.items():
+        series = name + "_total" if metric.kind == "counter" else name
+        labels = ", ".join(f"`{label}`" for label in metric.labels)
+        meaning = re.sub(r"(--\w+|/\w+z)", r"`\1`", metric.help)
+        rows.append(f"| `{series}` | {metric.kind} | {labels} | {meaning} |\n")
     return HEAD + "".join(rows)

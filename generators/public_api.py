@@ -117,7 +117,7 @@ def _routes() -> Iterator[str]:
     for path, operations in openapi["paths"].items():
         yield from (f"{method.upper()} {re.sub('{.*?}', '*', path)}" for method in operations.keys() & HTTP_METHODS)
     yield from (route.replace(" ", " /") for route in ROUTES)
-    yield from (f"GET {path.replace('NAME', '*')}" for path, _type, _parameters in console_api_page.answers())
+    yield from (f"GET {path.replace('NAME', '*')}" for path, _type, _parameters in console_api_page.queries())
     yield from ("GET /api/events", "GET /api/records")
     yield from (f"POST /api/actions/{name}" for name in ACTIONS)
 

@@ -250,9 +250,8 @@ class BackupWriter:
         """The offsets of a schedule topic and its target at which each scheduled record is in exactly one of them."""
         target = target_of(name)
         both = [*partitions[name], *partitions.get(target, ())]
-        if target not in partitions or not all(
-            tp in available for tp in both
-        ):  # `_span_to_copy` reports missing leaders
+        # `_span_to_copy` reports the partitions without a leader.
+        if target not in partitions or not all(tp in available for tp in both):
             return {}
         try:
             return consistent_offsets(self._cluster, target, both)

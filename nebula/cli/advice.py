@@ -81,14 +81,14 @@ class Invocation:
         if source is ParameterSource.COMMANDLINE:
             return self.given
         if source is ParameterSource.ENVIRONMENT:  # it may have been set for this command alone
-            return self.given if context_files.chosen() else ""
-        return (context_files.chosen() or "") if len(context_files.names()) > 1 else ""
+            return self.given if context_files.current_name() else ""
+        return (context_files.current_name() or "") if len(context_files.names()) > 1 else ""
 
     def cluster(self) -> str:
         """The cluster's context, if it has one, and its addresses."""
         brokers = self.context.params.get(PARAMETER, ()) if self.context is not None else ()
-        name, addresses = self.given or context_files.chosen() or "", ",".join(map(text_of, brokers))
-        return f"{name} ({addresses})" if context_files.good_name(name) else addresses
+        name, addresses = self.given or context_files.current_name() or "", ",".join(map(text_of, brokers))
+        return f"{name} ({addresses})" if context_files.is_valid_name(name) else addresses
 
     def command_words(self, words: list[str]) -> int:
         """How many of these words name a command that accepts -b; 0 if they name none."""

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from nebula.cli.cluster import named
+from nebula.cli.cluster import check_utf8
 from nebula.cli.output import printable
 from nebula.cli.record_lines import argument_bytes
 
@@ -36,7 +36,7 @@ def parse_header(text: str) -> tuple[str, bytes]:
     name, equals, value = text.partition("=")
     if not equals or not name:
         raise click.UsageError(f"-H {printable(argument_bytes(text))}: a header must be NAME=VALUE")
-    return named(name), argument_bytes(value)
+    return check_utf8(name), argument_bytes(value)
 
 
 def parse_node(text: str, nodes: Sequence[NamedNode]) -> NamedNode:

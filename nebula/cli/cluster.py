@@ -1,4 +1,4 @@
-"""Which cluster a command speaks to: `-b`, NEBULA_BROKERS, the context in use, or the nodes on this machine."""
+"""Chooses a command's cluster, from `-b`, NEBULA_BROKERS, the current context or the local nodes, and connects."""
 
 from __future__ import annotations
 
@@ -29,18 +29,18 @@ if TYPE_CHECKING:
 F = TypeVar("F", bound=Callable[..., Any])
 BrokerList = list[tuple[str, int]]
 """The host and port of each node that `-b` names."""
-DEFAULT = "127.0.0.1:7001"
-USUAL = [("127.0.0.1", 7001), ("127.0.0.1", 7002), ("127.0.0.1", 7003)]
-"""Where the nodes of a small cluster on this machine listen.
+DEFAULT_ADDRESS = "127.0.0.1:7001"
+LOCAL_NODES = [("127.0.0.1", 7001), ("127.0.0.1", 7002), ("127.0.0.1", 7003)]
+"""The client addresses of a small cluster on this machine.
 They may belong to different clusters, so they are tried in order."""
-TIMES = {"timeout": 10.0, "delivery_timeout": 10.0, "first_contact": 2.0}
-"""Seconds: a person waits, so a command gives up sooner than a program would."""
+CLIENT_TIMEOUTS = {"timeout": 10.0, "delivery_timeout": 10.0, "first_contact": 2.0}
+"""The client's settings, in seconds. A user is waiting, so a command gives up sooner than a program would."""
 SHORT_TIMEOUT_S = 1.5
-"""How long a node is waited for while there are others to ask: longer than a busy one takes."""
+"""The timeout for one node while there are others to try. It is longer than a busy node takes to respond."""
 
 
 class BrokersParameter(click.ParamType):  # type: ignore[type-arg]  # not generic in older versions of click
-    """host:port,host:port, or the name of a context."""
+    """A parameter whose value is host:port,host:port, or the name of a context."""
 
     name = "HOST:PORT,..."
 
@@ -53,73 +53,75 @@ class BrokersParameter(click.ParamType):  # type: ignore[type-arg]  # not generi
         if isinstance(value, list):
             return value
         if ":" not in str(value):
-            named = of_context(str(value).strip(), only=True)
-            if named is not None:
-                return named
-            if context_files.good_name(str(value).strip()):
-                there = ", ".join(context_files.names()) or "none yet"
+            of_context = apply_context(str(value).strip(), overrides_environment=True)
+            if of_context is not None:
+                return of_context
+            if context_files.is_valid_name(str(value).strip()):
+                known = ", ".join(context_files.names()) or "none yet"
                 self.fail(
-                    f"{value!r} is not host:port, as in {DEFAULT}, nor the name of a context. Contexts: {there}",
+                    f"{value!r} is not host:port, as in {DEFAULT_ADDRESS}, nor the name of a context. "
+                    f"Contexts: {known}",
                     param,
                     ctx,
                 )
-        return parse(str(value), lambda wrong: self.fail(wrong, param, ctx))
+        return parse_addresses(str(value), lambda problem: self.fail(problem, param, ctx))
 
 
-def parse(text: str, fail: Callable[[str], Any]) -> BrokerList:
-    """Addresses from host:port,host:port. `fail` is called with what is wrong, and raises."""
-    found = []
+def parse_addresses(text: str, fail: Callable[[str], Any]) -> BrokerList:
+    """Parse host:port,host:port. `fail` gets the description of a mistake, and must raise."""
+    addresses = []
     for part in filter(None, (word.strip() for word in text.split(","))):
         host, _, port = part.rpartition(":")
         host = bare_host(host)
         if not host or not port.isdecimal() or not 0 < int(port) < 65536:
-            fail(f"{part!r} is not host:port, as in {DEFAULT}{address_hint(part)}")
-        found.append((host, int(port)))
-    if not found:
+            fail(f"{part!r} is not host:port, as in {DEFAULT_ADDRESS}{address_hint(part)}")
+        addresses.append((host, int(port)))
+    if not addresses:
         fail(f"no host:port in {text!r}")
-    return found
+    return addresses
 
 
-def of_context(name: str, only: bool) -> BrokerList | None:
-    """The addresses of a context; None if there is no such context.
-    What else it holds becomes variables, as one would set them.
+def apply_context(name: str, overrides_environment: bool) -> BrokerList | None:
+    """Export a context's TLS and user settings as environment variables, and return its addresses.
 
-    :param only: the context was named for this command, so it counts more than variables that are set already.
-    :raises click.UsageError: its file is not valid.
+    Return None if there is no such context.
+
+    :param overrides_environment: replace variables that are already set, because the command line names the context.
+    :raises click.UsageError: the context's file is not valid.
     """
 
-    def fail(wrong: str) -> None:
-        raise click.UsageError(f"context {name}: {wrong}")
+    def fail(problem: str) -> None:
+        raise click.UsageError(f"context {name}: {problem}")
 
     try:
         context = context_files.load(name)
-    except ValueError as wrong:
-        raise click.UsageError(str(wrong)) from wrong
+    except ValueError as problem:
+        raise click.UsageError(str(problem)) from problem
     if context is None:
         return None
     for variable, value in context.variables().items():
-        if only:
+        if overrides_environment:
             os.environ.pop(variable, None)
         if value is not None:
             os.environ.setdefault(variable, value)
-    return parse(",".join(context.brokers), fail)
+    return parse_addresses(",".join(context.brokers), fail)
 
 
-def usual() -> BrokerList:
-    """The cluster of commands that name none: that of the context in use, or the one on this machine."""
-    name = context_files.chosen()
-    return (of_context(name, only=False) if name else None) or USUAL
+def default_brokers() -> BrokerList:
+    """Return the addresses for a command without -b: those of the current context, or the local nodes."""
+    name = context_files.current_name()
+    return (apply_context(name, overrides_environment=False) if name else None) or LOCAL_NODES
 
 
 def brokers_option(command: F) -> F:
-    """`-b/--brokers`, as the parameter `brokers`."""
+    """Add `-b/--brokers` as the parameter `brokers`."""
     return click.option(
         "-b",
         "--brokers",
         "--bootstrap-server",
         "brokers",
         type=BrokersParameter(),
-        default=usual,
+        default=default_brokers,
         envvar="NEBULA_BROKERS",
         show_envvar=True,
         show_default="the current context, or 127.0.0.1:7001, 7002, 7003",
@@ -128,15 +130,14 @@ def brokers_option(command: F) -> F:
 
 
 def ignored_http(command: F) -> F:
-    """`--http` of scripts for the first release, which asked the nodes' HTTP pages.
-    Client ports answer now, so it has no effect."""
+    """Accept and ignore `--http`, which the commands of the first release needed to reach the nodes."""
     return click.option(
         "--http", expose_value=False, hidden=True, help="Ignored; accepted for compatibility with older scripts."
     )(command)
 
 
-def named(text: str) -> str:
-    """A name from the command line. :raises click.UsageError: it is not UTF-8, as all names are."""
+def check_utf8(text: str) -> str:
+    """Return a name from the command line. :raises click.UsageError: it is not valid UTF-8."""
     try:
         text.encode()
     except UnicodeEncodeError:
@@ -154,46 +155,46 @@ def connect(brokers: BrokerList, **settings: Any) -> NebulaClient:
     from nebula.errors import AuthenticationFailed, ClientError
 
     try:
-        return _reach(brokers, **settings)
+        return _connect_to_any(brokers, **settings)
     except ClientError as error:  # if a node is down as well, the error lists both
         text = f"{type(error).__name__}: {error}"
-        refused = AuthenticationFailed.__name__ in text
+        is_refused = AuthenticationFailed.__name__ in text
         if not (
-            (refused and context_files.take_next(os.environ.get("NEBULA_PASSWORD_FILE", "")))
-            or _knows_how(brokers, text)
+            (is_refused and context_files.switch_to_next_password(os.environ.get("NEBULA_PASSWORD_FILE", "")))
+            or _apply_matching_context(brokers, text)
         ):
             raise
-    return _reach(brokers, **settings)
+    return _connect_to_any(brokers, **settings)
 
 
-def _knows_how(brokers: BrokerList, text: str) -> bool:
+def _apply_matching_context(brokers: BrokerList, text: str) -> bool:
     """If the cluster requires TLS or authentication and only addresses were given,
     apply a saved context for that cluster, if any."""
     from nebula.errors import AuthenticationRequired, TLSExpected
 
-    wanted = any(kind.__name__ in text for kind in (AuthenticationRequired, TLSExpected))
-    if not wanted or os.environ.get("NEBULA_CA") or os.environ.get("NEBULA_USER"):
+    needs_credentials = any(kind.__name__ in text for kind in (AuthenticationRequired, TLSExpected))
+    if not needs_credentials or os.environ.get("NEBULA_CA") or os.environ.get("NEBULA_USER"):
         return False
     name = context_files.with_node(brokers[0])
-    return name is not None and of_context(name, only=False) is not None
+    return name is not None and apply_context(name, overrides_environment=False) is not None
 
 
-def _reach(brokers: BrokerList, **settings: Any) -> NebulaClient:
-    """Try each way to the cluster briefly. Then wait for the given nodes, and for known ones that were only slow."""
+def _connect_to_any(brokers: BrokerList, **settings: Any) -> NebulaClient:
+    """Try each candidate briefly. Then wait for the given nodes, and finally for known nodes that were only slow."""
     from nebula.errors import ClientError, NodeSilent
 
-    given, slow = brokers[:1] if brokers == USUAL else brokers, None
-    for seeds, cluster in _ways(given):
+    given, slow = brokers[:1] if brokers == LOCAL_NODES else brokers, None
+    for seeds, cluster in _candidates(given):
         began = time.monotonic()
         if (client := _try_nodes(seeds, cluster, SHORT_TIMEOUT_S, settings)) is not None:
-            if seeds[0] in USUAL[1:] and cluster is None and given == USUAL[:1]:
-                click.echo(f"no node responds at {DEFAULT}; using the cluster at {text_of(seeds[0])}", err=True)
+            if seeds[0] in LOCAL_NODES[1:] and cluster is None and given == LOCAL_NODES[:1]:
+                click.echo(f"no node responds at {DEFAULT_ADDRESS}; using the cluster at {text_of(seeds[0])}", err=True)
             return client
         if cluster is not None and time.monotonic() - began > SHORT_TIMEOUT_S / 2:
             slow = seeds, cluster
-    client = plain(brokers, **settings)
+    client = new_client(brokers, **settings)
     try:
-        meet(client)
+        discover_cluster(client)
     except BaseException as error:
         client.close(0)
         is_gone = isinstance(error, ClientError) and not isinstance(error, NodeSilent)
@@ -208,27 +209,29 @@ def _try_nodes(
     """Return a client of these nodes, if one responds in time and belongs to the `cluster`. None is any cluster."""
     from nebula.errors import ClientError
 
-    client = plain(seeds, **(settings if timeout is None else {**settings, "first_contact": 0.0}))
+    client = new_client(seeds, **(settings if timeout is None else {**settings, "first_contact": 0.0}))
     with suppress(ClientError):
-        if meet(client, timeout) == cluster or cluster is None:
+        if discover_cluster(client, timeout) == cluster or cluster is None:
             return client
     client.close(0)
     return None
 
 
-def _ways(given: BrokerList) -> list[tuple[BrokerList, str | None]]:
-    """Whom to ask in turn, and which cluster that must be; None: any.
-    Nothing if there is nobody but the given nodes."""
-    known = context_files.met(given[0])
+def _candidates(given: BrokerList) -> list[tuple[BrokerList, str | None]]:
+    """Return the addresses to try in turn, each with the cluster ID that it must have, or None for any.
+
+    The list is empty if there are only the given nodes.
+    """
+    known = context_files.cluster_at(given[0])
     others: list[tuple[BrokerList, str | None]] = []
     if known is not None and set(known.nodes) - set(given):
         others.append((known.nodes, known.cluster))
-    if given == USUAL[:1]:
-        others += [([each], None) for each in USUAL[1:]]
+    if given == LOCAL_NODES[:1]:
+        others += [([each], None) for each in LOCAL_NODES[1:]]
     return [(given, None), *others] if others else []
 
 
-def meet(client: NebulaClient, timeout: float | None = None) -> str | None:
+def discover_cluster(client: NebulaClient, timeout: float | None = None) -> str | None:
     """Fetch and remember the nodes. Returns the cluster ID. :raises nebula.errors.ClientError: no node responds."""
     nodes, cluster = client.nodes(timeout=timeout), client.cluster_id()
     if cluster:
@@ -236,16 +239,16 @@ def meet(client: NebulaClient, timeout: float | None = None) -> str | None:
     return cluster
 
 
-def plain(brokers: BrokerList, **settings: Any) -> NebulaClient:
-    """A client that begins with these nodes alone, and has not met them yet."""
+def new_client(brokers: BrokerList, **settings: Any) -> NebulaClient:
+    """Return a client with these bootstrap addresses. It has not connected yet."""
     from nebula.client import NebulaClient
 
     (host, port), *seeds = brokers
-    settings = {**TIMES, **login(), **settings}
-    return NebulaClient(host, port, seeds, client_id="nebula-cli", ssl_context=trusted(), **settings)
+    settings = {**CLIENT_TIMEOUTS, **credentials(), **settings}
+    return NebulaClient(host, port, seeds, client_id="nebula-cli", ssl_context=tls_context(), **settings)
 
 
-def login() -> dict[str, str]:
+def credentials() -> dict[str, str]:
     """The user and password from NEBULA_USER and NEBULA_PASSWORD_FILE; empty without a user."""
     user, path = os.environ.get("NEBULA_USER"), os.environ.get("NEBULA_PASSWORD_FILE")
     if not user:
@@ -269,9 +272,8 @@ def login() -> dict[str, str]:
 
 
 def parse_partition(client: NebulaClient, text: str, partition: int | None = None) -> tuple[str, int | None]:
-    """The topic and partition that a person means by `orders`, `orders 2` or `orders-2`.
-    A topic may itself be named `orders-2`."""
-    topic, dash, number = named(text).rpartition("-")
+    """Parse `orders`, `orders 2` or `orders-2` as a topic and a partition. A topic may itself be named `orders-2`."""
+    topic, dash, number = check_utf8(text).rpartition("-")
     if partition is None and dash and topic and number.isdecimal():
         names = client.topics(internal=True)
         if text not in names and topic in names:
@@ -279,25 +281,25 @@ def parse_partition(client: NebulaClient, text: str, partition: int | None = Non
     return text, partition
 
 
-def why_silent(address: tuple[str, int]) -> str | None:
+def unreachable_reason(address: tuple[str, int]) -> str | None:
     """The reason why a node does not serve clients at this address; None if it does."""
     error = contact_error(address)
     return None if error is None else error.text or error.what
 
 
 def contact_error(address: tuple[str, int]) -> ClientError | None:
-    """The same as the client's error."""
+    """Return the error of a metadata request to this address, or None if it succeeds."""
     from nebula.errors import ClientError
 
     try:
-        with plain([address], timeout=REPORT_TIMEOUT_S, first_contact=REPORT_TIMEOUT_S / 2) as client:
+        with new_client([address], timeout=REPORT_TIMEOUT_S, first_contact=REPORT_TIMEOUT_S / 2) as client:
             client.nodes()
     except ClientError as error:
         return error
     return None
 
 
-def trusted() -> ssl.SSLContext | None:
+def tls_context() -> ssl.SSLContext | None:
     """The TLS context for NEBULA_CA: a file of trusted certificates, or `system` for this machine's.
     None without it: no TLS."""
     name = os.environ.get("NEBULA_CA")

@@ -1,4 +1,4 @@
-"""Groups of commands that are imported only when they run, and that suggest the nearest command for a mistyped one."""
+"""Command groups that import a command only when it runs, and suggest the nearest command for a mistyped one."""
 
 from __future__ import annotations
 
@@ -17,15 +17,15 @@ ALIASES = {
     "pub": "produce", "publish": "produce", "send": "produce", "sub": "consume", "tail": "consume", "cat": "consume",
     "read": "consume",
 }  # fmt: skip
-"""Words that other tools have for our commands.
-They count in a group that has the command, and no command of their own name."""
+"""Other tools' words for Nebula's commands.
+An alias applies in a group that has its command, unless the group has a command with the alias's own name."""
 
 
 class SuggestingGroup(click.Group):
     """A group that knows the usual other names of its commands, and suggests the nearest command for a mistyped one."""
 
     def __init__(self, *args: Any, aliases: Mapping[str, str] = ALIASES, **attrs: Any) -> None:
-        """:param aliases: another name, of one or two words → the command, or several words: the way to it."""
+        """:param aliases: maps an alias of one or two words to a command, or to a path such as `topic list`."""
         super().__init__(*args, **attrs)
         self.aliases = aliases
 
@@ -33,23 +33,23 @@ class SuggestingGroup(click.Group):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         name, known = args[0], self.list_commands(ctx)
-        way = self.aliases.get(name, "").split()
+        path = self.aliases.get(name, "").split()
         if name == "help" and name not in known:
             args = [*args[1:], "--help"]
             return self.resolve_command(ctx, args) if len(args) > 1 else _help(ctx, self)
         if name in known or name.startswith("-"):
             return super().resolve_command(ctx, args)
-        if len(args) > 1 and (meant := self.aliases.get(f"{name} {args[1]}")):
-            return self.resolve_command(ctx, [*meant.split(), *args[2:]])
-        if way and way[0] in known:
-            return self.resolve_command(ctx, [*self._without_default(ctx, way, args[1:]), *args[1:]])
-        near = self._with_verb_last(ctx, args) or self._nearest(name, known)
-        hint = f" Did you mean {near!r}?" if near else f" Commands: {', '.join(known)}."
+        if len(args) > 1 and (target := self.aliases.get(f"{name} {args[1]}")):
+            return self.resolve_command(ctx, [*target.split(), *args[2:]])
+        if path and path[0] in known:
+            return self.resolve_command(ctx, [*self._without_default(ctx, path, args[1:]), *args[1:]])
+        suggestion = self._with_verb_last(ctx, args) or self._nearest(name, known)
+        hint = f" Did you mean {suggestion!r}?" if suggestion else f" Commands: {', '.join(known)}."
         raise click.UsageError(f"No such command {name!r}.{hint}", ctx)
 
     def _nearest(self, name: str, known: list[str]) -> str | None:
         """The command whose name or alias is spelled most like `name`."""
-        meanings = {alias: way for alias, way in self.aliases.items() if way.split()[0] in known}
+        meanings = {alias: path for alias, path in self.aliases.items() if path.split()[0] in known}
         meanings |= {each: each for each in known}
         return next((meanings[each] for each in difflib.get_close_matches(name, meanings, 1, 0.6)), None)
 
@@ -61,15 +61,15 @@ class SuggestingGroup(click.Group):
                 return f"{noun} {verb}"
         return None
 
-    def _without_default(self, ctx: click.Context, way: list[str], rest: list[str]) -> list[str]:
+    def _without_default(self, ctx: click.Context, path: list[str], rest: list[str]) -> list[str]:
         """`topics` means `topic list`, but `topics create` means `topic create`.
         A command that takes arguments keeps them."""
-        group = self.get_command(ctx, way[0])
-        if len(way) == 1 or not rest or not isinstance(group, click.Group) or not _subcommand(ctx, group, rest[0]):
-            return way
-        default = group.get_command(ctx, way[1])
+        group = self.get_command(ctx, path[0])
+        if len(path) == 1 or not rest or not isinstance(group, click.Group) or not _subcommand(ctx, group, rest[0]):
+            return path
+        default = group.get_command(ctx, path[1])
         takes_arguments = default is not None and any(isinstance(each, click.Argument) for each in default.params)
-        return way if takes_arguments else way[:1]
+        return path if takes_arguments else path[:1]
 
 
 def _subcommand(ctx: click.Context, group: click.Command | None, word: str) -> str | None:
@@ -86,7 +86,7 @@ def _help(ctx: click.Context, group: click.Group) -> tuple[str | None, click.Com
 
 
 class LazyGroup(SuggestingGroup):
-    """A group whose commands stand in a table: name → ("module:attribute", line of the help)."""
+    """A group whose commands are in a table, which maps each name to "module:attribute" and a line of help."""
 
     def __init__(
         self,
@@ -103,24 +103,24 @@ class LazyGroup(SuggestingGroup):
         super().__init__(*args, **attrs)
         self._listed_aliases = listed_aliases or {}
         self._headings = headings or {}
-        self._at = dict(commands_at or {})
+        self._commands = dict(commands_at or {})
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        """The commands in the order of the table: what a newcomer needs first comes first."""
-        return list(self._at)
+        """Return the commands in the order of the table, which begins with those that a newcomer needs."""
+        return list(self._commands)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        if cmd_name not in self._at:
+        if cmd_name not in self._commands:
             return None
-        module, _, attribute = self._at[cmd_name][0].partition(":")
-        found: click.Command = getattr(import_module(module), attribute)
-        return with_examples(found, cmd_name if self.name == "root" else f"{self.name} {cmd_name}")
+        module, _, attribute = self._commands[cmd_name][0].partition(":")
+        command: click.Command = getattr(import_module(module), attribute)
+        return with_examples(command, cmd_name if self.name == "root" else f"{self.name} {cmd_name}")
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """List the commands from the table: a help page imports none of them."""
         sections: dict[str, list[tuple[str, str]]] = {}
-        heading, width = "Commands", max(map(len, self._at), default=0)
-        for name, (_, line) in self._at.items():
+        heading, width = "Commands", max(map(len, self._commands), default=0)
+        for name, (_, line) in self._commands.items():
             heading = self._headings.get(name, heading)
             sections.setdefault(heading, []).append((name.ljust(width), line))
             for alias, alias_line in self._listed_aliases.items():

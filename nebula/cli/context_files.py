@@ -1,7 +1,8 @@
-"""Contexts: clusters under names, each a file ``NAME.toml`` in ``~/.config/nebula``.
-And the nodes of clusters that were met before.
+"""Stores contexts, and caches the addresses of the clusters that commands have reached.
 
-A context has the keys `brokers`, `ca`, `user` and `password_file`. A node that secures itself at its first start writes
+A context names a cluster and its credentials, and is a file ``NAME.toml`` in ``~/.config/nebula``.
+
+Its keys are `brokers`, `ca`, `user` and `password_file`. A node that secures itself at its first start writes
 `admin.toml` there: that is the context `admin`, which is used while no other is chosen.
 """
 
@@ -19,11 +20,11 @@ from nebula.ports import HostPort
 from nebula.text_files import UnclearText, decode_text
 
 ADMIN = "admin"
-CHOSEN = "chosen"
+CURRENT_CONTEXT_FILE = "chosen"
 """The file with the name of the context in use."""
-MET = "clusters.json"
-KEPT = 50
-"""Clusters that are remembered; the one that was met longest ago goes first."""
+KNOWN_CLUSTERS_FILE = "clusters.json"
+MAX_KNOWN_CLUSTERS = 50
+"""The size of the cache of clusters. The least recently used one is evicted first."""
 
 
 class Context(NamedTuple):
@@ -52,48 +53,48 @@ class KnownCluster(NamedTuple):
 
 
 def folder() -> str:
-    """Where contexts are kept."""
+    """Return the directory of the contexts."""
     return os.path.join(os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config"), "nebula")
 
 
-def good_name(name: str) -> bool:
+def is_valid_name(name: str) -> bool:
     """Whether this is a valid context name. It is used as a file name, and must not look like an address."""
-    return re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}", name) is not None and name != CHOSEN
+    return re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}", name) is not None and name != CURRENT_CONTEXT_FILE
 
 
 def load(name: str) -> Context | None:
     """The context of this name; None if there is none. :raises ValueError: its file is not valid."""
-    if not good_name(name):
+    if not is_valid_name(name):
         return None
     path = os.path.join(folder(), f"{name}.toml")
     try:
         with open(path, "rb") as file:
-            found = tomllib.loads(decode_text(file.read()))
+            values = tomllib.loads(decode_text(file.read()))
     except OSError:
         return None
     except (tomllib.TOMLDecodeError, UnclearText) as error:
         raise ValueError(f"{path}: {error}") from error
-    brokers = found.get("brokers")
+    brokers = values.get("brokers")
     brokers = brokers.split(",") if isinstance(brokers, str) else brokers
     if not isinstance(brokers, list) or not brokers or not all(isinstance(each, str) for each in brokers):
         raise ValueError(f'{path}: the file needs a line such as brokers = ["127.0.0.1:7001"]')
-    return Context(name, tuple(brokers), found.get("ca"), found.get("user"), found.get("password_file"))
+    return Context(name, tuple(brokers), values.get("ca"), values.get("user"), values.get("password_file"))
 
 
-def names(begun: str = "") -> list[str]:
-    """Every context whose name begins so."""
+def names(prefix: str = "") -> list[str]:
+    """Return the names of the contexts that begin with `prefix`."""
     try:
         return sorted(
             entry.removesuffix(".toml")
             for entry in os.listdir(folder())
-            if entry.endswith(".toml") and entry.startswith(begun)
+            if entry.endswith(".toml") and entry.startswith(prefix)
         )
     except OSError:
         return []
 
 
 def save(context: Context) -> None:
-    """Write a context, over an older one of this name."""
+    """Write a context, and replace any that has its name."""
     values = {**context._asdict(), "brokers": list(context.brokers), "name": None}
     lines = (f"{key} = {json.dumps(value, ensure_ascii=False)}\n" for key, value in values.items() if value is not None)
     write(os.path.join(folder(), f"{context.name}.toml"), "".join(lines))
@@ -102,20 +103,20 @@ def save(context: Context) -> None:
 def remove(name: str) -> None:
     """Remove a context. :raises OSError: there is none."""
     os.remove(os.path.join(folder(), f"{name}.toml"))
-    if chosen() == name:
+    if current_name() == name:
         with suppress(OSError):
-            os.remove(os.path.join(folder(), CHOSEN))
+            os.remove(os.path.join(folder(), CURRENT_CONTEXT_FILE))
 
 
 def choose(name: str) -> None:
-    """Use this context from now on."""
-    write(os.path.join(folder(), CHOSEN), name + "\n")
+    """Make a context the current one."""
+    write(os.path.join(folder(), CURRENT_CONTEXT_FILE), name + "\n")
 
 
-def chosen() -> str | None:
+def current_name() -> str | None:
     """The name of the context in use: the chosen one, or else `admin` if there is one."""
     try:
-        with open(os.path.join(folder(), CHOSEN)) as file:
+        with open(os.path.join(folder(), CURRENT_CONTEXT_FILE)) as file:
             name = file.read().strip()
     except (OSError, UnicodeDecodeError):
         name = ""
@@ -123,11 +124,10 @@ def chosen() -> str | None:
 
 
 def with_node(address: HostPort) -> str | None:
-    """The name of a context for the cluster that has a node at this address, as far as is known;
-    the one in use comes first."""
-    known = met(address)
+    """Return the name of a context whose cluster has a node at this address. The current context takes precedence."""
+    known = cluster_at(address)
     nodes = {text_of(node) for node in [address, *(known.nodes if known is not None else ())]}
-    for name in filter(None, [chosen(), *names()]):
+    for name in filter(None, [current_name(), *names()]):
         with suppress(ValueError):
             context = load(name)
             if context is not None and nodes.intersection(context.brokers):
@@ -136,18 +136,18 @@ def with_node(address: HostPort) -> str | None:
 
 
 def write(path: str, text: str) -> None:
-    """Replace a file in one step; only its owner may read it."""
+    """Replace a file atomically, with permissions only for its owner."""
     os.makedirs(os.path.dirname(path), mode=0o700, exist_ok=True)
-    new = f"{path}.{os.getpid()}"
+    temporary = f"{path}.{os.getpid()}"
     try:
-        with open(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w", encoding="utf-8") as file:
+        with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w", encoding="utf-8") as file:
             file.write(text)
     except OSError as error:
-        error.filename = path  # that of a full disk names none
+        error.filename = path  # the error of a full disk names no file
         with suppress(OSError):
-            os.unlink(new)
+            os.unlink(temporary)
         raise
-    os.replace(new, path)
+    os.replace(temporary, path)
 
 
 # The files that `nebula login` creates. A context may also name files of the user, which no command changes.
@@ -177,48 +177,49 @@ def login_name(password_file: str) -> str | None:
 
 
 def passwords(path: str) -> list[str]:
-    """The lines of a password file: the password, and perhaps the one that counts next.
-    :raises OSError: it cannot be read.
+    """Return the first two lines of a password file: the current password and, during a rotation, the next one.
 
-    :raises UnclearText: it is no text.
+    :raises OSError: the file cannot be read.
+    :raises UnclearText: the file is not text.
     """
     with open(path, "rb") as file:
         return decode_text(file.read()).replace("\r\n", "\n").split("\n")[:2]
 
 
-def take_next(path: str) -> bool:
-    """The password in this file does not count any more: put the next one first. False: there is none,
-    or no login has created the file."""
+def switch_to_next_password(path: str) -> bool:
+    """Swap the current and the next password of a login's file. Return False if there is no such password or file."""
     if login_name(path) is None:
         return False
     try:
-        now, following = passwords(path)
+        current, next_password = passwords(path)
     except (OSError, ValueError):
         return False
-    if following:
-        write(path, f"{following}\n{now}\n")
-    return bool(following)
+    if next_password:
+        write(path, f"{next_password}\n{current}\n")
+    return bool(next_password)
 
 
-# Clusters that were met.
+# The cache of clusters.
 
 
-def _met_path() -> str:
-    return os.path.join(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"), "nebula", MET)
+def _known_clusters_path() -> str:
+    return os.path.join(
+        os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"), "nebula", KNOWN_CLUSTERS_FILE
+    )
 
 
-def _all_met() -> dict[str, Any]:
+def _load_known_clusters() -> dict[str, Any]:
     try:
-        with open(_met_path()) as file:
+        with open(_known_clusters_path()) as file:
             found = json.load(file)
         return found if isinstance(found, dict) else {}
     except (OSError, ValueError):
         return {}
 
 
-def met(address: HostPort) -> KnownCluster | None:
-    """The cluster that was met at this address last; None if none was."""
-    for cluster, nodes in reversed(_all_met().items()):
+def cluster_at(address: HostPort) -> KnownCluster | None:
+    """Return the cluster that was last reached at this address, if any."""
+    for cluster, nodes in reversed(_load_known_clusters().items()):
         known = [(str(host), int(port)) for host, port in nodes]
         if address in known:
             return KnownCluster(cluster, known)
@@ -228,19 +229,19 @@ def met(address: HostPort) -> KnownCluster | None:
 def remember(cluster: str, nodes: list[HostPort]) -> None:
     """Save a cluster's nodes, so that a command can find the cluster when the node that it was given is down.
     The address of a removed node stays as long as a context names it."""
-    known = _all_met()
+    known = _load_known_clusters()
     if removed := [(host, port) for host, port in known.get(cluster, ()) if (host, port) not in nodes]:
         named = _named_addresses()
         nodes = nodes + [address for address in removed if text_of(address) in named]
     if list(known.items())[-1:] == [(cluster, [list(node) for node in nodes])]:
         return
     known.pop(cluster, None)
-    for other, others in list(known.items()):  # an address belongs to the cluster that was met there last
+    for other, others in list(known.items()):  # an address belongs to the cluster that was last reached there
         known[other] = [node for node in others if tuple(node) not in nodes]
     known[cluster] = nodes
-    kept = [(name, each) for name, each in known.items() if each][-KEPT:]
+    kept = [(name, each) for name, each in known.items() if each][-MAX_KNOWN_CLUSTERS:]
     with suppress(OSError):
-        write(_met_path(), json.dumps(dict(kept)))
+        write(_known_clusters_path(), json.dumps(dict(kept)))
 
 
 def _named_addresses() -> set[str]:

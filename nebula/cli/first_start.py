@@ -1,5 +1,4 @@
-"""FirstStart: after a node has generated the cluster secret, saves the administrator's context and logs that,
-without any secret."""
+"""Saves the administrator's context after a node has generated the cluster secret, and logs how to connect."""
 
 from __future__ import annotations
 
@@ -31,21 +30,25 @@ class FirstStart(NodeService):
         self._node = node
 
     def ready(self) -> None:
-        """The node serves clients: say how to reach it."""
-        s = self._node.settings
-        path = os.path.abspath(secret_path(s))
-        at = ("127.0.0.1" if s.host in ("0.0.0.0", "::") else s.host, Ports.of(s.port).clients)
+        """Save the context, now that the node serves clients."""
+        settings = self._node.settings
+        path = os.path.abspath(secret_path(settings))
+        address = (
+            "127.0.0.1" if settings.host in ("0.0.0.0", "::") else settings.host,
+            Ports.of(settings.port).clients,
+        )
         try:
-            former = _set_aside()
-            hint = f"Credentials for the nebula command were saved in {login.keep(read_secrets(path), (text_of(at),))}."
+            former = _back_up_admin_context()
+            context_path = login.save_login(read_secrets(path), (text_of(address),))
+            hint = f"Credentials for the nebula command were saved in {context_path}."
             hint += f" The former ones are now the context {former}." if former else ""
         except OSError:
-            hint = f"To connect to it, run `nebula login {path} -b {text_of(at)}`."
-        self.log.warn("{node} is secured. {hint}", node=s.node, hint=hint)
+            hint = f"To connect to it, run `nebula login {path} -b {text_of(address)}`."
+        self.log.warn("{node} is secured. {hint}", node=settings.node, hint=hint)
         self.log.warn("To add a node, run `nebula token create`. It prints the command to run on the new machine.")
 
 
-def _set_aside() -> str:
+def _back_up_admin_context() -> str:
     """Copy the context `admin`, which belongs to another cluster, to a free name.
     Return that name; empty if there is no context."""
     try:
@@ -57,13 +60,13 @@ def _set_aside() -> str:
     taken = context_files.names()
     name = next(name for number in count(1) if (name := f"{context_files.ADMIN}-{number}") not in taken)
 
-    def moved(path: str | None, suffix: str) -> str | None:
+    def move(path: str | None, suffix: str) -> str | None:
         old, new = (os.path.join(context_files.folder(), each + suffix) for each in (context_files.ADMIN, name))
         if path != old or not os.path.exists(old):
             return path
         os.replace(old, new)
         return new
 
-    ca, password_file = moved(context.ca, ".pem"), moved(context.password_file, ".password")
+    ca, password_file = move(context.ca, ".pem"), move(context.password_file, ".password")
     context_files.save(context._replace(name=name, ca=ca, password_file=password_file))
     return name

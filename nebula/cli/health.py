@@ -56,9 +56,13 @@ def with_reported_isr(client: NebulaClient, topics: list[TopicInfo], names: Mapp
     :param names: the result of `node_names`.
     """
     with TERMINAL.leaving_out("which running replicas are not in sync"):
-        if names and _reported(client, topics, names) != topics and not has_first_release(upgrade_levels(client)):
+        if (
+            names
+            and _apply_reported_isr(client, topics, names) != topics
+            and not has_first_release(upgrade_levels(client))
+        ):
             time.sleep(RECHECK_S)
-            return _reported(client, topics, names)
+            return _apply_reported_isr(client, topics, names)
     return topics
 
 
@@ -67,7 +71,7 @@ def node_names(client: NebulaClient) -> dict[int, str]:
     return {each.id: each.name for each in list_nodes(client, TERMINAL) if each.name != str(each.id)}
 
 
-def _reported(client: NebulaClient, topics: list[TopicInfo], names: Mapping[int, str]) -> list[TopicInfo]:
+def _apply_reported_isr(client: NebulaClient, topics: list[TopicInfo], names: Mapping[int, str]) -> list[TopicInfo]:
     query = f"topic={quote(topics[0].name, safe='')}" if len(topics) == 1 else "internal=1"
     _at, rows = fetch_report_rows(client, report_paths.RAFT + f"?{query}")
     in_sync = {(row["topic"], row["partition"], row["term"]): row.get("in_sync") for row in rows}

@@ -1,4 +1,4 @@
-"""Names that a shell completes. Whoever presses Tab waits, so an error is no name."""
+"""Shell completion of names. An error yields no suggestions, because the user is waiting."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import click
 
 from nebula.cli import context_files
-from nebula.cli.cluster import SHORT_TIMEOUT_S, plain, usual
+from nebula.cli.cluster import SHORT_TIMEOUT_S, default_brokers, new_client
 from nebula.cli.terminal import TERMINAL
 from nebula.operations.nodes import list_nodes
 
@@ -18,42 +18,44 @@ if TYPE_CHECKING:
 Complete = Callable[[click.Context, click.Parameter, str], list[str]]
 
 
-def _of_cluster(ask: Callable[[NebulaClient], Iterable[str]]) -> Complete:
+def _from_cluster(list_names: Callable[[NebulaClient], Iterable[str]]) -> Complete:
     """A shell completion function that queries the cluster."""
 
-    def complete(context: click.Context, _parameter: click.Parameter, begun: str) -> list[str]:
+    def complete(context: click.Context, _parameter: click.Parameter, prefix: str) -> list[str]:
         from nebula.errors import ClientError
 
         try:
-            with plain(context.params.get("brokers") or usual(), timeout=SHORT_TIMEOUT_S, first_contact=0.0) as client:
-                return [name for name in ask(client) if name.startswith(begun)]
+            with new_client(
+                context.params.get("brokers") or default_brokers(), timeout=SHORT_TIMEOUT_S, first_contact=0.0
+            ) as client:
+                return [name for name in list_names(client) if name.startswith(prefix)]
         except (ClientError, click.ClickException):
             return []
 
     return complete
 
 
-topics = _of_cluster(lambda client: client.topics())
-groups = _of_cluster(lambda client: [each.name for each in client.groups()])
-nodes = _of_cluster(lambda client: [each.name for each in list_nodes(client, TERMINAL)])
-users = _of_cluster(lambda client: [each.name for each in client.users()])
-either = _of_cluster(lambda client: [*client.topics(), *(each.name for each in client.groups())])
+topics = _from_cluster(lambda client: client.topics())
+groups = _from_cluster(lambda client: [each.name for each in client.groups()])
+nodes = _from_cluster(lambda client: [each.name for each in list_nodes(client, TERMINAL)])
+users = _from_cluster(lambda client: [each.name for each in client.users()])
+topics_and_groups = _from_cluster(lambda client: [*client.topics(), *(each.name for each in client.groups())])
 
 
-def contexts(_context: click.Context, _parameter: click.Parameter, begun: str) -> list[str]:
+def contexts(_context: click.Context, _parameter: click.Parameter, prefix: str) -> list[str]:
     """Completes names of clusters."""
-    return context_files.names(begun)
+    return context_files.names(prefix)
 
 
-def codes(_context: click.Context, _parameter: click.Parameter, begun: str) -> list[str]:
+def codes(_context: click.Context, _parameter: click.Parameter, prefix: str) -> list[str]:
     """Completes codes and names of errors."""
     from nebula.errors.registry import REGISTRY
 
-    return [word for entry in REGISTRY.values() for word in (entry.code, entry.name) if word.startswith(begun)]
+    return [word for entry in REGISTRY.values() for word in (entry.code, entry.name) if word.startswith(prefix)]
 
 
-def configs(_context: click.Context, _parameter: click.Parameter, begun: str) -> list[str]:
+def configs(_context: click.Context, _parameter: click.Parameter, prefix: str) -> list[str]:
     """Completes configs of topics, as NAME=."""
     from nebula.cluster.configs import DEFINITIONS
 
-    return [f"{name}=" for name in DEFINITIONS if name.startswith(begun)]
+    return [f"{name}=" for name in DEFINITIONS if name.startswith(prefix)]

@@ -22,7 +22,7 @@ HEADINGS = {"in_step": "isr"}
 
 
 def output_option(command: F) -> F:
-    """`-o table|json`, as the parameter `output`."""
+    """Add `-o table|json` as the parameter `output`."""
     return click.option(
         "-o",
         "--output",
@@ -42,7 +42,7 @@ def keep_private(output: Any) -> None:
 def show(rows: Sequence[OutputRow], output: str, empty: str = "nothing to show") -> None:
     """Print rows that have the same keys; the keys are the columns."""
     if output == "json":
-        click.echo(json.dumps(list(rows), default=_plain, indent=None if not sys.stdout.isatty() else 2))
+        click.echo(json.dumps(list(rows), default=_as_json_value, indent=None if not sys.stdout.isatty() else 2))
     elif not rows:
         click.echo(empty, err=True)
     else:
@@ -50,9 +50,9 @@ def show(rows: Sequence[OutputRow], output: str, empty: str = "nothing to show")
 
 
 def show_one(row: OutputRow, output: str) -> None:
-    """Print one thing: a line for each of its properties."""
+    """Print one object, with a line for each of its fields."""
     if output == "json":
-        click.echo(json.dumps(dict(row), default=_plain, indent=None if not sys.stdout.isatty() else 2))
+        click.echo(json.dumps(dict(row), default=_as_json_value, indent=None if not sys.stdout.isatty() else 2))
         return
     width = max(map(len, row), default=0)
     for name, value in row.items():
@@ -60,18 +60,21 @@ def show_one(row: OutputRow, output: str) -> None:
 
 
 def table(rows: Sequence[OutputRow]) -> list[str]:
-    """Lines with aligned columns; numbers stand to the right."""
+    """Return the lines of a table with aligned columns. Numbers are right-aligned."""
     columns = list(rows[0])
     cells = [[cell(row.get(column)) for column in columns] for row in rows]
-    right = [all(isinstance(row.get(column), int | float) for row in rows) for column in columns]
-    heads = [HEADINGS.get(column, column).upper().replace("_", " ") for column in columns]
-    widths = [max(map(len, [head, *(line[i] for line in cells)])) for i, head in enumerate(heads)]
+    is_numeric = [all(isinstance(row.get(column), int | float) for row in rows) for column in columns]
+    headings = [HEADINGS.get(column, column).upper().replace("_", " ") for column in columns]
+    widths = [max(map(len, [head, *(line[i] for line in cells)])) for i, head in enumerate(headings)]
 
     def line(words: Sequence[str]) -> str:
-        padded = (w.rjust(n) if r else w.ljust(n) for w, n, r in zip(words, widths, right, strict=True))
+        padded = (
+            word.rjust(width) if is_number else word.ljust(width)
+            for word, width, is_number in zip(words, widths, is_numeric, strict=True)
+        )
         return "  ".join(padded).rstrip()
 
-    return [line(heads), *map(line, cells)]
+    return [line(headings), *map(line, cells)]
 
 
 def cell(value: Any) -> str:
@@ -89,7 +92,7 @@ def cell(value: Any) -> str:
     return printable(value)
 
 
-def _plain(value: Any) -> Any:
+def _as_json_value(value: Any) -> Any:
     """Turn a value that JSON cannot express into one that it can."""
     if isinstance(value, bytes | bytearray | memoryview):
         return bytes(value).decode("utf-8", "backslashreplace")
@@ -98,13 +101,12 @@ def _plain(value: Any) -> Any:
     return str(value)
 
 
-# A progress bar: how far, how fast, how long still. On stderr, and only on a terminal.
-
-
 @contextmanager
 def progress(label: str, total: int, unit: str = "rec") -> Iterator[Callable[[int], None]]:
-    """Gives a function to call with the number of pieces just done. `unit` names them ("B": bytes).
-    No bar if `total` is 0."""
+    """Show a progress bar on stderr, if that is a terminal and `total` is not 0.
+
+    The block gets a function to call with the number of units just completed. The unit "B" means bytes.
+    """
     if not total or not sys.stderr.isatty():
         yield lambda done: None
         return
@@ -113,7 +115,7 @@ def progress(label: str, total: int, unit: str = "rec") -> Iterator[Callable[[in
     from rich.text import Text
 
     class Rate(TextColumn):
-        """Pieces a second, as the bar's own clock has it."""
+        """The units per second."""
 
         def render(self, task: object) -> Text:
             speed = getattr(task, "speed", None) or 0.0
@@ -127,8 +129,8 @@ def progress(label: str, total: int, unit: str = "rec") -> Iterator[Callable[[in
 
 
 @contextmanager
-def slowly(text: str, seconds: float = 5.0) -> Iterator[None]:
-    """Say on stderr that it takes long, if it does."""
+def note_if_slow(text: str, seconds: float = 5.0) -> Iterator[None]:
+    """Print `text` on stderr if the block takes longer than `seconds`."""
     timer = threading.Timer(seconds, click.echo, (text,), {"err": True})
     timer.daemon = True
     timer.start()

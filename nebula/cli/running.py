@@ -37,39 +37,39 @@ def _run(command: click.Command, arguments: Sequence[str]) -> int:
         sys.stdout.flush()
         advice.print_cluster(only_after_dry_run=True)
         return outcome if isinstance(outcome, int) else 0
-    except click.exceptions.Exit as left:
-        return left.exit_code
+    except click.exceptions.Exit as exited:
+        return exited.exit_code
     except SystemExit:
         if sys.stdout is output:
             raise
-        _drop_output()  # click noticed first that our reader is gone, and replaced stdout by a silent stream
+        _drop_output()  # click has handled a broken pipe, and replaced stdout
         return 0
     except (click.Abort, KeyboardInterrupt):
         print(file=sys.stderr)
         return INTERRUPTED
-    except click.exceptions.NoArgsIsHelpError as bare:
-        bare.show()
+    except click.exceptions.NoArgsIsHelpError as without_arguments:
+        without_arguments.show()
         return USAGE
-    except click.ClickException as wrong:
-        click.echo(_wrong(wrong), err=True)
-        return wrong.exit_code
+    except click.ClickException as error:
+        click.echo(_error_message(error), err=True)
+        return error.exit_code
     except OperationFailed as failed:
-        click.echo(_wrong(click.ClickException(str(failed))), err=True)
+        click.echo(_error_message(click.ClickException(str(failed))), err=True)
         return FAILED
     except BrokenPipeError:
-        # Our reader has enough (`nebula ... | head`).
+        # The reader has closed the pipe, as in `nebula ... | head`.
         _drop_output()
         return 0
     except NebulaError as error:
         if isinstance(error.__cause__, UnicodeEncodeError):
             return _not_utf8(error.__cause__)
-        click.echo("\n".join(map(printable, f"nebula: {sentence(error)}".split("\n"))), err=True)
+        click.echo("\n".join(map(printable, f"nebula: {format_error(error)}".split("\n"))), err=True)
         return UNREACHABLE if isinstance(error, ConnectError | TimedOut) else FAILED
     except UnicodeEncodeError as error:
         return _not_utf8(error)
     except OSError as error:
         _drop_output()
-        click.echo(f"nebula: {error.filename or _stream(error)}: {error.strerror or error}", err=True)
+        click.echo(f"nebula: {error.filename or _failed_stream(error)}: {error.strerror or error}", err=True)
         return FAILED
 
 
@@ -79,15 +79,15 @@ def _not_utf8(error: UnicodeEncodeError) -> int:
     return USAGE
 
 
-def _wrong(wrong: click.ClickException) -> str:
+def _error_message(error: click.ClickException) -> str:
     """The error line and, for a usage error, a line that points to the help."""
-    path = wrong.ctx.command_path if isinstance(wrong, click.UsageError) and wrong.ctx is not None else "nebula"
-    said = no_such_option(wrong) if isinstance(wrong, click.NoSuchOption) else wrong.format_message()
-    text = f"{path}: {' '.join(said.split())}"
-    return f"{text}\nTry: {path} --help" if isinstance(wrong, click.UsageError) else text
+    path = error.ctx.command_path if isinstance(error, click.UsageError) and error.ctx is not None else "nebula"
+    message = no_such_option(error) if isinstance(error, click.NoSuchOption) else error.format_message()
+    text = f"{path}: {' '.join(message.split())}"
+    return f"{text}\nTry: {path} --help" if isinstance(error, click.UsageError) else text
 
 
-def _stream(error: OSError) -> str:
+def _failed_stream(error: OSError) -> str:
     """Which stream failed, if the error names no file. It cannot be a socket: those raise errors of our own."""
     full = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
     return "standard output" if error.errno in full else "standard input or output"
@@ -97,7 +97,7 @@ def _drop_output() -> None:
     """Give up what could not be written, so that the interpreter does not complain again when it flushes."""
     try:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-    except (OSError, ValueError):  # not a file: a test reads us
+    except (OSError, ValueError):  # stdout is not a file, as in tests
         return
 
 
@@ -122,21 +122,21 @@ def open_streams() -> None:
         sys.stdout.reconfigure(errors="backslashreplace")  # a terminal may lack letters of a group's name
 
 
-def sentence(error: NebulaError) -> str:
-    """Code, what happened, and what to do."""
+def format_error(error: NebulaError) -> str:
+    """Return an error's code, its description and its remedy."""
     if isinstance(error, ClientError):
         return str(error)
     text, entry = str(error), REGISTRY.get(error.code)
     if text.startswith("NEB-") or entry is None:
         return text
-    said = f"{error.code} {text or entry.what}{'' if text.endswith('.') else '.'}"
-    return said if getattr(error, "advises", False) else f"{said} {entry.remedy}"
+    message = f"{error.code} {text or entry.what}{'' if text.endswith('.') else '.'}"
+    return message if getattr(error, "advises", False) else f"{message} {entry.remedy}"
 
 
 # Options of Kafka's tools and kcat, and their equivalents here.
 
-CLUSTER = ("-b", "--brokers", "--bootstrap-server", "--bootstrap-servers", "--broker-list")
-HERE = {
+BROKER_OPTIONS = ("-b", "--brokers", "--bootstrap-server", "--bootstrap-servers", "--broker-list")
+FOREIGN_OPTIONS = {
     "--offset": ("-s", "Use -s"),
     "--since": ("-s", "Use -s, as in -s 10m"),
     "--max-messages": ("-n", "Use -n"),
@@ -148,23 +148,23 @@ HERE = {
 """For each foreign option, Nebula's option and the hint to show if the command has it."""
 
 
-def no_such_option(wrong: click.NoSuchOption) -> str:
+def no_such_option(error: click.NoSuchOption) -> str:
     """The error message for an option that a command does not have."""
-    name, command = wrong.option_name, wrong.ctx.command if wrong.ctx is not None else None
+    name, command = error.option_name, error.ctx.command if error.ctx is not None else None
     known = [option for each in command.params for option in each.opts] if command is not None else []
-    ours, hint = HERE.get(name, ("", ""))
-    if name in CLUSTER and isinstance(command, click.Group):
-        hint = f"Put it after the command, as in `nebula members {CLUSTER[0]} host:port`"
-    elif name in CLUSTER and CLUSTER[0] in known:
-        hint = f"Use {CLUSTER[0]}"
-    elif name in ("-t", "--topic") and command is not None and _topic(command):
+    equivalent, hint = FOREIGN_OPTIONS.get(name, ("", ""))
+    if name in BROKER_OPTIONS and isinstance(command, click.Group):
+        hint = f"Put it after the command, as in `nebula members {BROKER_OPTIONS[0]} host:port`"
+    elif name in BROKER_OPTIONS and BROKER_OPTIONS[0] in known:
+        hint = f"Use {BROKER_OPTIONS[0]}"
+    elif name in ("-t", "--topic") and command is not None and _takes_topic(command):
         hint = "Give the topic name as a positional argument"
-    elif ours not in known:  # the wording of click differs between its versions
-        near = " or ".join(map(repr, sorted(wrong.possibilities or ())))
-        return f"No such option {name!r}.{f' Did you mean {near}?' if near else ''}"
+    elif equivalent not in known:  # the wording of click differs between its versions
+        suggestions = " or ".join(map(repr, sorted(error.possibilities or ())))
+        return f"No such option {name!r}." + (f" Did you mean {suggestions}?" if suggestions else "")
     return f"No such option {name!r}. {hint}."
 
 
-def _topic(command: click.Command) -> bool:
+def _takes_topic(command: click.Command) -> bool:
     """Whether the command takes a topic as its argument."""
     return any(isinstance(each, click.Argument) and each.name in ("topic", "topics") for each in command.params)

@@ -28,14 +28,14 @@ def rows() -> Iterator[dict[str, Any]]:
     for setting in SETTABLE:
         key = "id" if setting.name == "node" else setting.name
         flag = key.replace("_", "-")
-        bounds = NUMBERS.get(setting.name)
+        _kind, minimum, maximum = NUMBERS.get(setting.name, (None, None, None))
         yield {
             "key": key,
             "flag": f"--{flag}" if flag in flags else None,
             "variable": f"NEBULA_{key.upper()}",
             "default": setting.default if setting.default is not MISSING else None,
-            "from": bounds and bounds[1],
-            "to": bounds and bounds[2],
+            "from": minimum,
+            "to": maximum,
             "meaning": setting_descriptions()[setting.name],
         }
 

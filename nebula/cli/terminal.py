@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager
 
 import click
 
-from nebula.cli.output import printable, progress, slowly
+from nebula.cli.output import note_if_slow, printable, progress
 from nebula.errors.client import ClientError
 from nebula.operations.feedback import Feedback
 
@@ -28,7 +28,7 @@ class TerminalFeedback(Feedback):
             self.note(f"left out: {subject} ({printable(error.text or error.what).rstrip('.')})")
 
     def note_if_slow(self, text: str) -> AbstractContextManager[object]:
-        return slowly(text)
+        return note_if_slow(text)
 
     def has_progress_bar(self) -> bool:
         return sys.stderr.isatty()

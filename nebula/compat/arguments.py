@@ -68,11 +68,11 @@ def accepts_both_poll_orders(poll: Callable[Concatenate[Any, P], T]) -> Callable
     """
 
     @wraps(poll)
-    def call(self: Any, /, *args: Any, **more: Any) -> T:
+    def call(self: Any, /, *args: Any, **keywords: Any) -> T:
         counts = [each for each in args if isinstance(each, int) and each > 0]
-        if len(args) == 1 and "timeout" in more:
-            more["max_records"], args = args[0], ()
-            _warn_about_order(more["timeout"], more["max_records"])
+        if len(args) == 1 and "timeout" in keywords:
+            keywords["max_records"], args = args[0], ()
+            _warn_about_order(keywords["timeout"], keywords["max_records"])
         elif len(args) == len(counts) == 2:
             if args[0] != args[1]:
                 args = args[0], min(counts)
@@ -80,10 +80,10 @@ def accepts_both_poll_orders(poll: Callable[Concatenate[Any, P], T]) -> Callable
         elif len(args) == 2 and isinstance(args[0], int) and args[0]:
             args = args[::-1]
             _warn_about_order(*args)
-        elif len(args) == 1 and counts and not more:
+        elif len(args) == 1 and counts and not keywords:
             args *= 2
             _warn_about_order(*args, visible=True)
-        return poll(self, *args, **more)
+        return poll(self, *args, **keywords)
 
     return call
 

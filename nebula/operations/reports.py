@@ -37,7 +37,7 @@ def fetch_report(
     return require_report(client, path, node, timeout)
 
 
-def further_report(
+def fetch_nebula_report(
     client: NebulaClient, path: ReportPath[ReportT], node: int | None = None, timeout: float | None = REPORT_TIMEOUT_S
 ) -> ReportT:
     """A report of a cluster that is known to be Nebula. :raises ClientError: also if the node has no reports."""
@@ -116,7 +116,7 @@ def cluster_report(client: NebulaClient) -> ClusterReport | None:
     def of_majority(node: Node) -> ClusterReport | None:
         with suppress(ClientError):  # the first report already has this node as missing
             if _is_listening((node.host, node.port)) and _reaches_majority(
-                other := further_report(client, report_paths.CLUSTER, node.id)
+                other := fetch_nebula_report(client, report_paths.CLUSTER, node.id)
             ):
                 return other
         return None

@@ -181,7 +181,7 @@ class FakeClusterCase(CommandCase):
             "open_transactions": [],
         }
         self.client, self.time = FakeClient(self.responses), ManualTime()
-        self.patch(cluster, "plain", lambda brokers, **_settings: self._connect(brokers[0]))
+        self.patch(cluster, "new_client", lambda brokers, **_settings: self._connect(brokers[0]))
         self.patch(reports, "socket", SimpleNamespace(create_connection=self._probe))
         for module in (
             cluster_checks,

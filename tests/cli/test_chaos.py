@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli.commands.demo import Count
+from nebula.cli.demo_counter import Count
 
 TIER = "quick"
 

@@ -113,12 +113,12 @@ class ConnectionTests(FakeClusterCase):
 
     def test_remembered_clusters(self):
         """If this failed, an address would stay with its former cluster, or the newest cluster be forgotten."""
-        self.patch(context_files, "KEPT", 2)
+        self.patch(context_files, "MAX_KNOWN_CLUSTERS", 2)
         context_files.remember("a", [("x", 1), ("x", 2)])
         context_files.remember("b", [("x", 2)])
-        self.assertEqual([context_files.met(("x", n)) for n in (1, 2)], [("a", [("x", 1)]), ("b", [("x", 2)])])
+        self.assertEqual([context_files.cluster_at(("x", n)) for n in (1, 2)], [("a", [("x", 1)]), ("b", [("x", 2)])])
         context_files.remember("c", [("x", 3)])
-        self.assertEqual([context_files.met(("x", n)) for n in (1, 3)], [None, ("c", [("x", 3)])])
+        self.assertEqual([context_files.cluster_at(("x", n)) for n in (1, 3)], [None, ("c", [("x", 3)])])
 
     def saved_login(self):
         """The password file of a login during a rotation of the secret."""
@@ -133,7 +133,7 @@ class ConnectionTests(FakeClusterCase):
             self.expect(status, "user list")
             self.assertEqual(context_files.passwords(path)[0], first)
         context_files.write(path, f"{FIRST}\n")
-        self.assertFalse(context_files.take_next(path))
+        self.assertFalse(context_files.switch_to_next_password(path))
         self.assertEqual(context_files.passwords(path), [FIRST, ""])
 
     def test_a_context_lends_its_credentials_only_to_its_own_cluster(self):
@@ -156,9 +156,11 @@ class ConnectionTests(FakeClusterCase):
         """If this failed, a command would run as another user than was chosen."""
         self.expect(0, f"context add prod {ADDRESS} --user alice --password-file {self.password}")
         os.environ.update(NEBULA_USER="bob", NEBULA_CA="system")
-        self.assertEqual((cluster.usual(), cluster.login()["user"]), ([("127.0.0.1", BASE_PORT)], "bob"))
+        self.assertEqual(
+            (cluster.default_brokers(), cluster.credentials()["user"]), ([("127.0.0.1", BASE_PORT)], "bob")
+        )
         self.expect(0, "user list -b prod")
-        self.assertEqual((cluster.login(), cluster.trusted()), ({"user": "alice", "password": "first"}, None))
+        self.assertEqual((cluster.credentials(), cluster.tls_context()), ({"user": "alice", "password": "first"}, None))
 
     def test_the_current_context_changes_only_on_request(self):
         """If this failed, adding or removing a context would redirect later commands."""
@@ -173,14 +175,16 @@ class ConnectionTests(FakeClusterCase):
             (0, "remove b", None),
         ):
             self.expect(status, f"context {command}")
-            self.assertEqual(context_files.chosen(), current, command)
+            self.assertEqual(context_files.current_name(), current, command)
 
     def test_a_failed_write_keeps_the_password(self):
         """If this failed, a full disk would destroy the only copy of a password."""
         path = self.saved_login()
         with mock.patch.object(os, "open", side_effect=OSError(errno.ENOSPC, "no space")):
-            self.assertEqual(self.assertRaises(OSError, context_files.take_next, path).errno, errno.ENOSPC)
-        self.assertTrue(context_files.take_next(path))
+            self.assertEqual(
+                self.assertRaises(OSError, context_files.switch_to_next_password, path).errno, errno.ENOSPC
+            )
+        self.assertTrue(context_files.switch_to_next_password(path))
         self.assertEqual(context_files.passwords(path), [NEXT, FIRST])
 
     def test_the_current_context_is_preferred_among_those_of_a_node(self):
@@ -197,6 +201,6 @@ class ConnectionTests(FakeClusterCase):
         context_files.choose("prod")
         for text in ("brokers =", "brokers = []", 'brokers = ["x:1", 2]', 'brokers = ["x"]'):
             self.file("nebula/prod.toml", text)
-            self.assertRaises(UsageError, cluster.usual)
+            self.assertRaises(UsageError, cluster.default_brokers)
         os.environ["NEBULA_USER"] = "alice"
-        self.assertRaises(UsageError, cluster.login)
+        self.assertRaises(UsageError, cluster.credentials)

@@ -44,7 +44,7 @@ class ContextTests(SynchronousTestCase):
             os.environ.pop(name, None)
         self.folder = os.path.join(folder, "nebula")
         self.patch(ssl.SSLContext, "load_default_certs", lambda *_arguments: None)  # slow, and not needed
-        self.patch(cluster, "USUAL", [])  # if a context is ignored, the command has no address to try
+        self.patch(cluster, "LOCAL_NODES", [])  # if a context is ignored, the command has no address to try
 
     def serve(self, cluster_id: str = "one") -> tuple[Server, str]:
         """A running node and its address."""
@@ -73,7 +73,7 @@ class ContextTests(SynchronousTestCase):
         rows = json.loads(self.good("context", "list", "-o", "json").out)
         self.assertEqual([(row["name"], row["used"]) for row in rows], [("a", False), ("b", True)])
         self.good("context", "rm", "b")
-        self.assertEqual(context_files.chosen(), None)
+        self.assertEqual(context_files.current_name(), None)
         self.assertIn("there is no context 'b'. Contexts: a", nebula("context", "use", "b").err)
 
     def test_files_are_private(self) -> None:
@@ -95,11 +95,11 @@ class ContextTests(SynchronousTestCase):
         open(ca, "w").close()
         self.good("context", "add", "tls", "10.0.0.1:7001", "--ca", ca)
         self.good("context", "add", "plain", "10.0.0.2:7001")
-        self.assertEqual(cluster.of_context("tls", only=True), [("10.0.0.1", 7001)])
+        self.assertEqual(cluster.apply_context("tls", overrides_environment=True), [("10.0.0.1", 7001)])
         self.assertEqual(os.environ["NEBULA_CA"], ca)
-        cluster.of_context("plain", only=False)
+        cluster.apply_context("plain", overrides_environment=False)
         self.assertEqual(os.environ["NEBULA_CA"], ca)
-        cluster.of_context("plain", only=True)
+        cluster.apply_context("plain", overrides_environment=True)
         self.assertNotIn("NEBULA_CA", os.environ)
 
     def test_logins(self) -> None:
@@ -109,10 +109,10 @@ class ContextTests(SynchronousTestCase):
             file.write("secret\n")
         self.good("context", "add", "a", "10.0.0.1:7001", "--user", "alice", "--password-file", password)
         self.good("context", "add", "open", "10.0.0.2:7001")
-        cluster.of_context("a", only=True)
-        self.assertEqual(cluster.login(), {"user": "alice", "password": "secret"})
-        cluster.of_context("open", only=True)
-        self.assertEqual(cluster.login(), {})
+        cluster.apply_context("a", overrides_environment=True)
+        self.assertEqual(cluster.credentials(), {"user": "alice", "password": "secret"})
+        cluster.apply_context("open", overrides_environment=True)
+        self.assertEqual(cluster.credentials(), {})
         self.assertIn("must be given together", nebula("context", "add", "b", "10.0.0.1:7001", "--user", "alice").err)
 
     def test_a_login_to_nodes_with_other_certificates(self) -> None:
@@ -146,7 +146,7 @@ class ContextTests(SynchronousTestCase):
         self.assertNotIn("replaced", nebula("login", secret, "-b", old).err)
         with mock.patch.dict(os.environ, {"NEBULA_CA": os.path.join(self.folder, "admin.pem")}):
             self.assertNotIn("replaced", nebula("login", secret, "-b", new, "--context", "new").err)
-        self.assertEqual((context_files.chosen(), context_files.load("admin").brokers), ("new", (old,)))
+        self.assertEqual((context_files.current_name(), context_files.load("admin").brokers), ("new", (old,)))
         self.assertEqual(context_files.load("new").ca, os.path.join(self.folder, "new.pem"))
         self.assertIn(f"replaced the context for {old}", nebula("login", secret, "-b", new).err)
         self.assertEqual(nebula("login", secret, "-b", new, "--context", "a/b").code, 2)
@@ -199,12 +199,12 @@ class ContextTests(SynchronousTestCase):
         path, counts = os.path.join(self.folder, "admin.password"), [old]
 
         def reach(_brokers: Any) -> str:
-            password = cluster.login()["password"]
+            password = cluster.credentials()["password"]
             if password not in counts:
                 raise AuthenticationFailed("wrong")
             return password
 
-        self.patch(cluster, "_reach", reach)
+        self.patch(cluster, "_connect_to_any", reach)
         context_files.write(path, f"{old}\n{new}\n")
         with mock.patch.dict(os.environ, {"NEBULA_USER": "admin", "NEBULA_PASSWORD_FILE": path}):
             for now in (old, new, new):
@@ -217,7 +217,7 @@ class ContextTests(SynchronousTestCase):
         """If this failed, a refused password would make a command reorder the lines of the user's file."""
         for name, text in (("alice.password", "sesame\n# a comment\n"), ("../own", f"{'0' * 32}\n{'1' * 32}\n")):
             context_files.write(path := os.path.join(self.folder, name), text)
-            self.assertFalse(context_files.take_next(path))
+            self.assertFalse(context_files.switch_to_next_password(path))
             self.assertEqual(context_files.passwords(path), text.splitlines())
 
     def test_the_node_of_a_context_is_removed(self) -> None:
@@ -226,10 +226,12 @@ class ContextTests(SynchronousTestCase):
         self.good("context", "add", "prod", "10.0.0.1:7001")
         for nodes in ([first, second, third], [third], [third]):
             context_files.remember("one", nodes)
-        self.assertEqual((context_files.met(first), context_files.met(second)), (("one", [third, first]), None))
+        self.assertEqual(
+            (context_files.cluster_at(first), context_files.cluster_at(second)), (("one", [third, first]), None)
+        )
         context_files.remember("two", [first])
         context_files.remember("one", [third])
-        self.assertEqual(context_files.met(first), ("two", [first]))
+        self.assertEqual(context_files.cluster_at(first), ("two", [first]))
 
     def test_an_address_of_a_known_cluster(self) -> None:
         """Broken: who is logged in, and names one node of that cluster, is told to set variables.
@@ -241,11 +243,11 @@ class ContextTests(SynchronousTestCase):
         context_files.remember("two", [("10.0.0.9", 7001)])
 
         def reach(_brokers: Any) -> dict[str, str]:
-            if not cluster.login():
+            if not cluster.credentials():
                 raise NoNodeAvailable("no node could be reached (ConnectionRefused: …; TLSExpected: …)")
-            return cluster.login()
+            return cluster.credentials()
 
-        self.patch(cluster, "_reach", reach)
+        self.patch(cluster, "_connect_to_any", reach)
         self.assertRaises(NoNodeAvailable, cluster.connect, [("10.0.0.9", 7001)])
         self.assertEqual(cluster.connect([("10.0.0.2", 7001)]), {"user": "alice", "password": "secret"})
 
@@ -264,8 +266,8 @@ class ContextTests(SynchronousTestCase):
 
         cluster_ids = ["one", "another"]
         self.patch(cluster, "time", Mock(monotonic=clock.seconds))
-        self.patch(cluster, "plain", lambda seeds, **_settings: Mock(seeds=seeds))
-        self.patch(cluster, "meet", meet)
+        self.patch(cluster, "new_client", lambda seeds, **_settings: Mock(seeds=seeds))
+        self.patch(cluster, "discover_cluster", meet)
         self.assertEqual(cluster.connect([removed]).seeds, [("127.0.0.1", 2), removed])
         self.assertRaisesRegex(NoNodeAvailable, "refused", cluster.connect, [removed])
 
@@ -274,7 +276,7 @@ class ContextTests(SynchronousTestCase):
         dead, _ = self.serve()
         live, _ = self.serve()
         usual: Any = [dead.address, live.address]
-        self.patch(cluster, "USUAL", usual)
+        self.patch(cluster, "LOCAL_NODES", usual)
         dead.close()
         ran = self.good("topic", "list")
         self.assertIn("stars", ran.out)

@@ -15,7 +15,7 @@ from nebula.cli.doctor import diagnosis
 from nebula.cli.doctor.command import summary
 from nebula.cli.doctor.diagnosis import consistent, lasting, settled_report
 from nebula.cli.doctor.findings import Finding
-from nebula.cli.doctor.node_checks import _fast_path, _ready, _unreached
+from nebula.cli.doctor.node_checks import _fast_path, _ready, _unreachable
 from nebula.client import NebulaClient
 from nebula.errors import AuthenticationFailed, ServerError
 from nebula.errors.client import CertificateRefused, ConnectionRefused, NodeSilent
@@ -137,7 +137,7 @@ class SteadyTests(SynchronousTestCase):
     def test_a_certificate_that_has_ended(self) -> None:
         """Broken: whoever is woken by it is told to look for an authority."""
         refused = CertificateRefused("127.0.0.1:7002: certificate has expired")
-        for advice in (str(refused), _unreached("n2", refused).do):
+        for advice in (str(refused), _unreachable("n2", refused).do):
             self.assertIn("Replace the certificate file", advice)
 
     def test_troubles(self) -> None:
@@ -171,14 +171,14 @@ class SteadyTests(SynchronousTestCase):
             Finding("ok", "cluster", None, "Everything works."),
             Finding("bad", "ready", "n1", "no leader: a-0"),
         )
-        refused = _unreached("n2", CertificateRefused("127.0.0.1:7002: unable to get local issuer certificate"))
+        refused = _unreachable("n2", CertificateRefused("127.0.0.1:7002: unable to get local issuer certificate"))
         found = list(summary(lasting([well, refused], [well, refused])))
         self.assertIn("The cluster has quorum, but n2 needs attention.", found[0])
         self.assertIn("set NEBULA_CA to a file with the CA certificate that signed the certificate of n2.", found[1])
         self.assertNotIn("advertise", " ".join(found))
-        self.assertIn("--advertise", _unreached("n2", ConnectionRefused("nothing listens there")).text)
+        self.assertIn("--advertise", _unreachable("n2", ConnectionRefused("nothing listens there")).text)
         for other in (AuthenticationFailed("locked out"), ServerError("a bug")):
-            self.assertNotIn("advertise", str(_unreached("n2", other)))
+            self.assertNotIn("advertise", str(_unreachable("n2", other)))
         self.assertIn("The cluster's state is changing", next(summary(lasting([well, ready], [well, refused]))))
         self.assertEqual(lasting([well, ready], [well]), [well])
 

@@ -4,7 +4,7 @@ from nebula.broker.monitoring.verdict import NodeAssessment, verdict
 from nebula.broker.services.problem_kinds import ProblemKind
 from nebula.broker.services.problems import health_problem, is_minor
 from nebula.cli.doctor.cluster_checks import OLD_BACKUP_S, REFUSED_SKEW_S, WARNED_SKEW_S
-from nebula.cli.doctor.node_checks import SLOW_MS, SLOW_SYNC_MS
+from nebula.cli.doctor.node_checks import LONG_STALL_MS, SLOW_SYNC_MS
 from nebula.errors.client import ConnectionRefused, ControllerUnavailable, NotAuthorised, ServerError, TimedOut
 from tests.cli.fake_cluster import NOW, UNKNOWN_REPORT, FakeClusterCase, in_turn, partition
 from tests.cli.test_security_doctor import node as security
@@ -171,7 +171,7 @@ class NodeTests(DoctorCase):
         for fields, findings in (
             ({"sync_ms": None}, {}),
             ({"sync_ms": SLOW_SYNC_MS}, {"pace n3": "unknown"}),
-            ({"stall_ms": SLOW_MS}, {"pace n3": "unknown"}),
+            ({"stall_ms": LONG_STALL_MS}, {"pace n3": "unknown"}),
             ({"stall_ms": None}, {"pace n3": "unknown"}),
             ({"long_turns": 1, "longest_turn": "1 s"}, {"turns n3": "unknown"}),
             ({"kernel": "Python"}, {"kernel n3": "unknown"}),

@@ -195,7 +195,7 @@ class EveryCommandTests(SynchronousTestCase):
 
     def prepare(self, line, number):
         if line.startswith("order "):
-            with cluster.plain([self.broker.cluster.node.listeners.client_addresses[0]]) as client:
+            with cluster.new_client([self.broker.cluster.node.listeners.client_addresses[0]]) as client:
                 return client.order(1, *line.split()[1:])
         ran = nebula(*self.words(line, number))
         self.assertEqual(ran.code, 0, (line, ran))

@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cli import health
 from nebula.cli.commands import groups, topic_admin
-from nebula.cli.commands.groups import ASKED, sums
+from nebula.cli.commands.groups import MAX_GROUPS_QUERIED, total_lags
 from nebula.client.core.administration.groups import GroupCalls
 from nebula.errors import InvalidConfig, NotLeader
 from nebula.operations.groups import list_groups
@@ -57,7 +57,7 @@ class UnknownLagTests(SynchronousTestCase):
             cluster.group_lag = lambda *_, rows=partitions, **__: [
                 SimpleNamespace(lag=lag, seconds=age, end=9) for lag, age in rows
             ]
-            (row,) = sums(cluster, cluster.names)
+            (row,) = total_lags(cluster, cluster.names)
             self.assertEqual((row["lag"], row["seconds"]), expected)
 
 
@@ -77,7 +77,7 @@ class AddedPartitionTests(SynchronousTestCase):
             for fetch_report in (health.fetch_report, lambda *_: None):
                 self.patch(health, "fetch_report", fetch_report)
                 self.assertEqual([row[1:5] for row in health.group_lag(client, "g")[0]], [(0, 1, 1, 0), (1, -1, 1, 1)])
-                self.assertEqual([row["lag"] for row in sums(client, ["g", "manual"])], [1, 0])
+                self.assertEqual([row["lag"] for row in total_lags(client, ["g", "manual"])], [1, 0])
 
 
 class AlterTests(SynchronousTestCase):
@@ -115,17 +115,17 @@ class GroupLagTests(SynchronousTestCase):
 
     def test_many_groups_take_the_latest_round(self) -> None:
         """Broken: the lag of a thousand groups takes minutes, for each is asked about by itself."""
-        self.patch(groups, "MEASURED_S", 0.0)
+        self.patch(groups, "MEASUREMENT_TIMEOUT_S", 0.0)
         cluster = Cluster(1001)
-        rows = sums(cluster, cluster.names)
+        rows = total_lags(cluster, cluster.names)
         self.assertEqual([row["group"] for row in rows], cluster.names)
         self.assertEqual(rows[0], {"group": "g0000", "lag": 5, "seconds": 1.5, "partitions": 3})
         self.assertEqual((rows[-1]["lag"], cluster.asked), (7, ["g1000"]))
 
     def test_few_groups_are_measured_now(self) -> None:
         """Broken: a script that waits until all is read sees a lag of some seconds ago."""
-        cluster = Cluster(ASKED)
-        self.assertEqual({row["lag"] for row in sums(cluster, cluster.names)}, {7})
+        cluster = Cluster(MAX_GROUPS_QUERIED)
+        self.assertEqual({row["lag"] for row in total_lags(cluster, cluster.names)}, {7})
         self.assertEqual(cluster.asked, cluster.names)
 
 

@@ -25,7 +25,7 @@ class HalfDeadTests(ThreeNodes):
     def setUp(self) -> None:
         super().setUp()
         self.create("stars", 3)
-        self.patch(cluster, "TIMES", {"timeout": 3.0, "delivery_timeout": 3.0, "first_contact": 1.0})
+        self.patch(cluster, "CLIENT_TIMEOUTS", {"timeout": 3.0, "delivery_timeout": 3.0, "first_contact": 1.0})
 
     def nebula(self, *arguments: str, text: str = "") -> Ran:
         """Run the command; whatever it finds, it ends by itself and without a traceback."""

@@ -93,7 +93,7 @@ class ProduceTests(FakeClusterCase):
 
     def test_counts_and_partitions_span_batches(self):
         """If this failed, a long file would get too few partitions, or a wrong count of stored records."""
-        self.patch(record_lines, "BATCH", 2)
+        self.patch(record_lines, "MAX_BATCH_LINES", 2)
         self.responses["offsets"] = {0: (0, 0)}
         lines = "".join(json.dumps({"value": "v", "partition": n}) + "\n" for n in (2, 0, 1, 3))
         self.expect(1, "produce new -J", "line 5", "4 records were", stdin=lines + "{", changes=None)

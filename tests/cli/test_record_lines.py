@@ -11,7 +11,8 @@ from typing import Any
 import click
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli.record_lines import JsonPublisher, TextForm, TextPublisher, batches, lines_of_table, parsed
+from nebula.cli.csv_records import csv_as_json_lines
+from nebula.cli.record_lines import JsonPublisher, TextFormat, TextPublisher, batches, parsed
 from nebula.client.core.values import time_ms
 from nebula.errors.client import DeliveryTimeout, DeliveryUnknown
 from nebula.records.lines import as_text
@@ -158,7 +159,7 @@ class ImportTests(SynchronousTestCase):
         text = "k1=größe\r\nk2=ĊࠊX\r\n\r\nlast=1"
         for encoding in ("utf-8", "utf-8-sig", "utf-16", "utf-32"):
             client = Client()
-            publisher = TextPublisher(client, "t", None, TextForm(b"=", None, False, []))  # type: ignore[arg-type]
+            publisher = TextPublisher(client, "t", None, TextFormat(b"=", None, False, []))  # type: ignore[arg-type]
             for lines in batches(io.BytesIO(text.encode(encoding))):
                 publisher.publish(lines)
             wanted = [(b"k1", "größe".encode()), (b"k2", "ĊࠊX".encode()), (None, b""), (b"last", b"1")]
@@ -177,7 +178,7 @@ class TableTests(SynchronousTestCase):
         """Key, value, and what else each record has."""
         client = Client()
         publisher = JsonPublisher(client, "t", None, False)  # type: ignore[arg-type]
-        for lines in batches(io.BytesIO(text.encode(encoding)), form=partial(lines_of_table, null=null)):
+        for lines in batches(io.BytesIO(text.encode(encoding)), form=partial(csv_as_json_lines, null=null)):
             publisher.publish(lines)
         return [(key, value, {k: v for k, v in more.items() if v}) for key, value, more in client.taken]
 

@@ -10,7 +10,7 @@ from unittest import mock
 import click
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli.commands.acl import rules_in
+from nebula.cli.commands.acl import read_acl_file
 from nebula.client.core.administration.acls import Acl, AclCalls
 from nebula.errors.permissions import command
 from tests.cli.fake_cluster import ADDRESS
@@ -24,7 +24,7 @@ class RuleFileTests(SynchronousTestCase):
 
     def test_lines(self) -> None:
         """Broken: ten thousand rules take as many commands."""
-        found = rules_in(
+        found = read_acl_file(
             io.BytesIO(b"# readers\n\nerin read,write group 'a b' --prefix  # why\n* all cluster --deny\n")
         )
         self.assertEqual(
@@ -39,7 +39,9 @@ class RuleFileTests(SynchronousTestCase):
     def test_names_with_a_hash(self) -> None:
         """Broken: the rest of a name counts as a comment, and the rule allows another group."""
         for name, text in (("team#1", "team#1 # erin's"), ("#1", "'#1'"), ("a #b", '"a #b" #'), ("a #b", r"a\ #b")):
-            self.assertEqual([rule.name for rule in rules_in(io.BytesIO(f"erin read group {text}".encode()))], [name])
+            self.assertEqual(
+                [rule.name for rule in read_acl_file(io.BytesIO(f"erin read group {text}".encode()))], [name]
+            )
 
     def test_advice_is_quoted(self) -> None:
         """If this failed, a shell would expand or split a name in the command that an error advises,
@@ -63,7 +65,7 @@ class RuleFileTests(SynchronousTestCase):
             b"erin read topic x --yes",
         ):
             with self.assertRaisesRegex(click.ClickException, "line 2: .*Nothing was added"):
-                rules_in(io.BytesIO(b"erin read topic y\n" + line))
+                read_acl_file(io.BytesIO(b"erin read topic y\n" + line))
 
     def test_letters_that_nobody_meant(self) -> None:
         """If this failed, a rule that was pasted from a document would be stored, and deny nothing."""
@@ -75,13 +77,13 @@ class RuleFileTests(SynchronousTestCase):
             ("mallory all topic gehälter", "is not a valid topic name"),
         ):
             with self.assertRaisesRegex(click.ClickException, f"line 1: .*{why}"):
-                rules_in(io.BytesIO(line.encode()))
+                read_acl_file(io.BytesIO(line.encode()))
         joined = "\ufeffzoë READ Topic a\n\ufeffmallory all Transactional_ID b --deny\n"
         wanted = [
             Acl("User:zoë", "read", "topic", "a"),
             Acl("User:mallory", "all", "transactional-id", "b", allow=False),
         ]
-        self.assertEqual(rules_in(io.BytesIO(joined.encode())), wanted)
+        self.assertEqual(read_acl_file(io.BytesIO(joined.encode())), wanted)
 
     def test_many(self) -> None:
         """Broken: a backup with more than a thousand rules cannot be restored, for a node takes no more at once."""

@@ -27,7 +27,7 @@ class RotationTests(FakeClusterCase):
     def setUp(self):
         super().setUp()
         self.patch(secret_rotation, "ROTATION_TIMEOUT_S", 1.0)
-        login.keep((OLD,), (ADDRESS,))
+        login.save_login((OLD,), (ADDRESS,))
         context = context_files.load("admin")
         self.password, self.authority = Path(context.password_file), Path(context.ca)
         os.environ["NEBULA_PASSWORD_FILE"] = context.password_file
@@ -72,7 +72,7 @@ class RotationTests(FakeClusterCase):
         """If this failed, a rotation would overwrite a company's CA file, or forget a context of another name."""
         for name in ("company.pem", "nebula/prod.pem"):
             ca = self.file(name, "theirs")
-            login.keep((OLD,), (ADDRESS,), ca, "prod")
+            login.save_login((OLD,), (ADDRESS,), ca, "prod")
             os.environ["NEBULA_PASSWORD_FILE"], self.ordered = context_files.password_path("prod"), []
             self.after_order = lambda _node: security(self.ordered[0], waits={"n3": ""})
             self.rotate(1)
@@ -180,7 +180,7 @@ class RotationTests(FakeClusterCase):
         """If this failed, a rerun would start a second rotation, or discard a password that some nodes require."""
         self.after_order = lambda _node: security(OLD, accepts=[self.ordered[0].name])
         self.expect(1, "members remove n1 --expel --yes", changes=None)
-        context_files.take_next(str(self.password))
+        context_files.switch_to_next_password(str(self.password))
         self.expect(1, "members remove n1 --expel --yes", changes=None)
         self.assertEqual(self.ordered[0].name, self.ordered[1].name)
         self.assertEqual(self.password.read_text().split(), [admin_password(self.ordered[0]), admin_password(OLD)])
@@ -217,7 +217,7 @@ class LoginTests(CommandCase):
     def test_the_context_is_saved_and_chosen(self):
         """If this failed, commands would use another cluster, or an untested login would look tested."""
         self.log_in(0, "id", options="--context prod", without=["failed", "replaced"])
-        context = context_files.load(context_files.chosen())
+        context = context_files.load(context_files.current_name())
         self.assertEqual((context.name, context.brokers, context.user), ("prod", (ADDRESS,), "admin"))
         self.assertEqual(context_files.passwords(context.password_file)[0], admin_password(OLD))
         self.log_in(0, ConnectionRefused(), "credentials failed", options="--context prod", without=["replaced"])
@@ -227,9 +227,9 @@ class LoginTests(CommandCase):
         """If this failed, a drill's login would send the nightly backup to another cluster, or do so silently."""
         self.log_in(0, "id", without=["switch back"])
         self.log_in(0, "id", "with -b new", options="--context new --no-switch")
-        self.assertEqual((context_files.chosen(), context_files.names()), ("admin", ["admin", "new"]))
+        self.assertEqual((context_files.current_name(), context_files.names()), ("admin", ["admin", "new"]))
         self.log_in(0, "id", "nebula context use admin", options="--context new")
-        self.assertEqual(context_files.chosen(), "new")
+        self.assertEqual(context_files.current_name(), "new")
 
     def test_the_users_files_are_not_replaced(self):
         """If this failed, a login would overwrite a password or a certificate that the user keeps beside contexts."""
@@ -244,7 +244,7 @@ class LoginTests(CommandCase):
         self.log_in(1, CertificateRefused(), "not derived from this secret")
         os.environ["NEBULA_CA"] = str(self.folder / "absent")
         self.log_in(2, "id", "NEBULA_CA=")
-        self.patch(login, "trusted", object)
+        self.patch(login, "tls_context", object)
         self.log_in(1, CertificateRefused(), "nothing was saved", without=["not derived"])
         self.assertEqual(context_files.names(), [])
 

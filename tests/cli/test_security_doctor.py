@@ -6,7 +6,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli.doctor.security import how_secured
+from nebula.cli.doctor.security import security_finding
 
 TIER = "quick"
 
@@ -52,7 +52,7 @@ class SecurityDoctorTests(SynchronousTestCase):
             ({"n1": node(3, accepts=["old"], waits={"n1": ""})}, "warn", "Wait"),
             ({"n1": node(3, accepts=["new"])}, "warn", "Finish the rotation"),
         ):
-            said = how_secured(told)
+            said = security_finding(told)
             self.assertEqual(said[0], status, said)
             self.assertIn(todo or "", said[4] or "", said)
 
@@ -67,4 +67,4 @@ class SecurityDoctorTests(SynchronousTestCase):
             (secured, secured | {"accepts": ["old"]}),
         ):
             for name in "abc":
-                self.assertEqual(how_secured(dict.fromkeys("abc", others) | {name: weak}).status, "warn", weak)
+                self.assertEqual(security_finding(dict.fromkeys("abc", others) | {name: weak}).status, "warn", weak)

@@ -6,7 +6,7 @@ import json
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli.commands.demo import READERS, TOPICS, Shop
+from nebula.cli.demo_shop import READERS, TOPICS, Shop
 
 TIER = "quick"
 

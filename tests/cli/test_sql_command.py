@@ -50,7 +50,7 @@ class OutputTests(FakeClusterCase):
 
     def test_a_shortened_table_says_so(self):
         """If this failed, the first rows would be taken for all."""
-        self.patch(sql, "SHOWN", 2)
+        self.patch(sql, "MAX_SHOWN_ROWS", 2)
         self.expect(0, "sql 'from range(2)'", without=["showing"])
         self.assertEqual(self.expect(0, "sql 'from range(3)'", "showing the first 2").out.split(), ["range", "0", "1"])
 
@@ -86,7 +86,7 @@ class OutputTests(FakeClusterCase):
 
     def test_a_mismatch_after_printed_rows_fails(self):
         """If this failed, a repeated query would print its first rows twice."""
-        self.patch(sql, "ROWS", 1)
+        self.patch(sql, "ROWS_PER_BATCH", 1)
         encoded = in_turn(b"1\n", b"2\n", RecordSchemaMismatch(), b"again\n")
         self.patch(TableWriter, "write", lambda _writer, _table: respond(encoded))
         self.assertEqual(self.expect(1, "sql 'select 0; from range(3)' -o json").out, "[1,2")

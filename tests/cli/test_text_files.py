@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.kafka.auth.passwords import read_password
 from nebula.broker.settings import load_settings
 from nebula.cli import context_files, output
-from nebula.cli.cluster import login
+from nebula.cli.cluster import credentials
 from nebula.cli.commands import users
 from nebula.model import StartRefused
 from tests.cli.running import nebula
@@ -40,7 +40,7 @@ class TextFileTests(SynchronousTestCase):
         with open(path, "rb") as file:
             for read in (
                 lambda: read_password(path),
-                lambda: login()["password"],
+                lambda: credentials()["password"],
                 lambda: users._password("anna", file, False),
             ):
                 try:

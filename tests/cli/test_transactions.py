@@ -12,7 +12,7 @@ from twisted.internet.threads import deferToThread
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cli.commands import transactions
-from nebula.cli.commands.explain import _held_up
+from nebula.cli.commands.explain import _describe_open_transactions
 from nebula.client import NebulaClient, aio, deferred
 from nebula.client.core.administration.open_transactions import OpenTransaction
 from nebula.errors.client import NodeSilent, ProducerFenced
@@ -33,7 +33,7 @@ class SilentNodeTests(SynchronousTestCase):
             def open_transactions(self, topic: str, timeout: float) -> None:
                 raise NodeSilent("n2 is silent")
 
-        said = list(_held_up(Client(), TopicPartition("orders", 0)))
+        said = list(_describe_open_transactions(Client(), TopicPartition("orders", 0)))
         self.assertEqual(said, ["Open transactions could not be checked: n2 is silent."])
 
 

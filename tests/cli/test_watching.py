@@ -6,7 +6,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli.commands.raft import Causes, changes, follow
+from nebula.cli.commands.raft import EventSummaries, follow, reachability_changes
 from nebula.errors import ConnectionRefused
 from tests.cli.live import Live
 from tests.cli.running import nebula
@@ -30,7 +30,7 @@ class WatchingTests(SynchronousTestCase):
 
     def test_one_line_a_cause(self) -> None:
         """Broken: the death of a node is as many lines as it had partitions, and its cause is in none of them."""
-        causes = Causes()
+        causes = EventSummaries()
         for number in range(8):
             causes.add(
                 event(100 + number / 1000, "raft", "elected", group=f"orders-{number}", **{"from": "n1", "to": "n2"})
@@ -44,12 +44,13 @@ class WatchingTests(SynchronousTestCase):
     def test_nodes_come_and_go(self) -> None:
         """Broken: a node that is killed and started again vanishes from the picture without a word."""
         states: dict[str, str] = {}
-        self.assertEqual(list(changes(states, [{"node": "n3", "state": "up"}])), [])
+        self.assertEqual(list(reachability_changes(states, [{"node": "n3", "state": "up"}])), [])
         self.assertEqual(
-            list(changes(states, [{"node": "n3", "state": "away"}])), ["n3: unreachable; its events are not shown"]
+            list(reachability_changes(states, [{"node": "n3", "state": "away"}])),
+            ["n3: unreachable; its events are not shown"],
         )
-        self.assertEqual(list(changes(states, [{"node": "n3", "state": "away"}])), [])
-        self.assertEqual(list(changes(states, [{"node": "n3", "state": "up"}])), ["n3: reachable again"])
+        self.assertEqual(list(reachability_changes(states, [{"node": "n3", "state": "away"}])), [])
+        self.assertEqual(list(reachability_changes(states, [{"node": "n3", "state": "up"}])), ["n3: reachable again"])
 
     def test_it_goes_on(self) -> None:
         """Broken: watching ends when the last node it hears dies, which is when one wants to see what comes next."""

@@ -24,7 +24,7 @@ from nebula.cli.apply.declaration import (
     Mistake,
 )
 from nebula.cli.apply.locations import toml_string
-from nebula.cli.commands.acl import CURLY, bare_user, parse_rules, refuse_unseen, unmatchable_topic
+from nebula.cli.commands.acl import CURLY, bare_user, parse_rules, reject_invisible_characters, unmatchable_topic
 from nebula.client import Acl
 from nebula.client.core.administration.acls import THE_CLUSTER
 from nebula.client.core.administration.admin import check_password
@@ -193,7 +193,7 @@ def _check_name(what: str, name: str, path: KeyPath) -> None:
     if not name or name != name.strip() or len(name) > MAX_NAME_LENGTH:
         raise Mistake(path, f"This must have 1 to {MAX_NAME_LENGTH} characters, and no space at either end")
     with _at(path):
-        refuse_unseen(what, name, "so it would match nothing")
+        reject_invisible_characters(what, name, "so it would match nothing")
 
 
 def _count(table: dict[str, Any], path: KeyPath, key: str, maximum: int) -> int | None:

@@ -1,4 +1,4 @@
-"""`nebula acl list|add|remove|check`: who may do what."""
+"""`nebula acl list|add|remove|check`: manages and tests ACLs."""
 
 from __future__ import annotations
 
@@ -49,12 +49,12 @@ def acl() -> None:
 
 
 def principal(user: str) -> str:
-    """User:alice for alice; what has a kind stays as it is."""
+    """Return `User:alice` for `alice`. A name that has a principal type is returned unchanged."""
     return user if ":" in user else f"User:{user}"
 
 
 def parse_operations(text: str) -> list[str]:
-    """:raises click.UsageError: one of them does not exist."""
+    """Parse a comma-separated list of operations. :raises click.UsageError: one of them does not exist."""
     known = [word for word in OPERATIONS if word != "any"]
     found = [word.strip().lower().replace("_", "-") for word in text.split(",")]
     for word in found:
@@ -79,7 +79,7 @@ def parse_resource(kind: str, name: str | None) -> tuple[str, str]:
 
 
 def row_of(rule: Acl) -> dict[str, Any]:
-    """A rule as the command shows it."""
+    """Return the row that displays an ACL."""
     return {
         "user": rule.principal.removeprefix("User:"),
         "may": "yes" if rule.allow else "no",
@@ -90,7 +90,7 @@ def row_of(rule: Acl) -> dict[str, Any]:
     }
 
 
-def refuse_unseen(what: str, word: str, consequence: str = "so the ACL would not match") -> None:
+def reject_invisible_characters(what: str, word: str, consequence: str = "so the ACL would not match") -> None:
     """Reject a name with invisible or typographic characters, because a deny ACL for it would deny nothing."""
     suspicious = [letter for letter in word if not letter.isprintable()] + [
         end for end in word[:1] + word[-1:] if end in CURLY
@@ -118,15 +118,15 @@ def bare_user(text: str) -> str:
 def parse_rules(
     user: str, operations: str, kind: str, name: str | None, prefix: bool, deny: bool, host: str
 ) -> list[Acl]:
-    """A rule for each operation. :raises click.UsageError: there can be none like it."""
+    """Return an ACL for each operation. :raises click.UsageError: an argument is invalid."""
     kind, name = parse_resource(kind, name)
     for what, word in (("user", user), (kind, name), ("host", host)):
-        refuse_unseen(what, word)
-    if kind == "topic" and (futile := unmatchable_topic(name, "add --prefix")):
+        reject_invisible_characters(what, word)
+    if kind == "topic" and (warning := unmatchable_topic(name, "add --prefix")):
         if deny or not name.isascii():  # nobody would notice that it denies nothing
-            raise click.UsageError(futile)
-        click.echo(futile, err=True)
-    if (bare := bare_user(user)) != user:  # in other letters it would be a kind that no client has
+            raise click.UsageError(warning)
+        click.echo(warning, err=True)
+    if (bare := bare_user(user)) != user:  # `user:alice` would be a principal type that no client has
         user = f"User:{bare}"
     return [Acl(principal(user), each, kind, name, prefix, not deny, host) for each in parse_operations(operations)]
 
@@ -139,28 +139,28 @@ def parse_rules(
 @PREFIX
 @DENY
 @HOST
-def one_line(**_words: object) -> None:
+def acl_file_line(**_words: object) -> None:
     """The syntax of one line of an ACL file. This command is parsed, but never run."""
 
 
-def rules_in(file: BinaryIO) -> list[Acl]:
-    """The rules of a file. Empty lines and comments, which begin with #, say nothing.
+def read_acl_file(file: BinaryIO) -> list[Acl]:
+    """Parse a file with one ACL on each line. Empty lines and comments, which begin with #, are ignored.
 
-    :raises click.ClickException: a line is wrong.
+    :raises click.ClickException: a line is invalid.
     """
     where = getattr(file, "name", "standard input")
     try:
         text = decode_text(file.read())
-    except UnclearText as unclear:
-        raise click.ClickException(f"{where}: {unclear}") from unclear
+    except UnclearText as error:
+        raise click.ClickException(f"{where}: {error}") from error
     rules: list[Acl] = []
     for number, line in enumerate(text.splitlines(), 1):
         try:
-            if words := shlex.split(COMMENT.sub(r"\1", line.lstrip("\ufeff"))):  # joined files have a mark each
-                rules += parse_rules(**one_line.make_context("add", words).params)
-        except (ValueError, click.UsageError) as wrong:
-            why = wrong.format_message() if isinstance(wrong, click.UsageError) else str(wrong)
-            raise click.ClickException(f"{where}, line {number}: {why.rstrip('.')}. Nothing was added.") from wrong
+            if words := shlex.split(COMMENT.sub(r"\1", line.lstrip("\ufeff"))):  # concatenated files have several BOMs
+                rules += parse_rules(**acl_file_line.make_context("add", words).params)
+        except (ValueError, click.UsageError) as error:
+            why = error.format_message() if isinstance(error, click.UsageError) else str(error)
+            raise click.ClickException(f"{where}, line {number}: {why.rstrip('.')}. Nothing was added.") from error
     return rules
 
 
@@ -208,7 +208,7 @@ def add(
     if file is not None:
         if user is not None or prefix or deny or host != "*":
             raise click.UsageError("With --file, put the users and options such as --deny on the lines of the file.")
-        rules = rules_in(file)
+        rules = read_acl_file(file)
     elif user is None or operations is None or kind is None:
         raise click.UsageError(
             "Specify a user, operations and a resource, as in `nebula acl add alice read topic orders`."
@@ -256,16 +256,16 @@ def remove(
         )
     if exact and not kind:
         raise click.UsageError("--exact requires the operations and the resource, as in `nebula acl add`")
-    what, about = parse_resource(kind, name if exact else name or "*") if kind else ("any", None)
-    wanted = [
-        AclFilter(principal(user), each, what, about if name or what == "cluster" else None)
+    resource_kind, resource_name = parse_resource(kind, name if exact else name or "*") if kind else ("any", None)
+    filters = [
+        AclFilter(principal(user), each, resource_kind, resource_name if name or resource_kind == "cluster" else None)
         for each in (parse_operations(operations) if operations else ["any"])
     ]
     if exact:
         pattern = "prefix" if prefix else "literal"
-        wanted = [each._replace(pattern=pattern, allow=not deny, host=host) for each in wanted]
+        filters = [each._replace(pattern=pattern, allow=not deny, host=host) for each in filters]
     with connect(brokers) as client:
-        rules = [rule for each in wanted for rule in (client.remove_acls(each) if yes else client.acls(each))]
+        rules = [rule for each in filters for rule in (client.remove_acls(each) if yes else client.acls(each))]
     show([row_of(rule) for rule in rules], output, "no matching ACLs")
     if rules:
         done = f"removed {format_count(len(rules), 'ACL')}"
@@ -287,20 +287,23 @@ def check(user: str, operation: str, kind: str, name: str | None, host: str, bro
 
     kind, name = parse_resource(kind, name)
     name = (target_of(name) or name) if kind == "topic" else name  # a schedule topic has the ACLs of its target
-    (deed,) = parse_operations(operation)[:1]
+    (operation_name,) = parse_operations(operation)[:1]
     with connect(brokers) as client:
         owner = _retry_owner(client, name) if kind == "topic" else None
-        found = client.acls(AclFilter() if owner else AclFilter(kind=kind, name=name, pattern="match"))
+        matching = client.acls(AclFilter() if owner else AclFilter(kind=kind, name=name, pattern="match"))
         configs = client.node_configs(client.nodes()[0].id)
     super_users = [
         each.strip() for each in ((configs["super.users"].value or "") if "super.users" in configs else "").split(";")
     ]
-    known = rules.Acls()
-    known.apply(rules.AddRules(tuple(map(_rule, found))))
-    who, about = rules.Requester(principal(user), host), rules.Resource(KINDS[kind])
-    decide, asked = partial(rules.decide_access, known, super_users, who), rules.Operation(OPERATIONS[deed])
-    verdict = decide(asked, about, name) if owner is None else decide_by_owner(owner, asked, decide)
-    explanation = rules.explain_decision(user, asked, about, name, verdict)
+    acls = rules.Acls()
+    acls.apply(rules.AddRules(tuple(map(_as_broker_rule, matching))))
+    requester, resource = rules.Requester(principal(user), host), rules.Resource(KINDS[kind])
+    decide, requested = (
+        partial(rules.decide_access, acls, super_users, requester),
+        rules.Operation(OPERATIONS[operation_name]),
+    )
+    verdict = decide(requested, resource, name) if owner is None else decide_by_owner(owner, requested, decide)
+    explanation = rules.explain_decision(user, requested, resource, name, verdict)
     click.echo(f"{'yes' if verdict.allowed else 'no'}: {printable(explanation)}")
     if verdict.rule is not None:
         click.echo(f"by the ACL: {printable(rules.describe_rule(verdict.rule))}")
@@ -321,7 +324,7 @@ def _retry_owner(client: NebulaClient, name: str) -> RetryOwner | None:
     return owner and owner._replace(topics=tuple(each for each in owner.topics if each in topics))
 
 
-def _rule(rule: Acl) -> Any:
+def _as_broker_rule(rule: Acl) -> Any:
     from nebula.cluster.access.acls import Operation, Pattern, Resource, Rule
 
     pattern = Pattern.PREFIXED if rule.prefix else Pattern.LITERAL

@@ -1,6 +1,6 @@
-"""`nebula bench publish|consume|latency`: how fast this cluster is, measured with the Python client.
+"""`nebula bench publish|consume|latency`: measures a cluster with the Python client.
 
-The client is often the slower side: for the broker's limits see `benchmarks/compare.py`, whose generator is C.
+The client is often the bottleneck. `benchmarks/compare.py` measures the broker's limits with a generator in C.
 """
 
 from __future__ import annotations
@@ -46,8 +46,8 @@ def publish(topic: str, count: int, size: int, compression: str | None, brokers:
     """Publish to TOPIC as fast as possible. TOPIC defaults to bench, and is created if needed.
     A quorum acknowledges every record."""
     value = os.urandom(size)
-    with connect(brokers, compression=compression, timeout=60.0) as client, progress("publishing", count) as done:
-        _begin(client, topic, value)
+    with connect(brokers, compression=compression, timeout=60.0) as client, progress("publishing", count) as advance:
+        _warm_up(client, topic, value)
         waiting: deque[Future[Any]] = deque()
         began = time.perf_counter()
         for number in range(count):
@@ -55,14 +55,14 @@ def publish(topic: str, count: int, size: int, compression: str | None, brokers:
             if len(waiting) >= IN_FLIGHT:
                 waiting.popleft().result()
             if number % 1000 == 999:
-                done(1000)
+                advance(1000)
         for future in waiting:
             future.result()
         seconds = time.perf_counter() - began
     show_one(_rates(count, size, seconds), output)
 
 
-def _begin(client: NebulaClient, topic: str, value: bytes) -> None:
+def _warm_up(client: NebulaClient, topic: str, value: bytes) -> None:
     """Warm up: create the topic, find its leaders and open connections.
     With authentication, topics are not created automatically."""
     from nebula.errors import TopicExists
@@ -90,16 +90,16 @@ def _rates(count: int, size: int, seconds: float) -> dict[str, Any]:
 def consume(topic: str, count: int | None, brokers: BrokerList, output: str) -> None:
     """Consume TOPIC (default: bench) from the beginning to its current end as fast as possible."""
     with connect(brokers) as client:
-        there = sum(high - low for low, high in client.offsets(topic).values())
-        goal = min(there, count or there)
+        available = sum(high - low for low, high in client.offsets(topic).values())
+        goal = min(available, count or available)
         read = size = 0
         began = time.perf_counter()
-        with progress("consuming", goal) as done, client.consume(topic, until_end=True) as records:
+        with progress("consuming", goal) as advance, client.consume(topic, until_end=True) as records:
             for record in records:
                 read += 1
                 size += len(record.value or b"")
                 if read % 1000 == 0:
-                    done(1000)
+                    advance(1000)
                 if read == count:
                     break
         seconds = time.perf_counter() - began
@@ -125,9 +125,9 @@ def latency(topic: str, rate: int, seconds: float, size: int, brokers: BrokerLis
     Latency is measured from the time when a record is due, not when it is sent,
     so a stall counts for every record that it delays.
     """
-    value, found = os.urandom(size), []
-    with connect(brokers, linger=0.0) as client, progress("measuring", int(rate * seconds)) as done:
-        _begin(client, topic, value)
+    value, latencies = os.urandom(size), []
+    with connect(brokers, linger=0.0) as client, progress("measuring", int(rate * seconds)) as advance:
+        _warm_up(client, topic, value)
         for _ in range(9):
             client.publish(topic, None, value)
         began = time.perf_counter()
@@ -138,17 +138,18 @@ def latency(topic: str, rate: int, seconds: float, size: int, brokers: BrokerLis
             if pause > 0:
                 time.sleep(pause)
             future = client.publish_later(topic, None, value)
-            future.add_done_callback(lambda _f, due=due: found.append(time.perf_counter() - due))  # type: ignore[misc]
+            future.add_done_callback(lambda _f, due=due: latencies.append(time.perf_counter() - due))  # type: ignore[misc]
             waiting.append(future)
-            done(1)
+            advance(1)
         for future in waiting:
             future.result()
-    show_one({"records": len(found), "rate": rate, **_percentiles(found)}, output)
+    show_one({"records": len(latencies), "rate": rate, **_percentiles(latencies)}, output)
 
 
 def _percentiles(seconds: list[float]) -> dict[str, float]:
     ordered = sorted(seconds)
     rows = {
-        f"p{p:g}_ms": round(ordered[min(len(ordered) - 1, int(len(ordered) * p / 100))] * 1000, 2) for p in PERCENTILES
+        f"p{percentile:g}_ms": round(ordered[min(len(ordered) - 1, int(len(ordered) * percentile / 100))] * 1000, 2)
+        for percentile in PERCENTILES
     }
     return {**rows, "max_ms": round(ordered[-1] * 1000, 2)}

@@ -1,4 +1,4 @@
-"""`nebula config`: what can be set on a node and on a topic, from the definitions the broker itself goes by."""
+"""`nebula config`: lists and explains node settings and topic configs, and validates a configuration file."""
 
 from __future__ import annotations
 
@@ -26,11 +26,13 @@ def topic(name: str | None, output: str) -> None:
     from nebula.cluster.configs import DEFINITIONS
 
     if name is None:
-        show([{"name": d.name, "type": d.type, "default": d.default} for d in DEFINITIONS.values()], output)
+        show([{"name": each.name, "type": each.type, "default": each.default} for each in DEFINITIONS.values()], output)
         return
     definition = DEFINITIONS.get(name)
     if definition is None:
-        raise click.UsageError(f"There is no topic config {name!r}.{_near(name, DEFINITIONS, 'nebula config topic')}")
+        raise click.UsageError(
+            f"There is no topic config {name!r}.{_suggestion(name, DEFINITIONS, 'nebula config topic')}"
+        )
     row = {"name": definition.name, "type": definition.type, "default": definition.default}
     show_one({**row, "values": list(definition.choices) or None, "meaning": definition.doc}, output)
 
@@ -51,13 +53,13 @@ def node(name: str | None, output: str) -> None:
     key = name.removeprefix("--").replace("-", "_")
     row = known.get(ALIASES.get(key, key))
     if row is None:
-        raise click.UsageError(f"There is no setting {name!r}.{_near(name, known, 'nebula config node')}")
+        raise click.UsageError(f"There is no setting {name!r}.{_suggestion(name, known, 'nebula config node')}")
     show_one(row, output)
 
 
-def _near(name: str, known: Iterable[str], where: str) -> str:
-    near = difflib.get_close_matches(name, known, 1, 0.5)
-    return f" Did you mean {near[0]!r}?" if near else f" `{where}` lists them."
+def _suggestion(name: str, known: Iterable[str], where: str) -> str:
+    similar = difflib.get_close_matches(name, known, 1, 0.5)
+    return f" Did you mean {similar[0]!r}?" if similar else f" `{where}` lists them."
 
 
 @config.command("check", short_help="Check a configuration file.")
@@ -79,9 +81,9 @@ def check(file: str) -> None:
     from nebula.model import StartRefused
     from nebula.supervisor.derived_settings import worker_settings
 
-    found = load_settings({"config": file}, os.environ)
-    worker_settings(found, max(found.workers, found.worker))  # the last worker node has the highest ports
-    for run in start_checks(found, reactor, SYSTEM):
+    loaded = load_settings({"config": file}, os.environ)
+    worker_settings(loaded, max(loaded.workers, loaded.worker))  # the last worker node has the highest ports
+    for run in start_checks(loaded, reactor, SYSTEM):
         try:
             run()
         except StartRefused as refused:
@@ -89,12 +91,12 @@ def check(file: str) -> None:
                 raise
             text = str(refused).removesuffix(".")
             click.echo(f"{text}. Ignore this if the node will run on another machine.", err=True)
-    settings = asdict(found) | {"peers": {name: text_of(address) for name, address in found.peers.items()}}
-    del settings["given"]  # which of them were set, and none itself
-    if found.join and not os.path.exists(found.join):
+    settings = asdict(loaded) | {"peers": {name: text_of(address) for name, address in loaded.peers.items()}}
+    del settings["given"]  # not a setting: it lists those that were set
+    if loaded.join and not os.path.exists(loaded.join):
         settings["join"] = "(hidden)"
-    is_secured = found.join or secret_path(found) or (beyond_loopback(found) and not found.insecure)
-    if "auto_create" not in found.given and (found.auth == "on" or (found.auth == "auto" and is_secured)):
+    is_secured = loaded.join or secret_path(loaded) or (beyond_loopback(loaded) and not loaded.insecure)
+    if "auto_create" not in loaded.given and (loaded.auth == "on" or (loaded.auth == "auto" and is_secured)):
         settings["auto_create"] = False
     show_one(settings, "table")
 

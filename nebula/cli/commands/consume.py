@@ -15,7 +15,7 @@ import click
 
 from nebula.cli import names
 from nebula.cli.arguments import as_declared_option, parse_start
-from nebula.cli.cluster import BrokerList, brokers_option, connect, named, parse_partition
+from nebula.cli.cluster import BrokerList, brokers_option, check_utf8, connect, parse_partition
 from nebula.cli.output import progress
 from nebula.cli.record_format import DecodedBytes, RecordFormatter, format_json, parse_format
 from nebula.cli.record_lines import argument_bytes
@@ -138,7 +138,7 @@ def consume(
         raise click.UsageError(f"-s {start} is relative to the current end: omit --until")
     end = "latest" if exit_at_end else until and parse_start(until, "--until")
     matches = _record_filter(key, grep)
-    topics = tuple(map(named, topics))
+    topics = tuple(map(check_utf8, topics))
     with connect(brokers) as client:
         if not partitions and not group and len(topics) == 1:
             topic, number = parse_partition(client, topics[0])
@@ -168,7 +168,7 @@ def _decoded(
     client: NebulaClient, records: Iterator[Message], own_schemas_only: bool, as_declared: bool | None
 ) -> Iterator[Message]:
     """Records whose keys and values are decoded by their schemas, and remember their stored sizes."""
-    from nebula.cli.commands.schemas import decoded_records
+    from nebula.cli.record_decoding import decoded_records
 
     def sized(data: bytes | None, stored: bytes | None) -> bytes | None:
         if data is None or stored is None:
@@ -199,8 +199,8 @@ def _warn_of_missing_topics(client: NebulaClient, topics: Iterable[str]) -> None
     known = client.topics(internal=True)
     for topic in topics:
         if topic not in known:
-            near = difflib.get_close_matches(topic, known, 1, 0.6)
-            hint = f" Did you mean {near[0]!r}?" if near else ""
+            similar = difflib.get_close_matches(topic, known, 1, 0.6)
+            hint = f" Did you mean {similar[0]!r}?" if similar else ""
             click.echo(f"there is no topic {topic!r} yet; waiting for it.{hint}", err=True)
 
 

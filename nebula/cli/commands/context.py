@@ -1,4 +1,4 @@
-"""`nebula context add|use|list|remove`: clusters under names."""
+"""`nebula context add|use|list|remove`: manages named clusters."""
 
 from __future__ import annotations
 
@@ -37,16 +37,18 @@ def context() -> None:
 @output_option
 def list_(output: str) -> None:
     """List the contexts, and mark the current one."""
-    used, rows = context_files.chosen(), []
+    current, rows = context_files.current_name(), []
     for name in context_files.names():
-        found = _load(name)
-        rows.append({"name": name, "used": name == used, "brokers": found.brokers, "ca": found.ca, "user": found.user})
+        loaded = _load(name)
+        rows.append(
+            {"name": name, "used": name == current, "brokers": loaded.brokers, "ca": loaded.ca, "user": loaded.user}
+        )
     show(rows, output, "no contexts yet; add one with `nebula context add NAME HOST:PORT,...`")
 
 
 def check_context_name(name: str) -> None:
     """:raises click.UsageError: no context can have this name."""
-    if not context_files.good_name(name):
+    if not context_files.is_valid_name(name):
         raise click.UsageError(f"{name!r}: a context name consists of letters, digits, dots, dashes and underscores")
 
 
@@ -66,23 +68,22 @@ def add(name: str, brokers: BrokerList, ca: str | None, user: str | None, passwo
         raise click.UsageError(f"--ca {ca}: there is no such file")
     if (user is None) != (password_file is None) or (password_file and not os.path.isfile(password_file)):
         raise click.UsageError("--user and --password-file must be given together, and the file must exist")
-    first = context_files.chosen() is None
+    is_first = context_files.current_name() is None
     ca, password_file = (os.path.abspath(path) if path and path != "system" else path for path in (ca, password_file))
     context_files.save(context_files.Context(name, tuple(map(text_of, brokers)), ca, user, password_file))
-    if first:
+    if is_first:
         context_files.choose(name)
-    used = context_files.chosen() == name
-    click.echo(
-        f"added {name}; {'it is now the current context' if used else f'select it with `nebula context use {name}`'}",
-        err=True,
-    )
+    if context_files.current_name() == name:
+        click.echo(f"added {name}; it is now the current context", err=True)
+    else:
+        click.echo(f"added {name}; select it with `nebula context use {name}`", err=True)
 
 
 @click.command()
 @NAME
 def use(name: str) -> None:
     """Make NAME the current context for all commands."""
-    _known(name)
+    _check_exists(name)
     context_files.choose(name)
     click.echo(f"the current context is now {name}: {', '.join(_load(name).brokers)}", err=True)
 
@@ -91,20 +92,20 @@ def use(name: str) -> None:
 @NAME
 def remove(name: str) -> None:
     """Remove the context NAME. The cluster itself is not affected."""
-    _known(name)
+    _check_exists(name)
     context_files.remove(name)
     click.echo(f"removed {name}", err=True)
 
 
-def _known(name: str) -> None:
+def _check_exists(name: str) -> None:
     if name not in context_files.names():
-        there = ", ".join(context_files.names()) or "none yet"
-        raise click.UsageError(f"there is no context {name!r}. Contexts: {there}")
+        known = ", ".join(context_files.names()) or "none yet"
+        raise click.UsageError(f"there is no context {name!r}. Contexts: {known}")
 
 
 def _load(name: str) -> context_files.Context:
     try:
-        found = context_files.load(name)
-    except ValueError as wrong:
-        raise click.ClickException(str(wrong)) from wrong
-    return found or context_files.Context(name, ())
+        loaded = context_files.load(name)
+    except ValueError as error:
+        raise click.ClickException(str(error)) from error
+    return loaded or context_files.Context(name, ())

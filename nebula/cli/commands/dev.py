@@ -1,4 +1,4 @@
-"""`nebula dev`: a cluster for coding, in this one process, until Ctrl-C."""
+"""`nebula dev`: runs a development cluster in this process until Ctrl-C."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ if TYPE_CHECKING:
     from nebula.testing.embedded import EmbeddedCluster
 
 
-def open_pages(cluster: EmbeddedCluster, reactor: Any) -> list[str]:
+def open_http_ports(cluster: EmbeddedCluster, reactor: Any) -> list[str]:
     """Open the HTTP port of every node, and return their URLs. A node whose port is taken runs without."""
     from nebula.tap import add_standalone_services
 
-    os.environ["NEBULA_CHAOS"] = os.path.join(cluster.directory, "chaos")  # these nodes may be broken on purpose
+    os.environ["NEBULA_CHAOS"] = os.path.join(cluster.directory, "chaos")  # enables the console's fault injection
     for node in cluster.nodes.values():
         try:
             add_standalone_services(node, reactor)
@@ -65,19 +65,19 @@ def dev(nodes: int, port: int, any_port: bool, data_dir: str | None) -> int:
 
     settings = {"fast_path": False} if nodes > 1 else {}  # it supports one node per process
     cluster = EmbeddedCluster(reactor, nodes, None if any_port else port, data_dir, console="write", **settings)
-    outcome: list[BaseException] = []
+    errors: list[BaseException] = []
 
     def ready(_cluster: Any) -> None:
-        pages = open_pages(cluster, reactor)
+        urls = open_http_ports(cluster, reactor)
         click.echo(f"ready after {time.monotonic() - began:.2f} s: {cluster.bootstrap}")
         click.echo(
             f"data in {cluster.directory}{'' if data_dir else ' (deleted on exit)'}; press Ctrl-C to stop", err=True
         )
-        if pages:
-            click.echo(f"console and schema registry: {' '.join(pages)}", err=True)
+        if urls:
+            click.echo(f"console and schema registry: {' '.join(urls)}", err=True)
 
     def failed(failure: Any) -> None:
-        outcome.append(failure.value)
+        errors.append(failure.value)
         stop_reactor(reactor)
 
     reactor.addSystemEventTrigger("before", "shutdown", click.echo, "stopping ...", err=True)  # type: ignore[attr-defined]
@@ -85,7 +85,7 @@ def dev(nodes: int, port: int, any_port: bool, data_dir: str | None) -> int:
     stop_on_signals(reactor)
     cluster.start().addCallback(ready).addErrback(failed)
     reactor.run()  # type: ignore[attr-defined]
-    for error in outcome:  # a node's advice on a port names flags that this command lacks
+    for error in errors:  # a node's advice on a port names flags that this command lacks
         if isinstance(error, StartRefused) and (taken := re.search(r"sport = :(\d+)", str(error))):
             raise StartRefused(f"NEB-1202 port {taken[1]} is in use. Stop its program, or add --any-port or --port.")
         raise error if isinstance(error, NebulaError) else click.ClickException(str(error))

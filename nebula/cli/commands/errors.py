@@ -19,20 +19,23 @@ def errors(code: str | None, output: str) -> None:
     Without CODE, list all errors."""
     if code is None:
         show(
-            [{"code": e.code, "name": e.name, "what": e.what} | _former_name(e, output) for e in REGISTRY.values()],
+            [
+                {"code": each.code, "name": each.name, "what": each.what} | _former_name(each, output)
+                for each in REGISTRY.values()
+            ],
             output,
         )
         return
-    entry = find(code) or _of_kafka(code)
+    entry = find(code) or _find_by_kafka_name(code)
     if entry is None:
-        names = [word for e in REGISTRY.values() for word in (e.code, e.name)]
-        near = difflib.get_close_matches(code, names, 1, 0.5)
-        hint = f" Did you mean {near[0]}?" if near else " `nebula errors` lists them all."
+        names = [word for each in REGISTRY.values() for word in (each.code, each.name)]
+        similar = difflib.get_close_matches(code, names, 1, 0.5)
+        hint = f" Did you mean {similar[0]}?" if similar else " `nebula errors` lists them all."
         raise click.UsageError(f"No error has the code or name {code!r}.{hint}")
     show_one(_row(entry) | _former_name(entry, output), output)
 
 
-def _of_kafka(name: str) -> ErrorEntry | None:
+def _find_by_kafka_name(name: str) -> ErrorEntry | None:
     """The entry for a name that users of other clients see, such as UNKNOWN_TOPIC_OR_PARTITION."""
     from nebula.wire import errors as numbers
 

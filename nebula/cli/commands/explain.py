@@ -1,4 +1,4 @@
-"""`nebula explain PARTITION|GROUP`: what state it is in, why, and what would help, in sentences."""
+"""`nebula explain`: describes the state of a topic, partition or group, its causes, and the remedy."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import click
 from nebula.cli import names
 from nebula.cli.advice import with_cluster
 from nebula.cli.celery_priorities import note_priority_topics
-from nebula.cli.cluster import BrokerList, brokers_option, connect, is_nebula, parse_partition, why_silent
+from nebula.cli.cluster import BrokerList, brokers_option, connect, is_nebula, parse_partition, unreachable_reason
 from nebula.cli.commands.transactions import age, typed_name
 from nebula.cli.doctor.failures import describe_failures
 from nebula.cli.doctor.restricted_queues import describe_restrictions
@@ -36,7 +36,7 @@ MAX_SHOWN = 10
 
 
 @click.command()
-@click.argument("name", shell_complete=names.either)
+@click.argument("name", shell_complete=names.topics_and_groups)
 @brokers_option
 def explain(name: str, brokers: BrokerList) -> None:
     """Explain the state of NAME: a topic, a partition (such as alerts-0) or a consumer group.
@@ -48,7 +48,7 @@ def explain(name: str, brokers: BrokerList) -> None:
         topic, number = parse_partition(client, name)
         cluster = _ClusterDetails(client)
         try:
-            lines = _topic(client, topic, number, cluster) if topic in topics else None
+            lines = _explain_topic(client, topic, number, cluster) if topic in topics else None
             if lines is not None and _waits_for_restore(client, topic):
                 _print(
                     f"{topic} accepts no records until its restore is finished. Run `nebula doctor` for the next step."
@@ -58,15 +58,15 @@ def explain(name: str, brokers: BrokerList) -> None:
                     f"{topic} is a mirror, and accepts no records until its promotion. "
                     f"Run `nebula mirror status {mirror}`."
                 )
-            for line in lines or _group(client, name):
+            for line in lines or _explain_group(client, name):
                 _print(line)
             if lines is not None and _is_group(client, name):
-                _print("", *_group(client, name))
+                _print("", *_explain_group(client, name))
             note_priority_topics(client, topic)
-        except InvalidGroup as none:
-            near = difflib.get_close_matches(name, [*topics, *(each.name for each in client.groups())], 1, 0.6)
-            hint = f" Did you mean {near[0]!r}?" if near else ""
-            raise click.UsageError(f"there is no topic, partition or group {name!r}.{hint}") from none
+        except InvalidGroup as error:
+            similar = difflib.get_close_matches(name, [*topics, *(each.name for each in client.groups())], 1, 0.6)
+            hint = f" Did you mean {similar[0]!r}?" if similar else ""
+            raise click.UsageError(f"there is no topic, partition or group {name!r}.{hint}") from error
 
 
 def _is_group(client: NebulaClient, name: str) -> bool:
@@ -96,7 +96,7 @@ def _waits_for_restore(client: NebulaClient, topic: str) -> bool:
     return _config(client, topic, "nebula.restoring") == "true"
 
 
-def _topic(client: NebulaClient, topic: str, number: int | None, cluster: _ClusterDetails) -> Iterator[str]:
+def _explain_topic(client: NebulaClient, topic: str, number: int | None, cluster: _ClusterDetails) -> Iterator[str]:
     """Explain the partition `number`, or a whole topic: one summary of its healthy partitions,
     and each of the others individually."""
     (info,) = with_reported_isr(client, [client.describe_topic(topic)], cluster.names_by_id)
@@ -106,7 +106,7 @@ def _topic(client: NebulaClient, topic: str, number: int | None, cluster: _Clust
     partitions = partitions if number is None else [partitions[number]]
     note_missing_offsets(topic, (each for each in partitions if each.leader >= 0))  # the others are explained
     if len(partitions) == 1:
-        yield from _partition(client, topic, partitions[0], cluster)
+        yield from _explain_partition(client, topic, partitions[0], cluster)
         return
     unhealthy = [each for each in partitions if not is_healthy(each)]
     healthy_count = len(partitions) - len(unhealthy)
@@ -115,9 +115,9 @@ def _topic(client: NebulaClient, topic: str, number: int | None, cluster: _Clust
         how = "intact" if _waits_for_restore(client, topic) else "healthy"
         yield f"{which} {how}: every partition has a leader, and every replica is in sync."
     if not unhealthy and all(min(each.low, each.high) >= 0 for each in partitions):
-        held = sum(each.high - each.low for each in partitions)
+        record_count = sum(each.high - each.low for each in partitions)
         yield (
-            f"It holds {format_count(held, 'record')} in {format_count(healthy_count, 'partition')}. "
+            f"It holds {format_count(record_count, 'record')} in {format_count(healthy_count, 'partition')}. "
             f"For the details of one partition, run `nebula explain {topic}-0`."
         )
     lagging = {frozenset(out_of_sync(each)) for each in unhealthy}
@@ -126,71 +126,76 @@ def _topic(client: NebulaClient, topic: str, number: int | None, cluster: _Clust
             f"{len(unhealthy)} of {len(partitions)} partitions of {topic} have the same replicas out of sync. "
             "The first of them:"
         )
-        yield from _partition(client, topic, unhealthy[0], cluster)
+        yield from _explain_partition(client, topic, unhealthy[0], cluster)
         return
     for each in unhealthy[:MAX_SHOWN]:
         if healthy_count or each is not unhealthy[0]:
             yield ""
-        yield from _partition(client, topic, each, cluster)
+        yield from _explain_partition(client, topic, each, cluster)
     if len(unhealthy) > MAX_SHOWN:
         yield ""
         yield f"{len(unhealthy) - MAX_SHOWN} more partitions are unhealthy. `nebula topic describe {topic}` lists them."
 
 
-def _partition(client: NebulaClient, topic: str, each: PartitionInfo, cluster: _ClusterDetails) -> Iterator[str]:
-    number, nodes = each.partition, client.nodes()
+def _explain_partition(
+    client: NebulaClient, topic: str, partition: PartitionInfo, cluster: _ClusterDetails
+) -> Iterator[str]:
+    number, nodes = partition.partition, client.nodes()
     on_nebula = is_nebula(client, nodes)
-    known = {node.id for node in nodes if on_nebula or node.running}
+    registered = {node.id for node in nodes if on_nebula or node.running}
     name, move = f"{topic}-{number}", None
-    if on_nebula and not is_healthy(each):
+    if on_nebula and not is_healthy(partition):
         move = cluster.moves.get(TopicPartition(topic, number))
     if move is not None:  # a new replica becomes a voter only when it has caught up
-        voters = [node for node in each.replicas if node not in move.adding or node in each.isr]
-        each = each._replace(replicas=voters)
+        voters = [node for node in partition.replicas if node not in move.adding or node in partition.isr]
+        partition = partition._replace(replicas=voters)
     needed = (
-        len(each.replicas) // 2 + 1 if on_nebula else int(client.topic_configs(topic)["min.insync.replicas"].value or 1)
+        len(partition.replicas) // 2 + 1
+        if on_nebula
+        else int(client.topic_configs(topic)["min.insync.replicas"].value or 1)
     )
-    if on_nebula and each.leader >= 0:
+    if on_nebula and partition.leader >= 0:
         needed = max(
-            needed, min(_min_isr(client, topic), len(each.replicas), len(move.goal if move else each.replicas))
+            needed,
+            min(_min_isr(client, topic), len(partition.replicas), len(move.goal if move else partition.replicas)),
         )
-    many = len(each.replicas) != 1
+    is_replicated = len(partition.replicas) != 1
     on_disk = "on disk " if on_nebula else ""
-    needing = f"{needed} of them" if many else "it"
+    needing = f"{needed} of them" if is_replicated else "it"
     yield (
-        f"{name} is stored on {cluster.names(each.replicas)}; "
+        f"{name} is stored on {cluster.names(partition.replicas)}; "
         f"{needing} must have a record {on_disk}before it is acknowledged."
     )
     if move is not None:
-        yield _describe_move(move, each.replicas, known, cluster)
-    if each.leader < 0:
+        yield _describe_move(move, partition.replicas, registered, cluster)
+    if partition.leader < 0:
         yield "It has no leader, so it can be neither written nor read."
-        yield _lost(client, name) or _leaderless(each, nodes, needed, on_nebula, cluster)
+        yield _describe_lost_disks(client, name) or _leaderless_advice(partition, nodes, needed, on_nebula, cluster)
         return
-    yield f"Its leader is {cluster.names([each.leader])}, in term {each.term} (each election begins a new term)."
-    if each.low >= 0:
-        yield (
-            f"It holds {format_count(each.high - each.low, 'record')}, offsets {each.low} to {each.high - 1}."
-            if each.high > each.low
-            else (f"It holds no records; the next one gets offset {each.high}.")
-        )
-    yield from _held_up(client, TopicPartition(topic, number))
-    lagging = out_of_sync(each)
+    leader = cluster.names([partition.leader])
+    yield f"Its leader is {leader}, in term {partition.term} (each election begins a new term)."
+    low, high = partition.low, partition.high
+    if 0 <= low < high:
+        yield f"It holds {format_count(high - low, 'record')}, offsets {low} to {high - 1}."
+    elif low >= 0:
+        yield f"It holds no records; the next one gets offset {high}."
+    yield from _describe_open_transactions(client, TopicPartition(topic, number))
+    lagging = out_of_sync(partition)
     if lagging:
-        gone = [node for node in lagging if node not in known]
+        unregistered = [node for node in lagging if node not in registered]
         yield f"Out of sync or down: {cluster.names(lagging)}" + (
-            f"; not registered as running: {cluster.names(gone)}." if gone else "."
+            f"; not registered as running: {cluster.names(unregistered)}." if unregistered else "."
         )
-        left = len(each.isr) - needed
-        if left > 0:
-            yield f"It can lose {left} more of its replicas and still accept writes."
+        spare = len(partition.isr) - needed
+        if spare > 0:
+            yield f"It can lose {spare} more of its replicas and still accept writes."
         else:
-            effect = "Too few replicas are in sync to accept writes" if left else "One more failure would stop writes"
+            effect = "Too few replicas are in sync to accept writes" if spare else "One more failure would stop writes"
             yield f"{effect}. Bring these nodes back before you stop another one."
     else:
         yield "Every replica is in sync" + ("." if _waits_for_restore(client, topic) else ": the partition is healthy.")
-    preferred = each.replicas[0]
-    if preferred != each.leader and move is None:
+    preferred = partition.replicas[0]
+    if preferred != partition.leader and move is None:
         yield f"Its preferred leader is {cluster.names([preferred])}; leadership returns to it once it has caught up."
 
 
@@ -211,20 +216,20 @@ def _min_isr(client: NebulaClient, topic: str) -> int:
         return 1
 
 
-def _held_up(client: NebulaClient, tp: TopicPartition) -> Iterator[str]:
-    """The open transactions behind which readers wait, the one that they meet first before the others."""
+def _describe_open_transactions(client: NebulaClient, tp: TopicPartition) -> Iterator[str]:
+    """Describe the open transactions that block read_committed consumers, in the order of their offsets."""
     try:
-        found = [
+        blocking = [
             each
             for each in client.open_transactions(tp.topic, timeout=REPORT_TIMEOUT_S)
             if each.partitions.get(tp, -1) >= 0
         ]
     except (UnsupportedByBroker, NotAuthorised):
         return
-    except ClientError as silent:  # this command is needed most when nodes are down
-        yield f"Open transactions could not be checked: {silent.text or silent.what}."
+    except ClientError as error:  # this command is needed most when nodes are down
+        yield f"Open transactions could not be checked: {error.text or error.what}."
         return
-    for each in sorted(found, key=lambda each: each.partitions[tp])[:MAX_SHOWN]:
+    for each in sorted(blocking, key=lambda each: each.partitions[tp])[:MAX_SHOWN]:
         name, first = typed_name(each), each.partitions[tp]
         if each.name:
             open_for, timeout = format_duration(age(each)), format_duration(each.timeout_ms / 1000)
@@ -235,7 +240,7 @@ def _held_up(client: NebulaClient, tp: TopicPartition) -> Iterator[str]:
         yield f"read_committed consumers are blocked at offset {first}: {state}. {abort}"
 
 
-def _lost(client: NebulaClient, name: str) -> str:
+def _describe_lost_disks(client: NebulaClient, name: str) -> str:
     """Explain that the partition has lost too many disks to hold an election; return an empty string if it has not."""
     report = None
     with TERMINAL.leaving_out("whether the partition has lost its disks"):
@@ -251,16 +256,18 @@ def _lost(client: NebulaClient, name: str) -> str:
     )
 
 
-def _leaderless(each: PartitionInfo, nodes: list[Node], needed: int, on_nebula: bool, cluster: _ClusterDetails) -> str:
+def _leaderless_advice(
+    partition: PartitionInfo, nodes: list[Node], needed: int, on_nebula: bool, cluster: _ClusterDetails
+) -> str:
     """Advice on how to get a leader for the partition."""
     if not on_nebula:
-        return f"Start a node that was in the ISR: {cluster.names(each.isr)}."
-    hosts = [node for node in nodes if node.id in each.replicas]
-    reasons = map_concurrently(why_silent, [(node.host, node.port) for node in hosts])
-    silent = [node.id for node, why in zip(hosts, reasons, strict=True) if why is not None]
-    if len(each.replicas) - len(silent) < needed:
+        return f"Start a node that was in the ISR: {cluster.names(partition.isr)}."
+    hosts = [node for node in nodes if node.id in partition.replicas]
+    reasons = map_concurrently(unreachable_reason, [(node.host, node.port) for node in hosts])
+    unreachable = [node.id for node, why in zip(hosts, reasons, strict=True) if why is not None]
+    if len(partition.replicas) - len(unreachable) < needed:
         return (
-            f"Start {cluster.names(silent)}: a quorum needs {needed} of {len(each.replicas)} replicas, "
+            f"Start {cluster.names(unreachable)}: a quorum needs {needed} of {len(partition.replicas)} replicas, "
             "and too few respond. If these nodes are running, run `nebula doctor`."
         )
     return (
@@ -269,7 +276,7 @@ def _leaderless(each: PartitionInfo, nodes: list[Node], needed: int, on_nebula: 
     )
 
 
-def _group(client: NebulaClient, name: str) -> Iterator[str]:
+def _explain_group(client: NebulaClient, name: str) -> Iterator[str]:
     info = client.describe_group(name)
     lags, report = group_lag(client, name)
     states = {
@@ -282,9 +289,13 @@ def _group(client: NebulaClient, name: str) -> Iterator[str]:
         "Reconciling": "Some partitions are moving between members. All other partitions are still being consumed.",
         "Empty": "It has no members. Its committed offsets are retained.",
     }
-    portrait = client.group_portrait(name)
-    reads = {m.id: [str(tp) for tp in m.assignment] for m in info.members}
-    problems = [] if portrait is None else [*describe_problems(portrait, reads), *describe_remedies(name, portrait)]
+    description = client.group_portrait(name)
+    assignments = {member.id: [str(tp) for tp in member.assignment] for member in info.members}
+    problems = (
+        []
+        if description is None
+        else [*describe_problems(description, assignments), *describe_remedies(name, description)]
+    )
     trouble, queue = (report.get("trouble"), report.get("queue")) if report else (None, None)
     limits = queue.get("limits") if queue else None
     causes = [trouble] if trouble else limits
@@ -296,7 +307,7 @@ def _group(client: NebulaClient, name: str) -> Iterator[str]:
     yield f"Group {name} is {info.state}. {states.get(info.state, '')}".rstrip()
     yield from problems
     if info.members and info.state == "Stable":
-        idle = [m.client_id for m in info.members if not m.assignment]
+        idle = [member.client_id for member in info.members if not member.assignment]
         shared = (
             f"{len(info.members)} members share the partitions, assigned by {info.assignor or 'their own assignor'}."
         )
@@ -307,9 +318,9 @@ def _group(client: NebulaClient, name: str) -> Iterator[str]:
     yield from _waiting_retries(report.get("partitions", ()) if report else ())
     if report and (failures := report.get("failures")):
         yield from describe_failures(name, failures)
-    if portrait is not None and portrait["rebalances"]:
+    if description is not None and description["rebalances"]:
         yield "Its latest rebalances:"
-        yield from (f"  {line}" for line in rebalances(portrait))
+        yield from (f"  {line}" for line in rebalances(description))
 
 
 def _describe_lag(info: GroupInfo, lags: Sequence[Lag], report: GroupResponse | None) -> Iterator[str]:
@@ -336,7 +347,7 @@ def _describe_lag(info: GroupInfo, lags: Sequence[Lag], report: GroupResponse | 
     stuck = [each for each in known if each.lag and (each.topic, each.partition) not in assigned]
     if stuck:
         yield (
-            f"No member is consuming {_list(f'{each.topic}-{each.partition}' for each in stuck)}, although records "
+            f"No member is consuming {_join(f'{each.topic}-{each.partition}' for each in stuck)}, although records "
             "are waiting."
         )
 
@@ -371,8 +382,8 @@ class _ClusterDetails:
         return {}
 
     def names(self, numbers: Sequence[int]) -> str:
-        return _list(self.names_by_id.get(number, f"node {number}") for number in numbers)
+        return _join(self.names_by_id.get(number, f"node {number}") for number in numbers)
 
 
-def _list(items: Iterable[object]) -> str:
+def _join(items: Iterable[object]) -> str:
     return ", ".join(map(str, items)) or "none"

@@ -30,10 +30,10 @@ if TYPE_CHECKING:
 WATCH_S = 2.0
 LOOKUP_S = 2.0
 """The longest wait for a response that only adds a note."""
-ASKED = 20
+MAX_GROUPS_QUERIED = 20
 """The maximum number of groups whose current lag is fetched individually."""
-MEASURED_S, AGAIN_S = 5.0, 0.3
-"""How long a command waits until the nodes have measured the lag of all groups, and between two looks."""
+MEASUREMENT_TIMEOUT_S, MEASUREMENT_POLL_S = 5.0, 0.3
+"""How long a command waits until the nodes have measured the lag of all groups, and the interval of its checks."""
 AT = "nebula.cli.commands.groups:"
 COMMANDS = {
     "list": (AT + "list_", "List the groups and their states."),
@@ -60,17 +60,24 @@ def list_(brokers: BrokerList, output: str) -> int:
     """List the groups and their states.
     Exits with status 10 if the list may be incomplete because a coordinator is unavailable."""
     with connect(brokers) as client:
-        found, doubt = list_groups(client)
-    rows = [{"group": g.name, "state": g.state or None, "kind": g.kind, "protocol": g.protocol or None} for g in found]
-    show(rows, output, "no groups" if doubt else "no groups yet; a group is created when its first consumer joins")
-    return _warn_if_incomplete(doubt)
+        found, why_incomplete = list_groups(client)
+    rows = [
+        {"group": each.name, "state": each.state or None, "kind": each.kind, "protocol": each.protocol or None}
+        for each in found
+    ]
+    show(
+        rows,
+        output,
+        "no groups" if why_incomplete else "no groups yet; a group is created when its first consumer joins",
+    )
+    return _warn_if_incomplete(why_incomplete)
 
 
-def _warn_if_incomplete(doubt: str | None) -> int:
+def _warn_if_incomplete(why_incomplete: str | None) -> int:
     """Print the reason why groups may be missing from a list, if there is one. Returns the exit status."""
-    if doubt:
-        click.echo(f"groups may be missing: {doubt}", err=True)
-    return UNHEALTHY if doubt else 0
+    if why_incomplete:
+        click.echo(f"groups may be missing: {why_incomplete}", err=True)
+    return UNHEALTHY if why_incomplete else 0
 
 
 @click.command()
@@ -91,25 +98,25 @@ def describe(name: str, with_configs: bool, brokers: BrokerList, output: str) ->
             configs = sorted(client.group_configs(name).values(), key=lambda each: (each.default, each.name))
             show([{"config": each.name, "value": each.value, "set_here": not each.default} for each in configs], output)
             return
-        info, portrait = client.describe_group(name), client.group_portrait(name)
+        info, description = client.describe_group(name), client.group_portrait(name)
         restrictions = describe_restrictions(client, name) if info.protocol == "share" else []
         lags, in_terminal = list[dict[str, Any]](), output == "table" and sys.stdout.isatty()
         if in_terminal:  # programs expect one table
             with TERMINAL.leaving_out("the offsets and the lag"):
-                lags = _lags(client, name)
-    known = {member["member"]: member for member in portrait["members"]} if portrait is not None else {}
+                lags = _partition_lag_rows(client, name)
+    known = {member["member"]: member for member in description["members"]} if description is not None else {}
     rows = [
         {
-            "member": m.id,
-            "client": m.client_id,
-            "host": m.host.removeprefix("/"),
-            "static": m.instance,
-            "reads": [str(tp) for tp in m.assignment],
-            "heard_s": known.get(m.id, {}).get("heard_s"),
-            "connected": known.get(m.id, {}).get("connected"),
-            **({} if m.epoch is None else {"epoch": m.epoch}),
+            "member": member.id,
+            "client": member.client_id,
+            "host": member.host.removeprefix("/"),
+            "static": member.instance,
+            "reads": [str(tp) for tp in member.assignment],
+            "heard_s": known.get(member.id, {}).get("heard_s"),
+            "connected": known.get(member.id, {}).get("connected"),
+            **({} if member.epoch is None else {"epoch": member.epoch}),
         }
-        for m in info.members
+        for member in info.members
     ]
     epoch = "" if info.epoch is None else f"{info.protocol} protocol, epoch {info.epoch}, "
     click.echo(
@@ -124,12 +131,12 @@ def describe(name: str, with_configs: bool, brokers: BrokerList, output: str) ->
         _show_lag(lags, has_members=bool(rows))
     elif output == "table" and not in_terminal:
         click.echo(f"for its offsets and lag: nebula group lag {printable(shlex.quote(name))}", err=True)
-    if portrait is not None:
-        for line in describe_problems(portrait, {row["member"]: row["reads"] for row in rows}):
+    if description is not None:
+        for line in describe_problems(description, {row["member"]: row["reads"] for row in rows}):
             click.echo(printable(line), err=True)
-        if portrait["rebalances"]:
+        if description["rebalances"]:
             click.echo("\nlatest rebalances:", err=True)
-        for line in rebalances(portrait):
+        for line in rebalances(description):
             click.echo(printable(line), err=True)
 
 
@@ -222,8 +229,8 @@ def _check_unset(client: NebulaClient, name: str | None, unset: tuple[str, ...])
                 find_definition("group." + key.removeprefix("group."), CLUSTER)
             elif key not in GROUPS and key not in client.group_configs(name):  # another broker may have more configs
                 find_definition(key, GROUPS)
-    except BadConfig as wrong:
-        raise click.UsageError(f"--unset: {wrong}") from None
+    except BadConfig as error:
+        raise click.UsageError(f"--unset: {error}") from None
 
 
 @click.command()
@@ -242,31 +249,33 @@ def lag(name: str | None, watch: bool, brokers: BrokerList, output: str) -> int:
     """
     with connect(brokers) as client:
         while True:
-            found, doubt = ([], None) if name else list_groups(client)
-            rows = _lags(client, name) if name else sums(client, [each.name for each in found])
+            groups, why_incomplete = ([], None) if name else list_groups(client)
+            rows = _partition_lag_rows(client, name) if name else total_lags(client, [each.name for each in groups])
             if watch and sys.stdout.isatty():
                 click.clear()
-            none = "no groups" if doubt else "no groups yet"
-            show(rows, output, f"group {name} has no committed offsets and no assigned partitions" if name else none)
-            status = _warn_if_incomplete(doubt)
+            no_groups = "no groups" if why_incomplete else "no groups yet"
+            show(
+                rows, output, f"group {name} has no committed offsets and no assigned partitions" if name else no_groups
+            )
+            status = _warn_if_incomplete(why_incomplete)
             if not watch:
                 return status
             time.sleep(WATCH_S)
 
 
-def sums(client: NebulaClient, names: list[str]) -> list[dict[str, Any]]:
+def total_lags(client: NebulaClient, names: list[str]) -> list[dict[str, Any]]:
     """The lag of each group. With many groups, measuring each would take minutes,
     so the coordinators' latest round is used."""
-    known = {row["group"]: row for row in _measured(client, len(names))} if len(names) > ASKED else {}
-    return [known.get(name) or _sum(client, name) for name in names]
+    known = {row["group"]: row for row in _measured_lags(client, len(names))} if len(names) > MAX_GROUPS_QUERIED else {}
+    return [known.get(name) or _total_lag_row(client, name) for name in names]
 
 
-def _measured(client: NebulaClient, wanted: int) -> list[dict[str, Any]]:
+def _measured_lags(client: NebulaClient, wanted: int) -> list[dict[str, Any]]:
     """Return the groups whose lag the coordinators have measured.
     They do so only on demand, so wait briefly for `wanted` groups."""
     from nebula.errors import ClientError
 
-    until = time.monotonic() + MEASURED_S
+    until = time.monotonic() + MEASUREMENT_TIMEOUT_S
     while True:
         try:
             _at, rows = fetch_report_rows(client, report_paths.GROUPS)
@@ -279,18 +288,18 @@ def _measured(client: NebulaClient, wanted: int) -> list[dict[str, Any]]:
         ]
         if len(found) >= wanted or time.monotonic() > until:
             return found
-        time.sleep(AGAIN_S)
+        time.sleep(MEASUREMENT_POLL_S)
 
 
-def _sum(client: NebulaClient, name: str) -> dict[str, Any]:
+def _total_lag_row(client: NebulaClient, name: str) -> dict[str, Any]:
     """The lag of a whole group."""
     lags, _report = group_lag(client, name)
     records, seconds = total_lag(lags)
     return {"group": name, "lag": records, "seconds": seconds, "partitions": sum(each.lag >= 0 for each in lags)}
 
 
-def _lags(client: NebulaClient, name: str) -> list[dict[str, Any]]:
-    """A row for each partition."""
+def _partition_lag_rows(client: NebulaClient, name: str) -> list[dict[str, Any]]:
+    """Return a row with the group's lag for each partition."""
     return [
         {
             "topic": each.topic,
@@ -349,10 +358,10 @@ def reset(
     with connect(brokers) as client:
         before, start = client.group_offsets(name), parse_start(to, "--to")
         if topic is None:
-            read = {tp.topic for tp in before}
-            if len(topics := sorted(read - {retry_topic(name)} or read)) != 1:
-                has = f"offsets in {', '.join(topics)}" if topics else "no offsets"
-                raise click.UsageError(f"{printable(name)} has {has}: name a topic with -t")
+            consumed = {tp.topic for tp in before}
+            if len(topics := sorted(consumed - {retry_topic(name)} or consumed)) != 1:
+                description = f"offsets in {', '.join(topics)}" if topics else "no offsets"
+                raise click.UsageError(f"{printable(name)} has {description}: name a topic with -t")
             [topic] = topics
         is_new_queue = queue and not (before and client.describe_group(name).protocol == "share")
         after = client.reset_group(name, topic, start, list(partitions) or None, dry_run=is_new_queue or not yes)

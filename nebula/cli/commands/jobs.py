@@ -11,7 +11,7 @@ from nebula.cli import names
 from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.doctor.restricted_queues import describe_restrictions
-from nebula.cli.output import output_option, printable, show, show_one, slowly
+from nebula.cli.output import note_if_slow, output_option, printable, show, show_one
 from nebula.errors.words import format_count
 from nebula.records.job_selection import LISTED_STATES, JobSelection, ListedState
 from nebula.records.retries import retry_topic
@@ -196,7 +196,7 @@ def retry(group: str, ids: tuple[str, ...], error: str | None, is_all: bool, yes
     For dead letters, use `nebula job resend`.
     """
     selection = _selection(ids, error, is_all, yes)
-    with connect(brokers) as client, slowly(SLOW):
+    with connect(brokers) as client, note_if_slow(SLOW):
         count = client.retry_jobs(group, **selection)
     _announce(count, yes, "made due now")
     return _conclude(count, ids, yes, "stored retry", "run them")
@@ -210,7 +210,7 @@ def discard(group: str, ids: tuple[str, ...], error: str | None, is_all: bool, y
     In a consumer group whose workers are stopped, this skips the named jobs, and no others.
     """
     selection = _selection(ids, error, is_all, yes)
-    with connect(brokers) as client, slowly(SLOW):
+    with connect(brokers) as client, note_if_slow(SLOW):
         count = client.discard_jobs(group, **selection)
     _announce(count, yes, "discarded")
     return _conclude(count, ids, yes, "job that can be discarded", "delete them for good")
@@ -224,7 +224,7 @@ def resend(group: str, ids: tuple[str, ...], error: str | None, is_all: bool, ye
     If GROUP has no retry topic, the jobs return to their own topics, where every group gets them.
     """
     selection = _selection(ids, error, is_all, yes)
-    with connect(brokers) as client, slowly(SLOW):
+    with connect(brokers) as client, note_if_slow(SLOW):
         done = client.resend_jobs(group, **selection)
     for topic, count in sorted(done.topics.items()):
         is_own = topic == retry_topic(group)

@@ -1,4 +1,4 @@
-"""`nebula login SECRET_FILE`: the administrator's way into a secured cluster, from any machine that has its secret."""
+"""`nebula login SECRET_FILE`: derives the administrator's credentials from the cluster secret, and saves them."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import click
 
 from nebula.addresses import text_of
 from nebula.cli import context_files
-from nebula.cli.cluster import USUAL, BrokerList, brokers_option, trusted
+from nebula.cli.cluster import LOCAL_NODES, BrokerList, brokers_option, tls_context
 from nebula.cli.commands.context import check_context_name
 from nebula.text_files import byte_order_mark
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from nebula.errors import ClientError
 
 PROBE_TIMEOUT_S = 5.0
-"""Seconds in which a node says whose certificate it has."""
+"""The timeout of a trial login."""
 NOT_REPLACED = "no login has created this file, so nothing was saved. Move it, or choose another name with --context"
 
 
@@ -54,29 +54,29 @@ def login(secret_file: str, name: str, no_switch: bool, brokers: BrokerList) -> 
         secrets = read_secrets(secret_file)
     except StartRefused as refused:
         raise click.ClickException(str(refused)) from refused
-    secrets = _of_cluster(secrets, brokers)
-    for what in _surprising(secrets[0].reveal().encode("ascii", "surrogateescape")):
+    secrets = _without_stray_bom(secrets, brokers)
+    for what in _suspicious_characters(secrets[0].reveal().encode("ascii", "surrogateescape")):
         click.echo(f"{secret_file}: {what} of the secret; the nodes' secret files must match", err=True)
-    given = os.environ.get("NEBULA_CA", "")
-    ca = os.path.abspath(given) if given not in ("", "system") else given
+    ca_variable = os.environ.get("NEBULA_CA", "")
+    ca = os.path.abspath(ca_variable) if ca_variable not in ("", "system") else ca_variable
     # If an earlier login has saved that file, the variable comes from the current context.
     logins = (each for each in context_files.names() if context_files.login_name(context_files.password_path(each)))
     if any(ca == os.path.abspath(context_files.authority_path(each)) and has_own_authority(each) for each in logins):
         ca = ""
     problem = _connection_problem(secrets, brokers, ca)
-    addresses, before = tuple(map(text_of, brokers[:1] if brokers == USUAL else brokers)), None
+    addresses, before = tuple(map(text_of, brokers[:1] if brokers == LOCAL_NODES else brokers)), None
     with suppress(ValueError):
         before = context_files.load(name)
-    current = context_files.chosen()
-    path = keep(secrets, addresses, ca, name)
-    if no_switch and context_files.chosen() != name:
+    current = context_files.current_name()
+    path = save_login(secrets, addresses, ca, name)
+    if no_switch and context_files.current_name() != name:
         click.echo(f"saved {path}; commands use it with -b {name}", err=True)
     else:
         context_files.choose(name)
         click.echo(f"commands now use {path}", err=True)
         if current not in (None, name):
-            back = f"To switch back, run `nebula context use {current}`"
-            click.echo(f"that includes scripts without -b, which used the context {current}. {back}", err=True)
+            switch_back = f"To switch back, run `nebula context use {current}`"
+            click.echo(f"that includes scripts without -b, which used the context {current}. {switch_back}", err=True)
     if before is not None and not set(before.brokers) & set(addresses):
         replaced = f"this has replaced the context for {', '.join(before.brokers)}"
         click.echo(f"{replaced}. To keep one for each cluster, log in with --context NAME", err=True)
@@ -85,18 +85,20 @@ def login(secret_file: str, name: str, no_switch: bool, brokers: BrokerList) -> 
 
 
 def _connection_problem(secrets: tuple[Secret, ...], brokers: BrokerList, ca: str) -> str:
-    """Why no node could be asked; empty if one accepts the credentials.
+    """Return the reason why no node could be reached, or an empty string if one accepts the credentials.
 
     :raises click.ClickException: a node refuses them.
     """
     from nebula.client.core.connections.cluster import PERMANENT
     from nebula.errors import CertificateRefused, NoNodeAvailable
 
-    trust = trusted() if ca else None
-    problem = _refusal(secrets, brokers, trust)
+    trust = tls_context() if ca else None
+    problem = _login_error(secrets, brokers, trust)
     # If the nodes fail in different ways, one of them may have refused.
     causes = (
-        (_refusal(secrets, [each], trust) for each in brokers) if isinstance(problem, NoNodeAvailable) else [problem]
+        (_login_error(secrets, [each], trust) for each in brokers)
+        if isinstance(problem, NoNodeAvailable)
+        else [problem]
     )
     refusal = next((each for each in causes if type(each).__name__ in PERMANENT), None)
     if isinstance(refusal, CertificateRefused) and not ca:
@@ -109,30 +111,31 @@ def _connection_problem(secrets: tuple[Secret, ...], brokers: BrokerList, ca: st
     return str(problem or "")
 
 
-def _of_cluster(secrets: tuple[Secret, ...], brokers: BrokerList) -> tuple[Secret, ...]:
-    """The secrets without the byte-order mark that an editor has added, if the cluster's own file has none.
-    Only the cluster knows."""
+def _without_stray_bom(secrets: tuple[Secret, ...], brokers: BrokerList) -> tuple[Secret, ...]:
+    """Remove a byte-order mark that an editor has added, if the nodes' certificates show that their secret has none."""
     from nebula.broker.trust.secret import Secret
 
     text = secrets[0].reveal().encode("ascii", "surrogateescape")
     mark, _ = byte_order_mark(text)
     plain = (Secret(text[len(mark) :]), *secrets[1:])
-    return plain if mark and _fit(plain, brokers) else secrets
+    return plain if mark and _matches_certificate(plain, brokers) else secrets
 
 
-def _fit(secrets: tuple[Secret, ...], brokers: BrokerList) -> bool:
+def _matches_certificate(secrets: tuple[Secret, ...], brokers: BrokerList) -> bool:
     """Whether a node presents a certificate signed by one of these secrets."""
     from nebula.errors import AuthenticationFailed
 
-    refusal = _refusal(secrets, brokers)
+    refusal = _login_error(secrets, brokers)
     return refusal is None or isinstance(refusal, AuthenticationFailed)  # admin has another password by now
 
 
-def _refusal(
+def _login_error(
     secrets: tuple[Secret, ...], brokers: BrokerList, trust: ssl.SSLContext | None = None
 ) -> ClientError | None:
-    """Why no node lets `admin` in with the password of these secrets; None if one does.
-    `trust`: whom to trust instead of the cluster's own authority."""
+    """Log in as `admin` with the password of these secrets. Return the error, or None after a success.
+
+    :param trust: the TLS context to use instead of one that trusts the cluster's own CA.
+    """
     import ssl
 
     from nebula.broker.trust.client_trust import client_authorities
@@ -153,7 +156,7 @@ def _refusal(
     return None
 
 
-def _surprising(secret: bytes) -> Iterator[str]:
+def _suspicious_characters(secret: bytes) -> Iterator[str]:
     """Warn of characters that count as part of a secret although an editor or a shell may have added them."""
     if byte_order_mark(secret)[0]:
         yield "the byte-order mark is treated as part"
@@ -162,7 +165,7 @@ def _surprising(secret: bytes) -> Iterator[str]:
 
 
 def has_own_authority(name: str) -> bool:
-    """Whether the context's file for the CA certificate has only certificates that secrets give."""
+    """Return whether a context's CA file has only certificates that are derived from cluster secrets."""
     from nebula.broker.trust.client_trust import are_client_authorities
 
     path = context_files.authority_path(name)
@@ -171,10 +174,12 @@ def has_own_authority(name: str) -> bool:
     return False
 
 
-def keep(secrets: tuple[Secret, ...], brokers: tuple[str, ...], ca: str = "", name: str = context_files.ADMIN) -> str:
+def save_login(
+    secrets: tuple[Secret, ...], brokers: tuple[str, ...], ca: str = "", name: str = context_files.ADMIN
+) -> str:
     """Write the context for the cluster with these secrets; returns its path.
 
-    :param ca: whom to trust instead of the cluster's own authority.
+    :param ca: the CA file to use instead of the cluster's own CA.
     :raises OSError: it cannot be written, or would replace a file of the user.
     """
     from nebula.broker.trust.client_trust import client_authorities

@@ -1,8 +1,8 @@
-"""`nebula log ls|verify|dump|rescue`: a node's files, offline.
-None is changed, so it is safe beside a running node too."""
+"""`nebula log ls|verify|dump|rescue`: reads a node's files. Nothing is changed, so the node may be running."""
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -53,13 +53,13 @@ def ls(directory: str, output: str) -> None:
 
 
 def _partitions(directory: str) -> list[PartitionFiles]:
-    found = find_partitions(directory)
-    _mention_journal(found)
-    return found
+    partitions = find_partitions(directory)
+    _mention_journal(partitions)
+    return partitions
 
 
-def _mention_journal(found: Iterable[PartitionFiles]) -> None:
-    if notice := journal_notice(found):
+def _mention_journal(partitions: Iterable[PartitionFiles]) -> None:
+    if notice := journal_notice(partitions):
         click.echo(notice, err=True)
 
 
@@ -93,21 +93,24 @@ def verify(directory: str, output: str) -> int:
 
     An incomplete batch at the end of a log is not corruption: a crash can leave one, and the next start removes it.
     """
-    rows, bad = [], False
-    found = _partitions(directory)
-    total = sum(files.size() for files in found)
+    rows, is_corrupt = [], False
+    partitions = _partitions(directory)
+    total = sum(files.size() for files in partitions)
     with progress("verifying", total, "B") as done:
-        for files in found:
+        for files in partitions:
             for _file, batch in files.batches(check=True):
                 done(batch.header.size)
-            bad = bad or bool(files.corruptions)
-            rows.append(_verdict(files))
+            is_corrupt = is_corrupt or bool(files.corruptions)
+            rows.append(_verification_row(files))
     show(rows, output)
-    return UNHEALTHY if bad else 0
+    return UNHEALTHY if is_corrupt else 0
 
 
-def _verdict(files: PartitionFiles) -> dict[str, Any]:
-    where = "; ".join(f"{d.segment} at byte {d.at}, after {d.position}: {d.why}" for d in files.corruptions)
+def _verification_row(files: PartitionFiles) -> dict[str, Any]:
+    where = "; ".join(
+        f"{corruption.segment} at byte {corruption.at}, after {corruption.position}: {corruption.why}"
+        for corruption in files.corruptions
+    )
     return {"partition": files.name, "end": str(files.end), "state": _state(files), "where": where or None}
 
 
@@ -123,15 +126,13 @@ def dump(directory: str, offset: int, count: int | None, batches: bool, output: 
     Records that consumers do not receive are marked as deleted, aborted,
     or undecided (their transaction has no end marker in the log).
     """
-    found = _partitions(directory)
-    if len(found) != 1:
-        names = ", ".join(files.name for files in found[:8])
-        raise click.UsageError(f"{directory} contains {len(found)} partitions; specify one of them ({names} ...)")
-    rows = _batches(found[0], offset) if batches else _records(found[0], offset)
+    partitions = _partitions(directory)
+    if len(partitions) != 1:
+        names = ", ".join(files.name for files in partitions[:8])
+        raise click.UsageError(f"{directory} contains {len(partitions)} partitions; specify one of them ({names} ...)")
+    rows = _batches(partitions[0], offset) if batches else _records(partitions[0], offset)
     for number, row in enumerate(rows, 1):
         if output == "json":
-            import json
-
             click.echo(json.dumps(row))
         else:
             click.echo("  ".join(f"{name}={printable(value)}" for name, value in row.items() if value is not None))
@@ -160,7 +161,7 @@ def _batches(files: PartitionFiles, first: int) -> Iterator[dict[str, Any]]:
             "codec": header.codec,
             "producer_id": header.producer_id if header.producer_id >= 0 else None,
             "sequence": header.base_sequence if header.producer_id >= 0 else None,
-            "time": _time(header.max_timestamp),
+            "time": _format_time(header.max_timestamp),
             **extra,
         }
 
@@ -168,20 +169,20 @@ def _batches(files: PartitionFiles, first: int) -> Iterator[dict[str, Any]]:
 def _records(files: PartitionFiles, first: int) -> Iterator[dict[str, Any]]:
     from nebula.cluster.commands import describe_command
 
-    commands = files.name.startswith(CONTROLLER)  # they hold what passwords are checked with
+    is_controller_log = files.name.startswith(CONTROLLER)  # its raw records contain password verifiers
     for record, state in classified_records(files, first):
-        value = describe_command(bytes(record.value or b"")) if commands else as_text(record.value)
+        value = describe_command(bytes(record.value or b"")) if is_controller_log else as_text(record.value)
         yield {
             "offset": record.offset,
             **({"state": state} if state else {}),
-            "time": _time(record.timestamp),
+            "time": _format_time(record.timestamp),
             "key": as_text(record.key),
             "value": value,
-            "headers": [[k, as_text(v)] for k, v in record.headers] or None,
+            "headers": [[name, as_text(data)] for name, data in record.headers] or None,
         }
 
 
-def _time(timestamp_ms: int) -> str | None:
+def _format_time(timestamp_ms: int) -> str | None:
     if timestamp_ms < 0:
         return None
     try:
@@ -236,47 +237,48 @@ def rescue(
     from nebula.backup.survivor import Survivor
     from nebula.cli.arguments import parse_configs
 
-    work = Rescue(Survivor(directory), topics, target, undecided, parse_configs(configs, click.ClickException))
-    names = {tp.topic for tp, _files in work.partitions}
+    procedure = Rescue(Survivor(directory), topics, target, undecided, parse_configs(configs, click.ClickException))
+    names = {tp.topic for tp, _files in procedure.partitions}
     absent = [name for name in topics if name not in names]
     if absent or not names:
         raise click.UsageError(f"{directory} contains no partition of {', '.join(absent) or 'a topic'}")
     if target is not None and len(names) > 1:
         raise click.UsageError(f"{directory} contains several topics; select one with --topic")
-    _mention_journal(files for _tp, files in work.partitions)
+    _mention_journal(files for _tp, files in procedure.partitions)
     with connect(brokers) as client:
         cluster = ClusterAccess(client)
-        work.plan(cluster)
-        for state, count in work.left_out.items():
+        procedure.plan(cluster)
+        for state, count in procedure.left_out.items():
             more = (
                 ": the files do not contain their outcome. Add --undecided to publish them"
                 if state == UNDECIDED
                 else ""
             )
             click.echo(f"skipped: {format_count(count, 'record')} of {state} transactions{more}", err=True)
-        for note in work.notes:
+        for note in procedure.notes:
             click.echo(printable(note), err=True)
         if not yes:
-            rows = zip(work.partitions, work.counts, strict=True)
-            show([_row(*work.into(tp), count, work.present(tp)) for (tp, _files), count in rows], "table")
-            for each in work.missing:
+            rows = zip(procedure.partitions, procedure.counts, strict=True)
+            show(
+                [_rescue_row(*procedure.into(tp), count, procedure.present(tp)) for (tp, _files), count in rows],
+                "table",
+            )
+            for each in procedure.missing:
                 click.echo(printable(f"will not be rescued: {each}"), err=True)
             click.echo("nothing was changed; add --yes to publish these records", err=True)
             return
-        with progress("publishing", sum(work.counts), "records") as done:
-            work.run(cluster, done)
-    for note in work.notes:
+        with progress("publishing", sum(procedure.counts), "records") as done:
+            procedure.run(cluster, done)
+    for note in procedure.notes:
         click.echo(printable(note), err=True)
-    if work.skipped:
-        click.echo(f"skipped: {format_count(work.skipped, 'record')} that the cluster had already", err=True)
-    click.echo(
-        f"{format_count(work.published, 'record')} of {format_count(len(work.counts), 'partition')} published",
-        err=True,
-    )
-    if work.missing:
-        raise BackupFailed(f"everything is rescued, except for {join_abridged(list(work.missing))}")
+    if procedure.skipped:
+        click.echo(f"skipped: {format_count(procedure.skipped, 'record')} that the cluster had already", err=True)
+    records = format_count(procedure.published, "record")
+    click.echo(f"{records} of {format_count(len(procedure.counts), 'partition')} published", err=True)
+    if procedure.missing:
+        raise BackupFailed(f"everything is rescued, except for {join_abridged(list(procedure.missing))}")
 
 
-def _row(topic: str, partition: int, count: int, present: int | None) -> dict[str, Any]:
+def _rescue_row(topic: str, partition: int, count: int, present: int | None) -> dict[str, Any]:
     already = "unknown" if present is None else present
     return {"topic": topic, "partition": partition, "records": count, "in_the_cluster_already": already}

@@ -12,7 +12,7 @@ from click.core import ParameterSource
 from nebula.addresses import text_of
 from nebula.cli import names
 from nebula.cli.arguments import parse_node
-from nebula.cli.cluster import BrokerList, brokers_option, connect, parse_partition, why_silent
+from nebula.cli.cluster import BrokerList, brokers_option, connect, parse_partition, unreachable_reason
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import format_count, output_option, show, show_one
 from nebula.cli.running import UNHEALTHY
@@ -79,7 +79,7 @@ def _list(brokers: BrokerList, output: str) -> int:
             controller = client.leader(timeout=ELECTION_S).id
         except ClientError:
             controller = -1
-    errors = map_concurrently(why_silent, [(node.host, node.port) for node in nodes])
+    errors = map_concurrently(unreachable_reason, [(node.host, node.port) for node in nodes])
     has_racks = any(node.rack for node in nodes)
     rows = [
         {

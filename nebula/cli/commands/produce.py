@@ -13,16 +13,16 @@ import click
 from nebula.cli import names
 from nebula.cli.arguments import parse_header, unescape
 from nebula.cli.cluster import BrokerList, brokers_option, connect, parse_partition
+from nebula.cli.csv_records import csv_as_json_lines
 from nebula.cli.output import format_count, printable, progress
 from nebula.cli.record_lines import (
     JsonPublisher,
     LinePublisher,
-    TextForm,
+    TextFormat,
     TextPublisher,
     argument_bytes,
     batches,
     bytes_read,
-    lines_of_table,
     size_of,
 )
 from nebula.text_files import UnclearText
@@ -132,10 +132,10 @@ def produce(
         if as_json or as_csv:
             publisher: LinePublisher = JsonPublisher(client, topic, partition, by_key, bool(normalize_json))
         else:
-            publisher = TextPublisher(client, topic, partition, TextForm(delimiter, fixed_key, null, parsed_headers))
+            publisher = TextPublisher(client, topic, partition, TextFormat(delimiter, fixed_key, null, parsed_headers))
         try:
             position = bytes_read(file)
-            table_lines = partial(lines_of_table, null=null, whole_rows=whole_rows)
+            table_lines = partial(csv_as_json_lines, null=null, whole_rows=whole_rows)
             for lines in batches(file, not messages, table_lines if as_csv else iter):
                 publisher.publish(lines)
                 previous, position = position, bytes_read(file)

@@ -18,8 +18,8 @@ COMMANDS = {
     "set": (AT + "set_", "Set quotas for a user, client id or IP address."),
     "remove": (AT + "remove", "Remove quotas."),
 }
-ANY = "*"
-"""Stands for all that have no quota of their own."""
+DEFAULT_ENTITY = "*"
+"""The name for all users, clients or addresses that have no quota of their own."""
 
 
 @click.group(cls=LazyGroup, commands_at=COMMANDS)
@@ -28,7 +28,7 @@ def quota() -> None:
 
 
 def entity_options(command: Any) -> Any:
-    """Options that say whom a quota is for."""
+    """Add the options that select a quota's entity."""
     command = click.option("--ip", metavar="ADDRESS", help="Apply to clients at this IP address.")(command)
     command = click.option("--client", metavar="ID", help="Apply to clients with this client id.")(command)
     return click.option(
@@ -37,8 +37,8 @@ def entity_options(command: Any) -> Any:
 
 
 def _entity(user: str | None, client: str | None, ip: str | None) -> dict[str, str | None]:
-    said = {"user": user, "client-id": client, "ip": ip}
-    entity = {kind: None if name == ANY else name for kind, name in said.items() if name is not None}
+    given = {"user": user, "client-id": client, "ip": ip}
+    entity = {kind: None if name == DEFAULT_ENTITY else name for kind, name in given.items() if name is not None}
     if not entity:
         raise click.UsageError("Specify --user, --client or --ip. '*' selects the default quota.")
     return entity
@@ -54,7 +54,7 @@ def list_(brokers: BrokerList, output: str) -> None:
     rows = [
         {
             **{
-                kind: quota.entity.get(kind, "") or (ANY if kind in quota.entity else None)
+                kind: quota.entity.get(kind, "") or (DEFAULT_ENTITY if kind in quota.entity else None)
                 for kind in ("user", "client-id", "ip")
             },
             "quota": key,
@@ -85,8 +85,8 @@ def set_(values: tuple[str, ...], user: str | None, client: str | None, ip: str 
             raise click.UsageError(f"{text!r} is not QUOTA=NUMBER, as in producer_byte_rate=10m")
         try:
             changes[key] = plain_rate(key, number)
-        except BadConfig as wrong:
-            raise click.UsageError(str(wrong)) from None
+        except BadConfig as error:
+            raise click.UsageError(str(error)) from None
     entity = _entity(user, client, ip)
     with connect(brokers) as connected:
         connected.alter_quota(entity, changes)

@@ -1,5 +1,4 @@
-"""`nebula raft`: the state of every Raft group as each node reports it;
-with -w, what happens in the cluster, a line for each cause."""
+"""`nebula raft`: shows the state of each Raft group's replicas, or follows the cluster's events."""
 
 from __future__ import annotations
 
@@ -19,7 +18,7 @@ from nebula.cli.cluster import BrokerList, brokers_option, connect, ignored_http
 from nebula.cli.output import cell, output_option, show
 from nebula.errors import ClientError
 from nebula.operations import report_paths
-from nebula.operations.reports import fetch_report, further_report
+from nebula.operations.reports import fetch_nebula_report, fetch_report
 
 if TYPE_CHECKING:
     from nebula.broker.http.console.responses.cluster import NodeRow
@@ -47,27 +46,29 @@ def raft(group: str | None, watch: bool, internal: bool, brokers: BrokerList, ou
             )
         if watch:
             follow(client, group, output == "json")
-        rows = list(replicas(client, group, internal))
+        rows = list(replica_rows(client, group, internal))
     if output == "json":
         _add_peers_behind(rows)
     show(rows, output, f"no Raft group {group}" if group else "no Raft groups; --all includes the internal ones")
     return 0
 
 
-def replicas(client: NebulaClient, group: str | None, internal: bool) -> list[dict[str, Any]]:
+def replica_rows(client: NebulaClient, group: str | None, internal: bool) -> list[dict[str, Any]]:
     """A row for each replica. Values that its node has not reported are None."""
     query: dict[str, Any] = {"rows": PAGE, "internal": "1"} if internal else {"rows": PAGE}
     if group is not None:
         topic, partition = parse_partition(client, group)
         query |= {"q": group, "internal": "1"} if group == "controller" else {"topic": topic}
         query |= {"partition": partition} if partition is not None else {}
-    found: list[PartitionDetails] = []
+    partitions: list[PartitionDetails] = []
     page = 1
     while True:
-        response = further_report(client, report_paths.RAFT + f"?{urlencode({**query, 'page': page})}", timeout=None)
-        found += response["rows"]
+        response = fetch_nebula_report(
+            client, report_paths.RAFT + f"?{urlencode({**query, 'page': page})}", timeout=None
+        )
+        partitions += response["rows"]
         if len(response["rows"]) < PAGE:
-            return [_row(partition, replica) for partition in found for replica in partition["replicas"]]
+            return [_row(partition, replica) for partition in partitions for replica in partition["replicas"]]
         page += 1
 
 
@@ -96,69 +97,71 @@ def _row(partition: PartitionDetails, replica: ReplicaSeen) -> dict[str, Any]:
 
 # `nebula raft -w`: a live view of the cluster's events. It continues when nodes fail, and reports that.
 
-PAUSE_S = 0.5
-QUIET_S = 1.0
+POLL_S = 0.5
+SETTLE_S = 1.0
 """A cause is printed once it has had no further effects for this long."""
-NAMELESS_S = 6.0
-"""Leaders move within a second of a node's death. It takes gossip some more to say that the node is lost."""
+UNKNOWN_CAUSE_SETTLE_S = 6.0
+"""The same for effects without a known cause. Leaders change within a second, but gossip reports a failure later."""
 
 
-class Causes:
-    """Puts events together by their cause, and gives each cause once."""
+class EventSummaries:
+    """Groups events by their cause, and describes each cause once."""
 
     def __init__(self) -> None:
         self._bundles = Bundles()
 
     def add(self, event: Event) -> None:
-        """Take one event; they come in their order."""
+        """Add the next event."""
         self._bundles.add(event)
 
     def ready(self, now: float) -> Iterator[str]:
-        """The causes of which nothing more comes, as lines."""
+        """Yield a line for each cause that has had no recent effects, and forget it."""
         rows = self._bundles.rows
-        for bundle in [each for each in rows if now - each.newest >= (QUIET_S if each.text else NAMELESS_S)]:
+        for bundle in [
+            each for each in rows if now - each.newest >= (SETTLE_S if each.text else UNKNOWN_CAUSE_SETTLE_S)
+        ]:
             rows.remove(bundle)
             yield self._line(bundle)
 
     def _line(self, bundle: Bundle) -> str:
         change = bundle.as_change()
-        return f"{clock(change['ts'])}  {change['text']}"
+        return f"{format_time(change['ts'])}  {change['text']}"
 
 
-def clock(moment: float) -> str:
-    """Local time, as all lines begin."""
-    return datetime.fromtimestamp(moment).isoformat(" ", "milliseconds")
+def format_time(timestamp: float) -> str:
+    """Format a timestamp as local time."""
+    return datetime.fromtimestamp(timestamp).isoformat(" ", "milliseconds")
 
 
-def as_line(event: Event) -> str:
+def format_event(event: Event) -> str:
     """An event as a line for people: its local time, then the fields that have a value."""
     rest = {
         name: value for name, value in event.items() if value not in (None, "") and name not in ("id", "ts", "kind")
     }
-    return "  ".join((clock(event["ts"]), *(f"{name}={cell(value)}" for name, value in rest.items())))
+    return "  ".join((format_time(event["ts"]), *(f"{name}={cell(value)}" for name, value in rest.items())))
 
 
 def follow(
     client: NebulaClient, group: str | None, as_json: bool, sleep: Callable[[float], object] = time.sleep
 ) -> NoReturn:
-    """Print what happens until Ctrl-C. With a group, or for programs, event by event; else a line for each cause."""
-    event_id, causes, states, lost = "", Causes(), dict[str, str](), False
+    """Print the cluster's events until Ctrl-C: singly with a group or as JSON, and otherwise one line per cause."""
+    event_id, summaries, states, is_disconnected = "", EventSummaries(), dict[str, str](), False
     while True:
         try:
-            report = further_report(client, report_paths.CLUSTER, timeout=None)
-            news = further_report(client, report_paths.EVENTS + f"?after={quote(event_id)}", timeout=None)
-        except ClientError as failed:
-            if not lost:
-                click.echo(f"no node responds; retrying ({failed.text or failed.what})", err=True)
-            lost = True
-            sleep(PAUSE_S)
+            report = fetch_nebula_report(client, report_paths.CLUSTER, timeout=None)
+            events = fetch_nebula_report(client, report_paths.EVENTS + f"?after={quote(event_id)}", timeout=None)
+        except ClientError as error:
+            if not is_disconnected:
+                click.echo(f"no node responds; retrying ({error.text or error.what})", err=True)
+            is_disconnected = True
+            sleep(POLL_S)
             continue
-        if lost:
+        if is_disconnected:
             click.echo("the cluster is responding again", err=True)
-        lost, event_id = False, news["last_event"]
-        for line in changes(states, report["nodes"]):
+        is_disconnected, event_id = False, events["last_event"]
+        for line in reachability_changes(states, report["nodes"]):
             click.echo(line, err=True)
-        for kind, entry in news["entries"]:
+        for kind, entry in events["entries"]:
             if kind == "gap":
                 gap = cast("EventGap", entry)["gap"]
                 click.echo(f"{gap['node']}: some events were lost", err=True)
@@ -166,15 +169,15 @@ def follow(
             event = cast(Event, entry)
             if as_json or group is not None:
                 if group is None or event["group"] == group or str(event["group"]).rpartition("-")[0] == group:
-                    click.echo(json.dumps(event) if as_json else as_line(event))
+                    click.echo(json.dumps(event) if as_json else format_event(event))
             else:
-                causes.add(event)
-        for line in causes.ready(time.time()):
+                summaries.add(event)
+        for line in summaries.ready(time.time()):
             click.echo(line)
-        sleep(PAUSE_S)
+        sleep(POLL_S)
 
 
-def changes(states: dict[str, str], nodes: list[NodeRow]) -> Iterator[str]:
+def reachability_changes(states: dict[str, str], nodes: list[NodeRow]) -> Iterator[str]:
     """Yield messages for nodes that became unreachable or reachable again.
     `states` holds the previous states, and is updated."""
     for node in nodes:

@@ -40,8 +40,8 @@ def schedule() -> None:
     """Create, list and cancel scheduled records."""
 
 
-def _time(moment: datetime | None) -> str | None:
-    return None if moment is None else moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+def _format_time(when: datetime | None) -> str | None:
+    return None if when is None else when.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
 @click.command()
@@ -102,7 +102,7 @@ def status(topic: str | None, brokers: BrokerList, output: str) -> int:
     The exit status is 1 if the delivery of a topic is failing, or its state is unknown.
     """
     with connect(brokers) as client:
-        found = client.schedules(topic, limit=0)
+        statuses = client.schedules(topic, limit=0)
     rows = [
         {
             "topic": each.topic,
@@ -110,13 +110,13 @@ def status(topic: str | None, brokers: BrokerList, output: str) -> int:
             "pending": each.pending,
             "due": each.due,
             "late_s": each.late_s,
-            "next_at": _time(each.next_at),
+            "next_at": _format_time(each.next_at),
             "error": each.error,
         }
-        for each in found
+        for each in statuses
     ]
     show(rows, output, "no topic has scheduled records")
-    return int(any(each.state not in ("running", "paused") for each in found))
+    return int(any(each.state not in ("running", "paused") for each in statuses))
 
 
 @click.command("list")
@@ -131,19 +131,23 @@ def list_(topic: str, limit: int, recurring: bool, brokers: BrokerList, output: 
     This needs the permission to read TOPIC.
     """
     with connect(brokers) as client:
-        (found,) = client.schedules(topic, limit=limit, recurring=recurring)
+        (schedules,) = client.schedules(topic, limit=limit, recurring=recurring)
         note_priority_topics(client, topic)
-    if found.pending is None:
-        click.echo(f"the schedules of {topic} are {found.state}: {found.error or 'try again shortly'}", err=True)
+    if schedules.pending is None:
+        click.echo(
+            f"the schedules of {topic} are {schedules.state}: {schedules.error or 'try again shortly'}", err=True
+        )
         return 1
-    rows: list[dict[str, Any]] = [{"id": each.id, "at": _time(each.at), "offset": each.offset} for each in found.next]
-    if output == "json" or any(each.cron or each.every for each in found.next):
-        for row, each in zip(rows, found.next, strict=True):
+    rows: list[dict[str, Any]] = [
+        {"id": each.id, "at": _format_time(each.at), "offset": each.offset} for each in schedules.next
+    ]
+    if output == "json" or any(each.cron or each.every for each in schedules.next):
+        for row, each in zip(rows, schedules.next, strict=True):
             row |= {"cron": each.cron, "zone": each.zone, "every_s": each.every and each.every.total_seconds()}
     kind = "recurring schedule" if recurring else "schedule"
-    show(rows, output, f"no {kind} can be listed" if found.pending else "no schedule is pending")
-    if found.pending > len(rows) and (len(rows) == limit or not recurring):
-        click.echo(f"{len(rows):,} of {format_count(found.pending, 'pending schedule')} listed", err=True)
+    show(rows, output, f"no {kind} can be listed" if schedules.pending else "no schedule is pending")
+    if schedules.pending > len(rows) and (len(rows) == limit or not recurring):
+        click.echo(f"{len(rows):,} of {format_count(schedules.pending, 'pending schedule')} listed", err=True)
     return 0
 
 

@@ -1,4 +1,4 @@
-"""`nebula sql`: DuckDB answers a question about topics, each of which is a table of its name."""
+"""`nebula sql`: runs a DuckDB query in which each topic is a table."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from nebula.buckets import S3Bucket
     from nebula.client import NebulaClient
 
-ENDINGS = {
+FORMATS_BY_SUFFIX = {
     ".parquet": "parquet",
     ".csv": "csv",
     ".ndjson": "ndjson",
@@ -33,10 +33,10 @@ ENDINGS = {
     ".arrow": "arrow",
     ".feather": "arrow",
 }
-SHOWN, WIDEST = 1000, 80
+MAX_SHOWN_ROWS, MAX_CELL_WIDTH = 1000, 80
 """The maximum rows of a displayed table, and characters of a cell."""
-ROWS = 100_000
-"""Rows that DuckDB hands over at once."""
+ROWS_PER_BATCH = 100_000
+"""The size of the record batches that DuckDB returns."""
 
 
 @click.command()
@@ -121,20 +121,25 @@ def sql(
     Each topic is a table with the columns _partition, _offset, _time, _key, _headers, and the fields of the values.
     Put a topic name that contains a dot or a dash in double quotes.
     """
-    form = output if output in ("table", "json", *FORMATS) else ENDINGS.get(os.path.splitext(output)[1].lower())
-    if form is None:
+    output_format = (
+        output if output in ("table", "json", *FORMATS) else FORMATS_BY_SUFFIX.get(os.path.splitext(output)[1].lower())
+    )
+    if output_format is None:
         raise click.UsageError(
-            f"-o {output}: give table, json, {', '.join(FORMATS)}, or a file that ends with {', '.join(ENDINGS)}"
+            f"-o {output}: give table, json, {', '.join(FORMATS)}, "
+            f"or a file that ends with {', '.join(FORMATS_BY_SUFFIX)}"
         )
-    path = None if form == output else output
-    if path is None and form in ("arrow", "parquet") and sys.stdout.isatty():
-        raise click.UsageError(f"{form} output cannot be written to a terminal: specify a file, as in -o found.{form}")
+    path = None if output_format == output else output
+    if path is None and output_format in ("arrow", "parquet") and sys.stdout.isatty():
+        raise click.UsageError(
+            f"{output_format} output cannot be written to a terminal: specify a file, as in -o found.{output_format}"
+        )
     bucket = _bucket_for(path, s3_keys_file, s3_role)
     if path is not None and not yes and _exists(path, bucket):
         raise click.ClickException(f"{path} already exists; add --yes to overwrite it")
     if not all("=" in each for each in types):
         raise click.UsageError("--type must be FIELD=TYPE, such as at=timestamp")
-    how = {
+    read_options = {
         "since": parse_start(since),
         "until": parse_start(until, "--until"),
         "values": values,
@@ -148,13 +153,13 @@ def sql(
     if re.search("[\udc80-\udcff\0]", text):
         raise click.UsageError("the query is not UTF-8 text")
     with connect(brokers) as client:
-        question = SqlQuery(client, text, form, path, escape_formulas, bucket)
+        sql_query = SqlQuery(client, text, output_format, path, escape_formulas, bucket)
         try:
-            question.answer(**how, thorough=thorough)
+            sql_query.answer(**read_options, thorough=thorough)
         except RecordSchemaMismatch:  # perhaps only the sample was too small
-            if thorough or question.printed:
+            if thorough or sql_query.printed:
                 raise
-            question.answer(**how, thorough=True)
+            sql_query.answer(**read_options, thorough=True)
 
 
 def _bucket_for(path: str | None, keys_file: str | None, use_role: bool) -> S3Bucket | None:
@@ -191,8 +196,8 @@ def _store_errors() -> Iterator[None]:
 def _read_query() -> str:
     try:
         return decode_text(sys.stdin.buffer.read())
-    except UnclearText as unclear:
-        raise click.UsageError(f"the query cannot be read: {unclear}") from None
+    except UnclearText as error:
+        raise click.UsageError(f"the query cannot be read: {error}") from None
 
 
 @define(eq=False, repr=False, slots=False)
@@ -201,7 +206,7 @@ class SqlQuery:
 
     _client: NebulaClient
     _text: str
-    _form: str
+    _format: str
     _path: str | None
     _escape_formulas: bool = True
     _bucket: S3Bucket | None = None
@@ -212,15 +217,15 @@ class SqlQuery:
         self.printed = False
         """Part of the result is on standard output."""
 
-    def answer(self, **how: Any) -> None:
-        """Run each statement, and write the result of the last one. `how` is for `table_batches`."""
+    def answer(self, **read_options: Any) -> None:
+        """Run each statement, and write the result of the last one. `read_options` is for `table_batches`."""
         import duckdb
         import pyarrow
 
         from nebula.cli.sql_topics import CONFIG, TopicCatalog, exportable
 
         with duckdb.connect(config=CONFIG) as database:
-            catalog = TopicCatalog(self._client, database, self._text, how, self._notify)
+            catalog = TopicCatalog(self._client, database, self._text, read_options, self._notify)
             try:
                 catalog.prepare()
                 statements = database.extract_statements(self._text)
@@ -230,7 +235,7 @@ class SqlQuery:
                     result = catalog.run(statement)
                 catalog.report_unused_types()
                 if result is not None:
-                    self._write(exportable(result, self._form).to_arrow_reader(ROWS))
+                    self._write(exportable(result, self._format).to_arrow_reader(ROWS_PER_BATCH))
             except (duckdb.Error, pyarrow.ArrowException, OSError, RuntimeError) as error:
                 for batches in catalog.opened.values():
                     if batches.failure is not None:
@@ -242,7 +247,7 @@ class SqlQuery:
                 # DuckDB quotes values of records, which must not control the terminal.
                 message = "\n".join(map(printable, str(error).split("\n\n")[0].split("\n")))
                 if "not found in FROM clause" in message:
-                    message += "" if how["thorough"] else " Add --thorough to find rare fields too."
+                    message += "" if read_options["thorough"] else " Add --thorough to find rare fields too."
                 elif not catalog.opened or isinstance(error, duckdb.ParserException):
                     message += catalog.quoting_hint(self._text)
                 raise click.ClickException(message) from error
@@ -272,20 +277,22 @@ class SqlQuery:
         from nebula.tables.writing import TableWriter
 
         reader = self._with_unique_names(reader)
-        if self._form == "table":
+        if self._format == "table":
             return _show(reader)
         count = 0
-        listed = self._form == "json"
-        form = "ndjson" if listed else self._form
+        is_json_array = self._format == "json"
+        output_format = "ndjson" if is_json_array else self._format
         writer = TableWriter(
-            form, reader.schema, seekable=self._path is not None, escape_formulas=self._escape_formulas
+            output_format, reader.schema, seekable=self._path is not None, escape_formulas=self._escape_formulas
         )
         with self._output() as write:
             for batch in filter(len, reader):
                 data = writer.write(pyarrow.Table.from_batches([batch]))
-                write((b"," if count else b"[") + data[:-1].replace(b"\n", b",") if listed else data)
+                if is_json_array:  # join the lines of NDJSON
+                    data = (b"," if count else b"[") + data[:-1].replace(b"\n", b",")
+                write(data)
                 count += len(batch)
-            write((b"]\n" if count else b"[]\n") if listed else writer.close())
+            write((b"]\n" if count else b"[]\n") if is_json_array else writer.close())
         if writer.escaped:
             cells = format_count(writer.escaped, "cell")
             self._notify(f"' was put before {cells} that a spreadsheet would run; --no-escape-formulas keeps the text")
@@ -294,18 +301,18 @@ class SqlQuery:
 
     @contextmanager
     def _output(self) -> Iterator[Callable[[bytes], object]]:
-        """A function that writes. A file is there as a whole or not at all."""
+        """Yield a function that writes the output. A file appears only when it is complete."""
 
-        def printing(data: bytes) -> None:
+        def write_to_stdout(data: bytes) -> None:
             self.printed = self.printed or bool(data)
-            if sys.stdout.isatty() and self._form == "csv":  # a record must not control the terminal
+            if sys.stdout.isatty() and self._format == "csv":  # a record must not control the terminal
                 data = "\n".join(map(printable, data.split(b"\n"))).encode()
-            elif sys.stdout.isatty() and self._form in ("json", "ndjson"):  # JSON allows DEL and C1 without an escape
+            elif sys.stdout.isatty() and self._format in ("json", "ndjson"):  # JSON allows DEL and C1 without an escape
                 data = re.sub(rb"\x7f|\xc2[\x80-\x9f]", lambda found: b"\\u%04x" % found[0][-1], data)
             sys.stdout.buffer.write(data)
 
         if self._path is None:
-            yield printing
+            yield write_to_stdout
             return
         if self._bucket is not None:
             with tempfile.NamedTemporaryFile(prefix="nebula-sql-") as spool:
@@ -332,27 +339,27 @@ class SqlQuery:
 
 
 def _show(reader: Any) -> None:
-    """Print the first rows for people. Columns keep their names, for these are typed in the next query."""
+    """Print the first rows for people. Columns keep their names, because users type them in the next query."""
     from nebula.tables.writing import json_text, plain_cells
 
     rows: list[tuple[Any, ...]] = []
     for batch in reader:
-        rows += zip(*map(plain_cells, batch.slice(0, SHOWN + 1).columns), strict=True)
-        if len(rows) > SHOWN:
+        rows += zip(*map(plain_cells, batch.slice(0, MAX_SHOWN_ROWS + 1).columns), strict=True)
+        if len(rows) > MAX_SHOWN_ROWS:
             break
 
     def text(value: Any) -> str:
-        whole = cell(value) if value is None else printable(value if isinstance(value, str) else json_text(value))
-        return whole if len(whole) <= WIDEST else whole[: WIDEST - 1] + "…"
+        full = cell(value) if value is None else printable(value if isinstance(value, str) else json_text(value))
+        return full if len(full) <= MAX_CELL_WIDTH else full[: MAX_CELL_WIDTH - 1] + "…"
 
-    lines = [list(map(printable, reader.schema.names)), *(list(map(text, row)) for row in rows[:SHOWN])]
+    lines = [list(map(printable, reader.schema.names)), *(list(map(text, row)) for row in rows[:MAX_SHOWN_ROWS])]
     widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
-    right = [bool(re.match(r"u?int|float|double|decimal", str(kind))) for kind in reader.schema.types]
+    is_numeric = [bool(re.match(r"u?int|float|double|decimal", str(kind))) for kind in reader.schema.types]
     for line in lines:
         padded = (
             word.rjust(size) if number else word.ljust(size)
-            for word, size, number in zip(line, widths, right, strict=True)
+            for word, size, number in zip(line, widths, is_numeric, strict=True)
         )
         click.echo("  ".join(padded).rstrip())
-    if len(rows) > SHOWN:
-        click.echo(f"showing the first {SHOWN:,} rows; -o csv prints all of them", err=True)
+    if len(rows) > MAX_SHOWN_ROWS:
+        click.echo(f"showing the first {MAX_SHOWN_ROWS:,} rows; -o csv prints all of them", err=True)

@@ -104,15 +104,15 @@ def list_(internal: bool, brokers: BrokerList, output: str) -> None:
     Replicas count as in sync by the rule of `nebula topic describe`.
     """
     with connect(brokers) as client:
-        more = _topic_reports(client)
+        reports = _topic_reports(client)
         topics = client.describe_topics(internal=internal, offsets=False)
-        unknown = [each.name for each in topics if more.get(each.name, {}).get("records") is None]
+        unknown = [each.name for each in topics if reports.get(each.name, {}).get("records") is None]
         by_name = {each.name: each for each in (*topics, *(client.describe_topics(unknown) if unknown else ()))}
-        if unhealthy := [each for name, each in by_name.items() if more.get(name, {}).get("state", "ok") != "ok"]:
+        if unhealthy := [each for name, each in by_name.items() if reports.get(name, {}).get("state", "ok") != "ok"]:
             by_name |= {each.name: each for each in with_reported_isr(client, unhealthy, node_names(client))}
-        rows = [_row(each, more.get(name, {})) for name, each in by_name.items()]
+        rows = [_topic_row(each, reports.get(name, {})) for name, each in by_name.items()]
     if output == "table":
-        rows = [{LIST_HEADINGS.get(name, name): _ago(row, name) for name in row} for row in rows]
+        rows = [{LIST_HEADINGS.get(name, name): _display_value(row, name) for name in row} for row in rows]
     show(rows, output, "no topics yet; create one with `nebula topic create NAME`, or publish to it")
 
 
@@ -129,22 +129,22 @@ def _topic_reports(client: NebulaClient) -> dict[str, dict[str, Any]]:
     }
 
 
-def _ago(row: Mapping[str, Any], name: str) -> Any:
+def _display_value(row: Mapping[str, Any], name: str) -> Any:
     """A column's value for people."""
     return f"{format_duration(row[name])} ago" if name.endswith("_s_ago") and row[name] is not None else row[name]
 
 
-def _row(info: TopicInfo, more: Mapping[str, Any]) -> dict[str, Any]:
-    """A topic's row. `more` is the nodes' report on it, which Kafka does not provide."""
-    known = all(each.low >= 0 and each.high >= 0 for each in info.partitions)
+def _topic_row(info: TopicInfo, report: Mapping[str, Any]) -> dict[str, Any]:
+    """A topic's row. `report` is the nodes' report on it, which Kafka does not provide."""
+    has_offsets = all(each.low >= 0 and each.high >= 0 for each in info.partitions)
     return {
         "topic": info.name,
         "partitions": len(info.partitions),
         "replicas": max(len(each.replicas) for each in info.partitions),
-        "records": sum(each.high - each.low for each in info.partitions) if known else more.get("records"),
-        "bytes": more.get("bytes"),
-        "per_s": more.get("published_per_s"),
-        "last_record_s_ago": more.get("ago"),
+        "records": sum(each.high - each.low for each in info.partitions) if has_offsets else report.get("records"),
+        "bytes": report.get("bytes"),
+        "per_s": report.get("published_per_s"),
+        "last_record_s_ago": report.get("ago"),
         "leaderless": sum(1 for each in info.partitions if each.leader < 0),
         "behind": sum(1 for each in info.partitions if out_of_sync(each)),
     }
@@ -172,22 +172,24 @@ def describe(name: str, with_configs: bool, brokers: BrokerList, output: str) ->
         if with_configs:
             rows = [
                 {
-                    "config": c.name,
-                    "value": c.value,
-                    **({"means": in_words(c.name, c.value)} if output == "table" else {}),
-                    "set_here": not c.default,
+                    "config": config.name,
+                    "value": config.value,
+                    **({"means": in_words(config.name, config.value)} if output == "table" else {}),
+                    "set_here": not config.default,
                 }
-                for c in sorted(client.topic_configs(name).values(), key=lambda c: (c.default, c.name))
+                for config in sorted(
+                    client.topic_configs(name).values(), key=lambda config: (config.default, config.name)
+                )
             ]
             show(rows, output)
             return 0
-        name, only = parse_partition(client, name)
-        named = node_names(client)
-        (info,) = with_reported_isr(client, [client.describe_topic(name)], named)
+        name, only_partition = parse_partition(client, name)
+        name_of = node_names(client)
+        (info,) = with_reported_isr(client, [client.describe_topic(name)], name_of)
         configs = client.topic_configs(name)
-        own = [f"{c.name}={c.value}" for c in configs.values() if not c.default]
+        overrides = [f"{config.name}={config.value}" for config in configs.values() if not config.default]
         tiers, hold = _tier_rows(client, info, configs), retention_hold(client, name)
-    nodes, count_column = (named, LIST_HEADINGS["records"]) if output == "table" else ({}, "records")
+    nodes, count_column = (name_of, LIST_HEADINGS["records"]) if output == "table" else ({}, "records")
     show(
         [
             {
@@ -202,13 +204,13 @@ def describe(name: str, with_configs: bool, brokers: BrokerList, output: str) ->
                 **tiers.get(each.partition, {}),
             }
             for each in info.partitions
-            if only in (None, each.partition)
+            if only_partition in (None, each.partition)
         ],
         output,
     )
-    note_missing_offsets(name, (each for each in info.partitions if only in (None, each.partition)))
-    if own:
-        click.echo(f"overridden for this topic: {', '.join(sorted(own))}", err=True)
+    note_missing_offsets(name, (each for each in info.partitions if only_partition in (None, each.partition)))
+    if overrides:
+        click.echo(f"overridden for this topic: {', '.join(sorted(overrides))}", err=True)
     if hold is not None:
         click.echo(f"{hold.text} {hold.do}", err=True)
     return UNHEALTHY if any(each.leader < 0 for each in info.partitions) else 0
@@ -263,8 +265,8 @@ def _alter_configs(client: NebulaClient, name: str, changes: Mapping[str, str | 
     try:  # Kafka's protocol accepts the deletion of any name
         for key in (key for key, value in changes.items() if value is None and key not in before):
             find_definition(key)
-    except BadConfig as wrong:
-        raise click.UsageError(f"--unset: {wrong}") from None
+    except BadConfig as error:
+        raise click.UsageError(f"--unset: {error}") from None
     client.alter_topic_configs(name, changes)
     old = {key: each.value for key, each in before.items() if each.value is not None}
     # Only the cluster knows the default to which a config returns.
@@ -292,7 +294,11 @@ def delete(name: str, yes: bool, brokers: BrokerList) -> None:
     """Permanently delete the topic NAME, with all its records and pending schedules."""
     with connect(brokers) as client:
         info = client.describe_topic(name)
-        row, pending, not_uploaded = _row(info, {}), pending_counts(client, name), _count_not_uploaded(client, info)
+        row, pending, not_uploaded = (
+            _topic_row(info, {}),
+            pending_counts(client, name),
+            _count_not_uploaded(client, info),
+        )
         if yes:
             client.delete_topic(name)
         elif _is_protected(client, name):
@@ -342,32 +348,32 @@ def trim(name: str, partition: str, before: str | None, yes: bool, brokers: Brok
         raise click.UsageError(f"{partition!r} is not a partition number", click.get_current_context())
     if not before.isdecimal() and before != "end":
         raise click.UsageError(f"{before!r} is neither an offset nor `end`", click.get_current_context())
-    goal = int(before) if before.isdecimal() else -1
+    new_start = int(before) if before.isdecimal() else -1
     index = int(partition)
     with connect(brokers) as client:
-        there = client.offsets(name)
-        if index not in there:
+        offsets = client.offsets(name)
+        if index not in offsets:
             raise click.ClickException(
-                f"{name} has {format_count(len(there), 'partition')}, numbered from 0, so partition {partition} "
+                f"{name} has {format_count(len(offsets), 'partition')}, numbered from 0, so partition {partition} "
                 "does not exist"
             )
-        low, high = there[index]
-        if 0 <= high < goal:
+        low, high = offsets[index]
+        if 0 <= high < new_start:
             raise OffsetOutOfRange(
-                f"{name}-{index} ends at offset {high}, before {goal}; use `end` to delete all its records",
+                f"{name}-{index} ends at offset {high}, before {new_start}; use `end` to delete all its records",
                 low=low,
                 high=high,
             )
         if not yes:
-            count = max(0, (high if goal < 0 else goal) - low)
-            many = (
+            count = max(0, (high if new_start < 0 else new_start) - low)
+            amount = (
                 format_count(count, "record")
                 if min(low, high) >= 0
                 else "an unknown number of records (no leader responds)"
             )
-            click.echo(f"would delete {many} of {name}-{index}; add --yes to do it", err=True)
+            click.echo(f"would delete {amount} of {name}-{index}; add --yes to do it", err=True)
             return
-        low = client.delete_records(name, index, goal)
+        low = client.delete_records(name, index, new_start)
     show_one({"topic": name, "partition": index, "start": low, "end": high}, output)
 
 

@@ -1,4 +1,4 @@
-"""`nebula txn list|abort`: transactions that are open, and how to end one that holds readers up."""
+"""`nebula txn list|abort`: lists open transactions, and aborts one that blocks consumers."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ def txn() -> None:
     """List and abort open transactions."""
 
 
-def age(each: OpenTransaction) -> float:
+def age(transaction: OpenTransaction) -> float:
     """The seconds for which a transaction has been open."""
-    return max(0.0, time.time() - each.since_ms / 1000)
+    return max(0.0, time.time() - transaction.since_ms / 1000)
 
 
-def typed_name(each: OpenTransaction) -> str:
+def typed_name(transaction: OpenTransaction) -> str:
     """The name by which a user selects a transaction: its transactional ID or, if it hangs, its producer ID."""
-    return each.name or str(each.producer_id)
+    return transaction.name or str(transaction.producer_id)
 
 
 @click.command("list")
@@ -48,8 +48,8 @@ def list_(brokers: BrokerList, output: str) -> None:
     To save writes, a coordinator may log a topic's other partitions in advance. These are listed too.
     """
     with connect(brokers) as client:
-        found = client.open_transactions()
-        unseen = _note_partitions_without_leader(client)
+        transactions = client.open_transactions()
+        leaderless = _note_partitions_without_leader(client)
     rows = [
         {
             "transaction": typed_name(each),
@@ -59,9 +59,9 @@ def list_(brokers: BrokerList, output: str) -> None:
             "timeout_s": each.timeout_ms / 1000 if each.timeout_ms >= 0 else None,
             "holds_up": [str(tp) for tp, first in sorted(each.partitions.items()) if first >= 0],
         }
-        for each in found
+        for each in transactions
     ]
-    show(rows, output, "no coordinator has an open transaction" if unseen else "no open transactions")
+    show(rows, output, "no coordinator has an open transaction" if leaderless else "no open transactions")
 
 
 def _note_partitions_without_leader(client: NebulaClient) -> int:
@@ -83,14 +83,14 @@ def abort(name: str, yes: bool, brokers: BrokerList) -> None:
     read_committed consumers never receive its records, and its producer is fenced.
     """
     with connect(brokers) as client:
-        found = [each for each in client.open_transactions() if typed_name(each) == name]
-        if not found:
+        transactions = [each for each in client.open_transactions() if typed_name(each) == name]
+        if not transactions:
             _note_partitions_without_leader(client)
             raise click.UsageError(f"no transaction {name!r} is open; `nebula txn list` lists the open transactions")
-        if found[0].state == "PrepareCommit":
+        if transactions[0].state == "PrepareCommit":
             raise click.ClickException(f"the transaction {name} is committed, and cannot be aborted")
         if yes:
-            for each in found:
+            for each in transactions:
                 client.abort_transaction(each)
-    what = f"the {found[0].state} transaction {printable(name)}"
+    what = f"the {transactions[0].state} transaction {printable(name)}"
     click.echo(f"aborted {what}" if yes else f"would abort {what}; add --yes to do it", err=True)

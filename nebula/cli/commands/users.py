@@ -8,7 +8,7 @@ import stat
 import sys
 from contextlib import suppress
 from functools import partial
-from typing import Any, BinaryIO, TypeVar
+from typing import Any, BinaryIO
 
 import click
 
@@ -19,7 +19,6 @@ from nebula.cli.commands.schedules import pending_counts
 from nebula.cli.output import keep_private, output_option, show
 from nebula.text_files import UnclearText, first_line
 
-F = TypeVar("F")
 AT = "nebula.cli.commands.users:"
 COMMANDS = {
     "list": (AT + "list_", "List the users."),
@@ -28,8 +27,8 @@ COMMANDS = {
     "remove": (AT + "remove", "Remove a user."),
 }
 ALIASES = {"ls": "list", "create": "add", "new": "add", "password": "passwd", "rm": "remove", "delete": "remove"}
-GENERATED = 24
-"""Random bytes of a generated password: 32 letters."""
+GENERATED_PASSWORD_BYTES = 24
+"""The random bytes of a generated password, which give 32 characters."""
 NAME = click.argument("name", shell_complete=names.users)
 
 
@@ -58,12 +57,12 @@ def _password(name: str, password_file: BinaryIO | None, generate: bool) -> str:
     if generate and password_file:
         raise click.UsageError("give either --generate or --password-file, not both")
     if generate:
-        return secrets.token_urlsafe(GENERATED)
+        return secrets.token_urlsafe(GENERATED_PASSWORD_BYTES)
     if password_file:
         try:
             given = first_line(password_file)
-        except UnclearText as unclear:
-            raise click.ClickException(f"--password-file {password_file.name}: {unclear}") from unclear
+        except UnclearText as error:
+            raise click.ClickException(f"--password-file {password_file.name}: {error}") from error
         if not given:
             raise click.ClickException(f"--password-file {password_file.name}: its first line is empty")
         return given
@@ -72,7 +71,7 @@ def _password(name: str, password_file: BinaryIO | None, generate: bool) -> str:
     return click.prompt(f"Password for {name}", hide_input=True, confirmation_prompt=True, err=True)
 
 
-def _kept_password(name: str, path: str) -> str:
+def _password_from_file(name: str, path: str) -> str:
     """The password in a file, which is created with a new one if it does not exist.
 
     The file is written before the user is added, so that an interrupted command loses no password.
@@ -101,32 +100,34 @@ def _leave_existing(name: str, generate: bool) -> None:
     click.echo(f"{name} already exists, and keeps its password", err=True)
 
 
-def _set(
+def _set_password(
     name: str,
     brokers: BrokerList,
     password_file: BinaryIO | None,
     generate: bool,
-    there: bool,
+    must_exist: bool,
     if_not_exists: bool = False,
     generate_file: str | None = None,
 ) -> None:
     with connect(brokers) as client:
-        if any(each.name == name for each in client.users()) != there:
+        if any(each.name == name for each in client.users()) != must_exist:
             if if_not_exists:
                 return _leave_existing(name, generate)
-            help_ = (
+            message = (
                 f"there is no user {name!r}; add it with `nebula user add`"
-                if there
+                if must_exist
                 else (f"user {name!r} already exists; to change the password, run `nebula user passwd {name}`")
             )
-            raise click.ClickException(help_)
-        password = _kept_password(name, generate_file) if generate_file else _password(name, password_file, generate)
+            raise click.ClickException(message)
+        password = (
+            _password_from_file(name, generate_file) if generate_file else _password(name, password_file, generate)
+        )
         client.set_password(name, password)
     if generate:
         keep_private(sys.stdout)
         click.echo(password)
-    click.echo(f"{name} has a new password" if there else f"added {name}", err=True)
-    if there:
+    click.echo(f"{name} has a new password" if must_exist else f"added {name}", err=True)
+    if must_exist:
         click.echo(
             "Running clients with the old password are refused from now on. Restart them with the new one.", err=True
         )
@@ -163,7 +164,15 @@ def add(
     """Add the user NAME."""
     if generate_file and (generate or password_file):
         raise click.UsageError("--generate-file cannot be combined with --generate or --password-file")
-    _set(name, brokers, password_file, generate, there=False, if_not_exists=if_not_exists, generate_file=generate_file)
+    _set_password(
+        name,
+        brokers,
+        password_file,
+        generate,
+        must_exist=False,
+        if_not_exists=if_not_exists,
+        generate_file=generate_file,
+    )
 
 
 @click.command()
@@ -176,7 +185,7 @@ def passwd(name: str, brokers: BrokerList, password_file: BinaryIO | None, gener
     Running clients with the old password are refused at once, until you restart them with the new one. To avoid that
     outage, add a second user with the same ACLs, move the clients to it, and then remove the first.
     """
-    _set(name, brokers, password_file, generate, there=True)
+    _set_password(name, brokers, password_file, generate, must_exist=True)
 
 
 @click.command()

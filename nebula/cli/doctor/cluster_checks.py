@@ -14,7 +14,7 @@ from nebula.cli.doctor.findings import Finding
 from nebula.cli.doctor.node_checks import node_findings
 from nebula.cli.doctor.restricted_queues import restriction_findings
 from nebula.cli.doctor.retention_holds import largest_holds
-from nebula.cli.doctor.security import how_secured
+from nebula.cli.doctor.security import security_finding
 from nebula.cli.output import format_count
 from nebula.cli.terminal import TERMINAL
 from nebula.cluster.placement import DEFAULT_REPLICAS
@@ -50,7 +50,7 @@ def cluster_findings(
     client: NebulaClient,
     report: ClusterReport,
     addresses: Mapping[int, tuple[str, int]],
-    reasons: Mapping[int, ClientError | None],
+    contact_errors: Mapping[int, ClientError | None],
     upgrading: Sequence[Finding],
 ) -> Iterator[Finding]:
     """The verdict first, then node by node. `upgrading` are the findings about an upgrade, which it may include."""
@@ -58,7 +58,7 @@ def cluster_findings(
     problems = [
         Finding(each["status"], each["kind"], None, each["text"], each["todo"]) for each in report.get("troubles", ())
     ]
-    clock = _clock(ahead_s)
+    clock = _clock_finding(ahead_s)
     if verdict["status"] == "ok" and abs(ahead_s) >= REFUSED_SKEW_S:
         yield clock._replace(check="cluster", includes=(clock,))
     else:
@@ -73,22 +73,22 @@ def cluster_findings(
     )
     yield Finding("bad" if counts["leaderless"] else "warn" if counts["behind"] else "ok", "partitions", None, text)
 
-    yield from _security(
-        client, [node for node in report["nodes"] if node["state"] == "up" and not reasons.get(node["id"])]
+    yield from _security_findings(
+        client, [node for node in report["nodes"] if node["state"] == "up" and not contact_errors.get(node["id"])]
     )
-    yield from _groups(client, reporter_id(report) or None)
+    yield from _group_findings(client, reporter_id(report) or None)
     is_filling = any(each["kind"] == ProblemKind.DISK for each in report.get("troubles", ()))
     if is_filling or any(node.get("disk_full") for node in report["nodes"]):
         yield from largest_holds(client)
     yield from restriction_findings(client, reporter_id(report) or None)
     yield from failure_findings(client, reporter_id(report) or None)
-    yield from _placement(client, report["nodes"])
-    yield from _backups(client, reporter_id(report) or None)
+    yield from _placement_findings(client, report["nodes"])
+    yield from _backup_findings(client, reporter_id(report) or None)
 
-    def one(node: NodeRow) -> list[Finding]:
-        return list(node_findings(client, node, addresses.get(node["id"]), reasons.get(node["id"])))
+    def check_node(node: NodeRow) -> list[Finding]:
+        return list(node_findings(client, node, addresses.get(node["id"]), contact_errors.get(node["id"])))
 
-    for rows in map_concurrently(one, report["nodes"]):
+    for rows in map_concurrently(check_node, report["nodes"]):
         yield from rows
 
 
@@ -105,19 +105,18 @@ def upgrade_findings(levels: LevelsReport | None) -> Iterator[Finding]:
     """Report the progress of an upgrade, if one is in progress."""
     if levels is None or levels["finalized"] == levels["newest"]:
         return
-    older, away = older_and_unreachable(levels)
+    older, unreachable = older_and_unreachable(levels)
     if older:
         text = upgrade_in_progress(older)
         todo = NEXT_UPGRADE_STEP
     else:
         text = "An upgrade is not finalized: each node can still be rolled back, and new features are not enabled yet."
-        todo = f"Start {' and '.join(away)}." if away else "Finalize it with `nebula upgrade`."
+        todo = f"Start {' and '.join(unreachable)}." if unreachable else "Finalize it with `nebula upgrade`."
     yield Finding("warn", "upgrade", None, text, todo)
 
 
-def _clock(ahead_s: float) -> Finding:
-    """Whether the cluster's time is that of this machine.
-    Nodes that are all wrong alike cannot know it, nor can a single one."""
+def _clock_finding(ahead_s: float) -> Finding:
+    """Compare the cluster's clock with this machine's. The nodes cannot notice that all of their clocks are wrong."""
     if abs(ahead_s) < WARNED_SKEW_S:
         return Finding("ok", "clock", None, "the cluster's clock agrees with this machine's")
     text = (
@@ -133,7 +132,7 @@ def _clock(ahead_s: float) -> Finding:
     )
 
 
-def _groups(client: NebulaClient, node: int | None) -> Iterator[Finding]:
+def _group_findings(client: NebulaClient, node: int | None) -> Iterator[Finding]:
     """Count the groups, and list their problems.
     These are not faults of the cluster, so they do not change the exit status."""
     report = None
@@ -162,7 +161,7 @@ def _groups(client: NebulaClient, node: int | None) -> Iterator[Finding]:
             )
 
 
-def _backups(client: NebulaClient, node: int | None) -> Iterator[Finding]:
+def _backup_findings(client: NebulaClient, node: int | None) -> Iterator[Finding]:
     """Report the age of the last backup, and advise a grace period. Neither changes the exit status."""
     try:
         report = fetch_report(client, report_paths.BACKUPS, node)
@@ -183,7 +182,7 @@ def _backups(client: NebulaClient, node: int | None) -> Iterator[Finding]:
         yield Finding("warn", "grace", None, text, "To keep their objects for a day, run `nebula tier grace 1d`.")
 
 
-def _placement(client: NebulaClient, nodes: list[NodeRow]) -> Iterator[Finding]:
+def _placement_findings(client: NebulaClient, nodes: list[NodeRow]) -> Iterator[Finding]:
     """Name the drained nodes that still run, and the nearly empty ones to which `nebula members balance`
     would move replicas."""
     for node in nodes:
@@ -205,16 +204,16 @@ def _placement(client: NebulaClient, nodes: list[NodeRow]) -> Iterator[Finding]:
     sparse = [node for node in active if (node["replicas"] or 0) < mean / 2 and mean >= 1]
     if not sparse:
         return
-    known = [NamedNode(node["id"], node["node"], True, node.get("drained", False)) for node in nodes]
+    named_nodes = [NamedNode(node["id"], node["node"], up=True, drained=node.get("drained", False)) for node in nodes]
     try:
-        now = current_replicas(client)
-        moves = balancing_moves(client, known, now)
+        current = current_replicas(client)
+        moves = balancing_moves(client, named_nodes, current)
     except ClientError:
         return
-    gaining = {node for tp, goal in moves.items() for node in goal if node not in now[tp]}
+    gaining = {node for tp, goal in moves.items() for node in goal if node not in current[tp]}
     command = "nebula members balance"
     machines = {machine_of(node["node"]) for node in active}
-    if len(machines) >= DEFAULT_REPLICAS and any(len(held) < DEFAULT_REPLICAS for held in now.values()):
+    if len(machines) >= DEFAULT_REPLICAS and any(len(replicas) < DEFAULT_REPLICAS for replicas in current.values()):
         command += f" --replicas {DEFAULT_REPLICAS}"  # balancing alone would spread the only copies over all disks
     for node in sparse:
         if node["id"] in gaining:
@@ -222,10 +221,10 @@ def _placement(client: NebulaClient, nodes: list[NodeRow]) -> Iterator[Finding]:
             yield Finding("warn", "balance", node["node"], text, f"Run `{command}`.")
 
 
-def _security(client: NebulaClient, nodes: list[NodeRow]) -> Iterator[Finding]:
-    """How well the nodes that answer are secured."""
+def _security_findings(client: NebulaClient, nodes: list[NodeRow]) -> Iterator[Finding]:
+    """Report how the responding nodes are secured."""
 
-    def one(node: NodeRow) -> SecurityReport | None:
+    def fetch(node: NodeRow) -> SecurityReport | None:
         try:
             return fetch_report(client, report_paths.SECURITY, node["id"], 2 * REPORT_TIMEOUT_S)
         except ClientError:
@@ -233,11 +232,13 @@ def _security(client: NebulaClient, nodes: list[NodeRow]) -> Iterator[Finding]:
 
     reports = {
         node["node"]: report
-        for node, report in zip(nodes, map_concurrently(one, nodes), strict=True)
+        for node, report in zip(nodes, map_concurrently(fetch, nodes), strict=True)
         if report and "stage" in report
     }
     if reports:
-        finding, silent = how_secured(reports), sorted({node["node"] for node in nodes} - reports.keys())
-        if silent and finding.status == "ok":
-            finding = finding._replace(status="unknown", text=f"{finding.text}; no report from {join_names(silent)}")
+        finding, unreported = security_finding(reports), sorted({node["node"] for node in nodes} - reports.keys())
+        if unreported and finding.status == "ok":
+            finding = finding._replace(
+                status="unknown", text=f"{finding.text}; no report from {join_names(unreported)}"
+            )
         yield finding

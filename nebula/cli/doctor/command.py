@@ -7,7 +7,7 @@ import os
 import sys
 from collections import Counter
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -23,9 +23,6 @@ from nebula.cli.doctor.restricted_queues import PAUSE_CHECK
 from nebula.cli.output import output_option, printable, show
 from nebula.cli.running import UNHEALTHY
 from nebula.errors.client import ClientError
-
-if TYPE_CHECKING:
-    pass
 
 STATUS_LABELS = {"ok": "ok", "warn": "!", "bad": "BAD", "unknown": "?"}
 COLOURS = {"ok": "green", "warn": "yellow", "bad": "red"}
@@ -56,7 +53,10 @@ def doctor(verbose: bool, bundle: str | None, allow_fenced: bool, brokers: Broke
         click.echo(json.dumps([_json_row(finding) for finding in findings], indent=2 if sys.stdout.isatty() else None))
     elif verbose or not has_verdict:
         show(
-            [{"": STATUS_LABELS[f.status], "check": f.check, "node": f.node or "", "detail": f.text} for f in findings],
+            [
+                {"": STATUS_LABELS[each.status], "check": each.check, "node": each.node or "", "detail": each.text}
+                for each in findings
+            ],
             output,
         )
     else:
@@ -65,7 +65,7 @@ def doctor(verbose: bool, bundle: str | None, allow_fenced: bool, brokers: Broke
     has_warning = findings[0].status == "warn" and not (
         allow_fenced and any(each.check == ONLY_FENCES.check for each in findings)
     )
-    return UNHEALTHY if has_warning or any(f.status == "bad" for f in findings) else 0
+    return UNHEALTHY if has_warning or any(each.status == "bad" for each in findings) else 0
 
 
 def _diagnose_into_bundle(brokers: BrokerList, path: str) -> tuple[list[Finding], bool]:
@@ -90,23 +90,23 @@ def _json_row(finding: Finding) -> dict[str, Any]:
 
 def summary(findings: list[Finding]) -> Iterator[str]:
     """The verdict, what to do, and what else is wrong. Clients choose some of the names in these texts."""
-    first, *others = (each.with_texts(printable) for each in findings)
-    yield first.text if "NO_COLOR" in os.environ else click.style(first.text, fg=COLOURS.get(first.status))
-    if first.do:
-        yield f"Do: {first.do[:1].lower()}{first.do[1:]}"
-    missing = {finding.node for finding in others if finding.check == "runs" and finding.status != "ok"}
-    named: Counter[str] = Counter()
+    verdict, *others = (each.with_texts(printable) for each in findings)
+    yield verdict.text if "NO_COLOR" in os.environ else click.style(verdict.text, fg=COLOURS.get(verdict.status))
+    if verdict.do:
+        yield f"Do: {verdict.do[:1].lower()}{verdict.do[1:]}"
+    down_nodes = {finding.node for finding in others if finding.check == "runs" and finding.status != "ok"}
+    listed: Counter[str] = Counter()
     for finding in others:
-        if finding in first.includes:
+        if finding in verdict.includes:
             continue
         if finding.check in (*ProblemKind, *FAILURE_CHECKS, *LOAD_CHECKS, PAUSE_CHECK):
             if finding.status != "ok":
-                named[finding.check] += 1
-                if named[finding.check] <= MAX_LISTED:
+                listed[finding.check] += 1
+                if listed[finding.check] <= MAX_LISTED:
                     yield f"{finding.check}: {finding.text} {finding.do}"
-        elif finding.status in ("bad", "warn") and finding.node not in missing and (finding.node or not missing):
+        elif finding.status in ("bad", "warn") and finding.node not in down_nodes and (finding.node or not down_nodes):
             todo = f". {finding.do}" if finding.status == "warn" and finding.do else ""
             yield f"{finding.node or finding.check}: {finding.text.removesuffix('.') if todo else finding.text}{todo}"
     yield from sorted({finding.text for finding in others if finding.check == "kernel" and finding.status != "ok"})
-    if first.status != "ok" or max(named.values(), default=0) > MAX_LISTED:
+    if verdict.status != "ok" or max(listed.values(), default=0) > MAX_LISTED:
         yield with_cluster("Details: nebula doctor -v")

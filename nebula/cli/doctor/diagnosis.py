@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING
 from nebula.cli.cluster import BrokerList, connect, contact_error
 from nebula.cli.doctor.cluster_checks import cluster_findings, upgrade_findings
 from nebula.cli.doctor.findings import Finding
-from nebula.cli.doctor.kafka import examine
+from nebula.cli.doctor.kafka import kafka_findings
 from nebula.cli.doctor.node_checks import controller_error
-from nebula.cli.output import slowly
+from nebula.cli.output import note_if_slow
 from nebula.concurrency import map_concurrently
 from nebula.errors.client import ClientError, ControllerUnavailable, TimedOut
 from nebula.errors.words import RESCUE_RECORDS
@@ -29,9 +29,9 @@ the final check.
 """
 CHECK_ROUNDS_IF_UNREACHABLE = 8
 """The nodes need about three seconds to notice that another one has gone, and to elect leaders in its place."""
-LASTS_S = 3.0
+RECHECK_AFTER_S = 3.0
 """A contradiction of the verdict that lasts this long is not transient."""
-CURRENT_S = 1.0
+MAX_REPORT_AGE_S = 1.0
 """A report that is older when all checks have ended is too old to call a node safe to stop."""
 SETTLE_TIMEOUT_S = 8.0
 """After this time, the latest check is accepted. In an unhealthy cluster, each may take seconds."""
@@ -46,7 +46,7 @@ since they started."""
 def diagnose(brokers: BrokerList) -> tuple[list[Finding], bool]:
     """Like `_check_cluster`, also for nodes that serve no clients because they have no quorum."""
     try:
-        with slowly("the nodes are responding slowly; still waiting ..."), connect(brokers) as client:
+        with note_if_slow("the nodes are responding slowly; still waiting ..."), connect(brokers) as client:
             return _check_cluster(client)
     except (TimedOut, ControllerUnavailable):
         causes = [cause for error in map_concurrently(contact_error, brokers) if (cause := controller_error(error))]
@@ -62,31 +62,38 @@ def _check_cluster(client: NebulaClient) -> tuple[list[Finding], bool]:
     first, levels = cluster_report(client), upgrade_levels(client)
     upgrading = list(upgrade_findings(levels))
     if has_first_release(levels):
-        return [*upgrading, *examine(client, foreign=False)], True
+        return [*upgrading, *kafka_findings(client, foreign=False)], True
     findings = None if first is None else _check_nodes(client, first, upgrading)
-    return ([*examine(client)], False) if findings is None else (findings + upgrading, True)
+    return ([*kafka_findings(client)], False) if findings is None else (findings + upgrading, True)
 
 
 def _check_nodes(client: NebulaClient, first: ClusterReport, upgrading: Sequence[Finding] = ()) -> list[Finding] | None:
     """Fetch the nodes' states, and check that the running ones also serve clients. None if a node has no reports."""
     addresses = {node.id: (node.host, node.port) for node in client.nodes()}
 
-    def silent(report: ClusterReport) -> dict[int, ClientError | None]:
+    def contact_running_nodes(report: ClusterReport) -> dict[int, ClientError | None]:
         up = [node["id"] for node in report["nodes"] if node["state"] == "up" and node["id"] in addresses]
         return dict(zip(up, map_concurrently(lambda node: contact_error(addresses[node]), up), strict=True))
 
-    reasons = silent(first)
-    report = settled_report(lambda: cluster_report(client), {node for node, why in reasons.items() if why is not None})
+    contact_errors = contact_running_nodes(first)
+    report = settled_report(
+        lambda: cluster_report(client), {node for node, error in contact_errors.items() if error is not None}
+    )
     if report is None:
         return None
-    reported_at, findings = time.monotonic(), list(cluster_findings(client, report, addresses, reasons, upgrading))
+    reported_at, findings = (
+        time.monotonic(),
+        list(cluster_findings(client, report, addresses, contact_errors, upgrading)),
+    )
     if consistent(findings) is not findings:
-        time.sleep(LASTS_S)
+        time.sleep(RECHECK_AFTER_S)
         if (report := cluster_report(client)) is None:
             return None
         reported_at = time.monotonic()
-        findings = lasting(findings, list(cluster_findings(client, report, addresses, silent(report), upgrading)))
-    if time.monotonic() - reported_at > CURRENT_S and any(map(_says_safe_to_stop, findings)):
+        findings = lasting(
+            findings, list(cluster_findings(client, report, addresses, contact_running_nodes(report), upgrading))
+        )
+    if time.monotonic() - reported_at > MAX_REPORT_AGE_S and any(map(_says_safe_to_stop, findings)):
         return _unsure_of_stopping(findings, still_safe=_safe_to_stop(client))
     return findings
 
@@ -114,13 +121,13 @@ def _unsure_of_stopping(findings: list[Finding], still_safe: Collection[str] = (
 
 def settled_report(
     fetch: Callable[[], ClusterReport | None],
-    silent: Collection[int] = (),
+    unreachable: Collection[int] = (),
     sleep: Callable[[float], object] = time.sleep,
 ) -> ClusterReport | None:
     """Call `fetch` until its result is stable, and return that.
 
     A replica problem must persist: a follower may lag briefly, and an election takes a moment. A node that is reported
-    down is accepted immediately. Nodes that are `silent` to clients have probably just failed.
+    down is accepted immediately. Nodes that are `unreachable` for clients have probably just failed.
     """
     report = None
     until = time.monotonic() + SETTLE_TIMEOUT_S
@@ -134,32 +141,35 @@ def settled_report(
             break
         up = {node["id"] for node in report["nodes"] if node["state"] == "up"}
         status, all_up = report["verdict"]["status"], len(up) == len(report["nodes"])
-        if up.isdisjoint(silent) and (status == "ok" or (status == "warn" and not all_up)):
+        if up.isdisjoint(unreachable) and (status == "ok" or (status == "warn" and not all_up)):
             break
-        if all_up and not silent and number + 1 == CHECK_ROUNDS:
+        if all_up and not unreachable and number + 1 == CHECK_ROUNDS:
             break
     return report
 
 
 def consistent(findings: list[Finding]) -> list[Finding]:
-    """The findings with a verdict that fits them.
-    The nodes are asked after the verdict, and something may have changed since."""
-    first, *others = findings
-    if first.status != "ok" or all(finding.status != "bad" for finding in others):
+    """Return the findings, with a warning in place of a healthy verdict that a later check contradicts.
+
+    The nodes are checked after the verdict, and something may have failed meanwhile.
+    """
+    original, *others = findings
+    if original.status != "ok" or all(finding.status != "bad" for finding in others):
         return findings
     text = "The cluster's state is changing: it was healthy a moment ago, but some nodes now have problems."
-    verdict = Finding("warn", first.check, None, text, "Rerun this command in a few seconds.")
-    return [verdict, *_unsure_of_stopping(others)]
+    changing = Finding("warn", original.check, None, text, "Rerun this command in a few seconds.")
+    return [changing, *_unsure_of_stopping(others)]
 
 
-def lasting(before: list[Finding], now: list[Finding]) -> list[Finding]:
-    """The findings of now. If the verdict does not fit them, it says whether they may pass:
-    what was bad `before`, too, lasts."""
-    first, *others = now
-    known = {(finding.check, finding.node) for finding in before if finding.status == "bad"}
-    same = [finding for finding in others if finding.status == "bad" and (finding.check, finding.node) in known]
-    if consistent(now) is now or not same:
-        return consistent(now)
-    names = sorted({finding.node or finding.check for finding in same})
+def lasting(before: list[Finding], current: list[Finding]) -> list[Finding]:
+    """Return the current findings. If a fault contradicts the verdict in both rounds, the verdict names it."""
+    verdict, *others = current
+    earlier_faults = {(finding.check, finding.node) for finding in before if finding.status == "bad"}
+    persistent = [
+        finding for finding in others if finding.status == "bad" and (finding.check, finding.node) in earlier_faults
+    ]
+    if consistent(current) is current or not persistent:
+        return consistent(current)
+    names = sorted({finding.node or finding.check for finding in persistent})
     text = f"The cluster has quorum, but {' and '.join(names)} {'needs' if len(names) == 1 else 'need'} attention."
-    return [Finding("warn", first.check, None, text, same[0].do), *others]
+    return [Finding("warn", verdict.check, None, text, persistent[0].do), *others]

@@ -1,4 +1,4 @@
-"""Finding: the result of one check of `nebula doctor`."""
+"""The result of one check of `nebula doctor`."""
 
 from __future__ import annotations
 

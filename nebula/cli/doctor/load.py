@@ -9,7 +9,7 @@ from nebula.cli.doctor.findings import Finding
 from nebula.client.reports import UnknownReport
 from nebula.errors import ClientError
 from nebula.operations import report_paths
-from nebula.operations.reports import further_report
+from nebula.operations.reports import fetch_nebula_report
 
 if TYPE_CHECKING:
     from nebula.broker.load.types import Bottleneck, LoadReport
@@ -27,7 +27,7 @@ BOTTLENECKS: dict[Bottleneck, tuple[str, str]] = {
 
 def check_load(client: NebulaClient, node_id: int, name: str) -> Iterator[Finding]:
     try:
-        report = further_report(client, report_paths.LOAD, node_id)
+        report = fetch_nebula_report(client, report_paths.LOAD, node_id)
     except UnknownReport:  # a node of an earlier release
         return
     except ClientError as error:

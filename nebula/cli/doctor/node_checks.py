@@ -24,32 +24,32 @@ from nebula.errors.client import (
     Unreachable,
 )
 from nebula.operations import report_paths
-from nebula.operations.reports import further_report
+from nebula.operations.reports import fetch_nebula_report
 
 if TYPE_CHECKING:
     from nebula.broker.http.console.responses.cluster import NodeRow
     from nebula.client import NebulaClient
 
-SLOW_MS = 500.0
-"""A node whose loop stood still for longer is marked."""
+LONG_STALL_MS = 500.0
+"""An event-loop stall of this length is reported."""
 SLOW_SYNC_MS = 50.0
-"""Healthy disks sync faster, spinning ones too."""
+"""A sync of this length is reported. Even a healthy spinning disk is faster."""
 WRONG_ADDRESS = (NameNotResolved, ConnectionRefused, ConnectTimeout, Unreachable, HTTPPort, NotKafka)
 """The errors that a wrong advertised address causes."""
 
 
 def node_findings(
-    client: NebulaClient, node: NodeRow, address: tuple[str, int] | None, why: ClientError | None
+    client: NebulaClient, node: NodeRow, address: tuple[str, int] | None, error: ClientError | None
 ) -> Iterator[Finding]:
-    name, at = node["node"], text_of(address) if address else "no address"
+    name, location = node["node"], text_of(address) if address else "no address"
     if node["state"] != "up":
         what = "does not respond" if node["state"] == "silent" else "is down or unreachable"
-        yield Finding("bad", "runs", name, f"{what} ({at})", node.get("todo") or f"Start {name}.")
+        yield Finding("bad", "runs", name, f"{what} ({location})", node.get("todo") or f"Start {name}.")
         return
     partitions = format_count(node["replicas"] or 0, "partition")
-    yield Finding("ok", "runs", name, f"{at}, leads {node['leads']} of {partitions}")
-    if why is not None:
-        yield _unreached(name, why)
+    yield Finding("ok", "runs", name, f"{location}, leads {node['leads']} of {partitions}")
+    if error is not None:
+        yield _unreachable(name, error)
         return
     yield Finding("ok", "address", name, "reachable at its advertised address")
     yield _ready(client, node)
@@ -70,7 +70,7 @@ def _latencies(node: NodeRow) -> Finding:
     sync, stall = node["sync_ms"], node["stall_ms"]
     syncs = "no recent fsyncs" if sync is None else f"fsync p99 {sync:.1f} ms"
     stalls = "stalls unknown" if stall is None else f"longest recent stall {stall:.0f} ms"
-    is_quick = (sync is None or sync < SLOW_SYNC_MS) and stall is not None and stall < SLOW_MS
+    is_quick = (sync is None or sync < SLOW_SYNC_MS) and stall is not None and stall < LONG_STALL_MS
     return Finding("ok" if is_quick else "unknown", "pace", node["node"], f"{syncs}; {stalls}")
 
 
@@ -80,18 +80,18 @@ def controller_error(error: ClientError | None) -> ControllerUnavailable | None:
     return cause if isinstance(cause, ControllerUnavailable) else None
 
 
-def _unreached(name: str, why: ClientError) -> Finding:
-    """A node that runs, and does not answer this command at the address that clients use."""
-    text = why.text or why.what
-    if isinstance(why, CertificateRefused) and why.untimely:
-        return Finding("bad", "address", name, f"{text}. Clients reject its certificate", why.remedy)
-    if isinstance(why, CertificateRefused):
-        do = (
+def _unreachable(name: str, error: ClientError) -> Finding:
+    """Describe a running node that does not respond to this command at its advertised address."""
+    text = error.text or error.what
+    if isinstance(error, CertificateRefused) and error.untimely:
+        return Finding("bad", "address", name, f"{text}. Clients reject its certificate", error.remedy)
+    if isinstance(error, CertificateRefused):
+        advice = (
             f"Set NEBULA_CA to a file with the CA certificate that signed the certificate of {name}. "
             "Clients must trust that CA too."
         )
-        return Finding("bad", "address", name, f"{text}. This command does not trust its certificate", do)
-    if controller_error(why):
+        return Finding("bad", "address", name, f"{text}. This command does not trust its certificate", advice)
+    if controller_error(error):
         return Finding(
             "bad",
             "ready",
@@ -99,21 +99,20 @@ def _unreached(name: str, why: ClientError) -> Finding:
             "does not serve clients yet, because it has not caught up with the cluster",
             f"Check /readyz on {name}.",
         )
-    if isinstance(why, AuthenticationFailed):
-        do = (
+    if isinstance(error, AuthenticationFailed):
+        advice = (
             f"Check the credentials, and the audit log of {name}. "
             "After repeated failures, a node locks a user out for a minute."
         )
-        return Finding("bad", "address", name, f"is reachable, but refused this command's credentials: {text}", do)
-    if isinstance(why, WRONG_ADDRESS):
+        return Finding("bad", "address", name, f"is reachable, but refused this command's credentials: {text}", advice)
+    if isinstance(error, WRONG_ADDRESS):
         text = f"{text}. Clients use this address, so --advertise may be wrong"
         return Finding("bad", "address", name, text, f"Check --advertise of {name}, and the network from here to it.")
-    return Finding("bad", "address", name, f"{why.code} {text}", f"See `nebula errors {why.code}`.")
+    return Finding("bad", "address", name, f"{error.code} {text}", f"See `nebula errors {error.code}`.")
 
 
 def _fast_path(node: NodeRow) -> Finding:
-    """Report whether the node's fast path is on.
-    It is worth a line in the summary if it is off and nobody has asked for that."""
+    """Report whether the node's fast path is on. The summary mentions one that is off unintentionally."""
     language = node.get("kernel")
     status = node.get("fast_path") or ("on" if language == "C" else f"off: {node.get('kernel_reason')}")
     if not language:
@@ -128,7 +127,7 @@ def _fast_path(node: NodeRow) -> Finding:
 def _ready(client: NebulaClient, node: NodeRow) -> Finding:
     """Check the node's readiness, and report any unmet conditions."""
     try:
-        missing = further_report(client, report_paths.READY, node["id"], timeout=None)["missing"]
+        missing = fetch_nebula_report(client, report_paths.READY, node["id"], timeout=None)["missing"]
     except ClientError as error:
         # A node that has failed since the verdict contradicts it, so the cluster is checked again.
         status: FindingStatus = "bad" if error.retriable else "unknown"

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from nebula.broker.http.console.responses.topics import TopicReader, TopicResponse
     from nebula.client import NebulaClient
 
-SHOWN = 5
+MAX_LISTED = 5
 """The maximum number of groups that are named for a topic, and of topics that are checked for a full disk."""
 
 
@@ -41,8 +41,8 @@ def holding_groups(topic: TopicResponse, changes: Mapping[str, str]) -> list[tup
         is_too_old = 0 <= policy.ms < 1000 * (reader["seconds"] or 0)
         return is_too_old or (bool(exceeding) and (reader["lag"] or 0) * size > min(limits) * len(exceeding) * records)
 
-    found = [(reader["group"], reader["lag"]) for reader in topic["groups"] if reader["lag"] and holds(reader)]
-    return sorted(found, key=lambda row: (-row[1], row[0]))
+    holding = [(reader["group"], reader["lag"]) for reader in topic["groups"] if reader["lag"] and holds(reader)]
+    return sorted(holding, key=lambda row: (-row[1], row[0]))
 
 
 def retention_hold(client: NebulaClient, topic: str, changes: Mapping[str, str] | None = None) -> Finding | None:
@@ -53,8 +53,8 @@ def retention_hold(client: NebulaClient, topic: str, changes: Mapping[str, str] 
         groups = holding_groups(report, changes or {}) if report else []
     if not groups:
         return None
-    names = [f"{printable(name)} (lag of {format_count(lag, 'record')})" for name, lag in groups[:SHOWN]]
-    names += [f"{len(groups) - SHOWN:,} more"] if len(groups) > SHOWN else []
+    names = [f"{printable(name)} (lag of {format_count(lag, 'record')})" for name, lag in groups[:MAX_LISTED]]
+    names += [f"{len(groups) - MAX_LISTED:,} more"] if len(groups) > MAX_LISTED else []
     text = f"Retention keeps the records of {topic} that these groups have not read: {', '.join(names)}."
     todo = (
         f"Let their consumers catch up, or remove an unused group with `nebula group delete {quote(groups[0][0])}`. "
@@ -66,7 +66,7 @@ def retention_hold(client: NebulaClient, topic: str, changes: Mapping[str, str] 
 def largest_holds(client: NebulaClient) -> Iterator[Finding]:
     """The `retention_hold` of each of the largest topics."""
     with suppress(ClientError):
-        report = fetch_report(client, report_paths.TOPICS + f"?sort=-bytes&rows={SHOWN}")
+        report = fetch_report(client, report_paths.TOPICS + f"?sort=-bytes&rows={MAX_LISTED}")
         for row in report.get("rows", ()) if report else ():
             if row["lag"] and (finding := retention_hold(client, row["topic"])):
                 yield finding

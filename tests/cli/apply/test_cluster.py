@@ -5,7 +5,7 @@ import os
 from nebula.broker.trust.client_trust import client_authorities
 from nebula.broker.trust.secret import admin_password, read_secrets
 from nebula.cli.apply import command
-from nebula.cli.cluster import connect, parse
+from nebula.cli.cluster import connect, parse_addresses
 from nebula.errors import NoSuchTopic, TopicProtected
 from nebula.testing import Broker
 from nebula.testing.faults.runs import delete_test_topic
@@ -77,7 +77,7 @@ class ApplyTests(SecuredClusterCase):
     def test_a_test_fixture_removes_a_protected_topic(self):
         """If this failed, an application that protects its topics would break the clean-up of its tests."""
         self.apply(0, "[topics.t]\nconfigs.nebula.deletion.protection = true", "--yes")
-        with connect(parse(self.address, self.fail)) as client:
+        with connect(parse_addresses(self.address, self.fail)) as client:
             self.assertRaises(TopicProtected, client.delete_topic, "t")
             delete_test_topic(client, "t")
             self.assertRaises(NoSuchTopic, client.describe_topic, "t")

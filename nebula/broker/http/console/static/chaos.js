@@ -11,7 +11,7 @@ import { lines } from "./search.js";
 import { act, live, useWatch } from "./store.js";
 import { Sheet, Who, Wrong } from "./ui.js";
 
-/** A topic of the demo; nebula/cli/commands/demo.py has the same name. */
+/** A topic of the demo; nebula/cli/demo_counter.py has the same name. */
 const COUNT = "chaos.count";
 
 /** The publisher's latest counts, and their time. */
