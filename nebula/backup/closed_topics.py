@@ -16,7 +16,7 @@ from nebula.cluster.configs import ORDINARY, RESTORING, UNRECONCILED
 from nebula.cluster.equality import config_differences
 from nebula.errors.client import AuthorizationDisabled, ClientError, NoSuchTopic, NotAuthorised
 
-DISCARDS = "remote.log.delete.on.disable"
+DELETE_ON_DISABLE = "remote.log.delete.on.disable"
 TIER_PREFIXES = ("remote.", "local.")
 """These configs are never removed, because the topic may have records that are only in its bucket."""
 
@@ -32,11 +32,11 @@ class ClosedTopics:
         """Whether the topic's restore was interrupted, or had `--keep-closed`."""
         return self._cluster.own_configs(topic).get(RESTORING) == "true"
 
-    def _had(self, name: str, key: str, value: str) -> bool:
+    def _was_in_a_restore_point(self, name: str, key: str, value: str) -> bool:
         """Whether the topic has this value in any restore point."""
         if self._earlier is None:
-            every = readable_catalogs(self._store, stored_restore_points(self._store), [])
-            topics = (row for catalog in every for row in catalog.topics.items())
+            catalogs = readable_catalogs(self._store, stored_restore_points(self._store), [])
+            topics = (row for catalog in catalogs for row in catalog.topics.items())
             self._earlier = {(each, *config) for each, topic in topics for config in topic.configs.items()}
         return (name, key, value) in self._earlier
 
@@ -44,42 +44,46 @@ class ClosedTopics:
         self,
         name: str,
         into: str,
-        have: Mapping[str, str],
+        current: Mapping[str, str],
         wanted: Mapping[str, str],
-        given: Mapping[str, str],
+        overrides: Mapping[str, str],
         notes: list[str],
     ) -> list[str]:
         """The configs of `into` whose values came from another restore point, and are not `wanted` any more. Other
         unwanted ones may be the operator's, and get a note.
 
-        :param have: the configs that `into` has now.
-        :param given: the configs on the command line.
+        :param current: the configs that `into` has now.
+        :param overrides: the configs on the command line.
         :raises BackupFailed: the wanted configs would delete restored records.
         """
-        is_switched_off = have.get(TIERED) == "true" and wanted.get(TIERED) == "false" and TIERED not in given
-        if is_switched_off and {**have, **wanted}.get(DISCARDS) == "true":
+        is_switched_off = current.get(TIERED) == "true" and wanted.get(TIERED) == "false" and TIERED not in overrides
+        if is_switched_off and {**current, **wanted}.get(DELETE_ON_DISABLE) == "true":
             raise BackupFailed(
                 f"this backup switches tiered storage off for {into}, which would delete the restored records that "
                 f"are only in the bucket. Add -c {TIERED}=true, which applies to all topics that are not compacted, "
                 "or delete the topic with all its records and restore it again"
             )
-        other = sorted(config_differences(have, wanted).keys() - {ORDINARY, UNRECONCILED})
-        outdated = [key for key in other if not key.startswith(TIER_PREFIXES) and self._had(name, key, have[key])]
-        if kept := [f"{key}={have[key]}" for key in other if key not in outdated and key not in wanted]:
+        differing = sorted(config_differences(current, wanted).keys() - {ORDINARY, UNRECONCILED})
+        outdated = [
+            key
+            for key in differing
+            if not key.startswith(TIER_PREFIXES) and self._was_in_a_restore_point(name, key, current[key])
+        ]
+        if kept := [f"{key}={current[key]}" for key in differing if key not in outdated and key not in wanted]:
             notes.append(f"{into} keeps {', '.join(kept)}, which this backup does not have")
         return outdated
 
     def note_others(self, restored: Collection[str], notes: list[str]) -> None:
         """Name the closed topics that a restore of the whole backup does not open."""
 
-        def is_left(topic: str) -> bool:
+        def is_still_closed(topic: str) -> bool:
             try:
                 return self.is_closed(topic)
             except (NoSuchTopic, NotAuthorised):
                 return False
 
         others = sorted(set(self._cluster.client.topics(internal=True)).difference(restored))
-        if closed := list(compress(others, send_concurrently(is_left, others))):
+        if closed := list(compress(others, send_concurrently(is_still_closed, others))):
             notes.append(
                 "these topics of another restore are not in this backup, and stay closed to producers: "
                 f"{join_abridged(closed, ', ')}. See `nebula doctor`"
@@ -101,8 +105,8 @@ class ClosedTopics:
                 others += list_others()
             except AuthorizationDisabled:
                 continue
-            except ClientError as failed:  # the topics are open, so the command could not be rerun
-                notes.append(f"not verified: whether this cluster has {kind} that the backup does not have ({failed})")
+            except ClientError as error:  # the topics are open, so the command could not be rerun
+                notes.append(f"not verified: whether this cluster has {kind} that the backup does not have ({error})")
         if others:
             notes.append(
                 "this cluster keeps what the backup does not have, perhaps from an earlier one: "

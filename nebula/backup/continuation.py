@@ -9,7 +9,7 @@ from threading import BoundedSemaphore
 from nebula.backup.catalog import Catalog, CatalogTopic
 from nebula.backup.chunk_files import ChunkName
 from nebula.backup.cluster_access import ClusterAccess
-from nebula.backup.places import Place
+from nebula.backup.positions import Place
 from nebula.client.core.administration.admin import Config
 from nebula.cluster.config_edits import topic_defaults
 from nebula.cluster.configs import effective_config
@@ -22,7 +22,7 @@ from nebula.records.history import batch_fingerprint, is_same_batch
 from nebula.records.record import Record
 
 TOMBSTONE_MS = "delete.retention.ms"
-_READING = BoundedSemaphore(4)
+_CHUNK_READS = BoundedSemaphore(4)
 """Limits the chunks that are in memory."""
 
 
@@ -32,11 +32,11 @@ def max_copy_age_ms(previous: Catalog, name: str, configs: Mapping[str, Config])
     The record that deletes a key stays for `delete.retention.ms`, as it is now or was at the previous backup. An older
     copy may have the key, and never learn of its deletion. Half of that time is left for reading.
     """
-    stays_ms = int(configs[TOMBSTONE_MS].value or 0)
+    retention_ms = int(configs[TOMBSTONE_MS].value or 0)
     if (topic := previous.topics.get(name)) is None:
-        return 0 if previous.made else stays_ms // 2  # a backup of other topics does not have its earlier configs
+        return 0 if previous.made else retention_ms // 2  # a backup of other topics does not have its earlier configs
     in_force = {**topic_defaults(previous.defaults), **topic.configs}
-    return min(stays_ms, int(effective_config(in_force, TOMBSTONE_MS))) // 2
+    return min(retention_ms, int(effective_config(in_force, TOMBSTONE_MS))) // 2
 
 
 def has_gaps(batches: memoryview, at: Offset, end: Offset) -> bool:
@@ -85,7 +85,7 @@ def has_last_batch(
 
 
 def has_last_records(
-    cluster: ClusterAccess, store: Place, tp: TopicPartition, row: Sequence[ChunkName], first: Offset, may_lack: bool
+    cluster: ClusterAccess, store: Place, tp: TopicPartition, chunks: Sequence[ChunkName], first: Offset, may_lack: bool
 ) -> bool | None:
     """Whether the partition has the last records of these chunks, and no others up to their end; None if that is
     unknown.
@@ -93,10 +93,10 @@ def has_last_records(
     :param first: the partition's log start.
     :param may_lack: either side may lack records, because of compaction or `nebula tier skip`.
     """
-    end = max(chunk.end for chunk in row)
+    end = max(chunk.end for chunk in chunks)
     with suppress(InvalidBatch, OSError, ClientError):
-        copied = [record for record in _last_records(store, row, first) if record.offset >= first]
-        begin = copied[0].offset if copied else max(first, row[0].first)
+        copied = [record for record in _last_records(store, chunks, first) if record.offset >= first]
+        begin = copied[0].offset if copied else max(first, chunks[0].first)
         count, differences = compare_records(
             lambda side: copied if side == "copy" else cluster.committed_records(tp, begin, end), end, False
         )
@@ -108,13 +108,13 @@ def has_last_records(
     return None
 
 
-def _last_records(store: Place, row: Sequence[ChunkName], first: Offset) -> list[Record]:
+def _last_records(store: Place, chunks: Sequence[ChunkName], first: Offset) -> list[Record]:
     """The records of the last batch that has some. :raises InvalidBatch: it is corrupt."""
-    for chunk in (chunk for chunk in reversed(row) if chunk.end > first):
-        with _READING:
+    for chunk in (chunk for chunk in reversed(chunks) if chunk.end > first):
+        with _CHUNK_READS:
             data = store.read(chunk.name)
-            if places := [at for at, header in walk(data) if header.count]:
-                if not crc_ok(data, places[-1]):
+            if positions := [at for at, header in walk(data) if header.count]:
+                if not crc_ok(data, positions[-1]):
                     raise InvalidBatch(chunk.name)
-                return readable_records(memoryview(data)[places[-1] :])
+                return readable_records(memoryview(data)[positions[-1] :])
     return []

@@ -29,7 +29,7 @@ from nebula.backup.rescue_target import (
 from nebula.backup.restore_notes import omitted_schemas
 from nebula.backup.schema_ids import ID_PROTECTION, is_reservation, reserve_schema_ids
 from nebula.backup.state_writer import StateWriter
-from nebula.backup.survivor import Survivor, read_catalog
+from nebula.backup.survivor import Survivor, catalog_of_state
 from nebula.broker.disk.offline import (
     UNDECIDED,
     PartitionFiles,
@@ -57,7 +57,7 @@ MAX_UNKNOWN_PARTITIONS = 100_000
 """The partitions that a topic may have if the controller's log is unreadable."""
 TRANSACTION_WAIT_S = 30.0
 """How long to wait for the open transactions in a partition that exists already."""
-WHILE_PUBLISHED = {
+CONFIGS_WHILE_PUBLISHING = {
     "cleanup.policy": "delete",
     "retention.ms": "-1",
     "retention.bytes": "-1",
@@ -69,41 +69,43 @@ WHILE_PUBLISHED = {
 }
 """Configs of a new topic until its records are published:
 it accepts each of them with its timestamp, and deletes none."""
-VALIDATION = ("confluent.key.schema.validation", "confluent.value.schema.validation")
-"""Configs that are set only afterwards: a record may be older than they are."""
+VALIDATION_CONFIGS = ("confluent.key.schema.validation", "confluent.value.schema.validation")
+"""Configs that are set only after publishing, because older records may not satisfy them."""
 
 
-def _temporary(name: str) -> dict[str, str]:
+def _temporary_configs(name: str) -> dict[str, str]:
     """The configs of a topic while its records are published."""
-    return WHILE_PUBLISHED | ({"cleanup.policy": "compact"} if target_of(name) else {})
+    return CONFIGS_WHILE_PUBLISHING | ({"cleanup.policy": "compact"} if target_of(name) else {})
 
 
-class Translation:
-    """Where old offsets of one partition are in the new cluster, noted while its records are published.
+class OffsetTranslation:
+    """Maps a partition's old offsets to those in the new cluster. It is filled while the records are published.
 
-    A position never passes a record that somebody else has published to the new partition, so no group skips one.
+    A position never passes a record that another producer has published to the new partition, so no group skips one.
     """
 
     def __init__(self, first: Offset, wanted: Iterable[Offset]) -> None:
-        """:param first: the new partition's first offset. :param wanted: the old offsets to translate."""
+        """
+        :param first: the new partition's first offset.
+        :param wanted: the old offsets to translate.
+        """
         self._next = first
         self._wanted = sorted(set(wanted), reverse=True)
-        self._found: dict[Offset, Offset] = {}
-        self.exact = True
-        """False: the partition has other records before or among these,
-        and some positions are earlier than they were."""
+        self._translated: dict[Offset, Offset] = {}
+        self.is_exact = True
+        """False if the partition has other records before or among the rescued ones, so that some positions move back."""
 
     def published(self, old: Offset, new: Offset) -> None:
         """Note the next record's offsets."""
         while self._wanted and self._wanted[-1] <= old:
-            self._found[self._wanted.pop()] = self._next
+            self._translated[self._wanted.pop()] = self._next
         if new == self._next:
             self._next += 1
         else:
-            self.exact = False
+            self.is_exact = False
 
     def __getitem__(self, old: Offset) -> Offset:
-        return self._found.get(old, self._next)
+        return self._translated.get(old, self._next)
 
     def position(self, old: ShareProgress) -> ShareProgress:
         spans = (span._replace(first=self[span.first], end=self[span.end]) for span in old.spans or ())
@@ -111,7 +113,7 @@ class Translation:
 
 
 class PlannedTopic(NamedTuple):
-    """A topic as the new cluster is to have it."""
+    """A topic as it will be in the new cluster."""
 
     partitions: int
     configs: dict[str, str]
@@ -139,13 +141,13 @@ class Rescue:
         """
         try:
             validate_configs(configs or {})
-        except BadConfig as bad:
-            raise BackupFailed(f"the rescue would fail: {bad}") from None
+        except BadConfig as error:
+            raise BackupFailed(f"the rescue would fail: {error}") from None
         self._survivor = survivor
         self._target = target
         self._states = ("", UNDECIDED) if undecided else ("",)
         self._configs = dict(configs or {})
-        self.everything = survivor.whole and not topics and target is None
+        self.is_full_rescue = survivor.is_data_directory and not topics and target is None
         self.partitions = [
             (tp, files)
             for tp, files in survivor.partitions
@@ -166,8 +168,8 @@ class Rescue:
         """The topics, by their names in the new cluster."""
         self._existing: dict[str, dict[str, str]] = {}
         """The configs in force of those topics that the new cluster has already."""
-        self._continued: dict[TopicPartition, tuple[int, Translation, Offset]] = {}
-        """For the old partitions whose new ones exist: how many of their records are there, where, and the end."""
+        self._continued: dict[TopicPartition, tuple[int, OffsetTranslation, Offset]] = {}
+        """For the old partitions whose new ones exist: the number of records present, their offsets, and the end."""
         self._refused: set[TopicPartition] = set()
         """The old partitions whose records are not published."""
         self._interrupted: set[str] = set()
@@ -194,26 +196,26 @@ class Rescue:
         """Count the records, and decide on the topics. Nothing is changed."""
         state = self._survivor.state
         names = {tp.topic for tp, _files in self.partitions}
-        if self.everything and state is not None:
+        if self.is_full_rescue and state is not None:
             names |= state.topics.topics.keys() - INTERNAL
         existing = sorted({self._target or name for name in names} & set(cluster.client.topics(internal=True)))
         for name, configs in zip(existing, send_concurrently(cluster.client.topic_configs, existing), strict=True):
             self._existing[name] = {key: each.value for key, each in configs.items() if each.value is not None}
-        self._topics = {self._target or name: self._planned(name) for name in sorted(names)}
+        self._topics = {self._target or name: self._plan_topic(name) for name in sorted(names)}
         self._compare_configs()
-        if state is not None and (self._created or self.everything):
-            kept = values_to_keep(cluster, read_catalog(state), self._created, self.everything, self.notes)
+        if state is not None and (self._created or self.is_full_rescue):
+            kept = values_to_keep(cluster, catalog_of_state(state), self._created, self.is_full_rescue, self.notes)
             for name in self._created:
                 self._topics[name] = self._topics[name]._replace(configs=kept | self._topics[name].configs)
         defaults = topic_defaults(cluster.defaults())
-        if self.everything and state is not None:
+        if self.is_full_rescue and state is not None:
             defaults |= state.topics.defaults
             self.notes.append(self._summary(state))
         self._note_groups()
         if state is None or state.cluster_id != cluster.client.cluster_id():
             self._note_omitted(names)
         expired = Counter[str]()
-        horizons = {name: self._horizon_ms(name, defaults) for name in self._topics}
+        cutoffs_ms = {name: self._retention_cutoff_ms(name, defaults) for name in self._topics}
         spans = self._spans(cluster, self._compare_partition_counts(cluster))
         for tp, files in self.partitions:
             name = self.into(tp).topic
@@ -231,7 +233,7 @@ class Rescue:
                     self.left_out[batch_state] += records
                     continue
                 count, newest_ms = count + records, max(newest_ms, batch.header.max_timestamp)
-                if 0 <= batch.header.max_timestamp < horizons[name]:
+                if 0 <= batch.header.max_timestamp < cutoffs_ms[name]:
                     expired[name] += records
             if files.corruptions or files.quarantined:
                 self.notes.append(f"{tp}: this replica is corrupt or incomplete. Another one may have more records")
@@ -265,7 +267,11 @@ class Rescue:
                 "this node lacks some partitions of the internal topics, so the positions of some groups "
                 "are not rescued"
             )
-        if state is not None and not self.everything and (named := [g for g in groups if state.group_configs.get(g)]):
+        if (
+            state is not None
+            and not self.is_full_rescue
+            and (named := [g for g in groups if state.group_configs.get(g)])
+        ):
             self.notes.append(f"the configs of these groups replace those in the cluster: {join_abridged(named, ', ')}")
 
     def _note_omitted(self, names: Collection[str]) -> None:
@@ -279,7 +285,7 @@ class Rescue:
                 advice = f"rescue {name} and {schedule_topic(name)} too"
                 self.notes.append(f"the jobs of {group} that wait for a retry will not run, unless you {advice}")
 
-    def _given(self, name: str) -> dict[str, str]:
+    def _overrides(self, name: str) -> dict[str, str]:
         """The configs on the command line that apply to a topic. Schemas and schedules stay compacted."""
         is_compacted = name == SCHEMAS_TOPIC or target_of(name)
         return {key: value for key, value in self._configs.items() if not (is_compacted and key == "cleanup.policy")}
@@ -288,16 +294,16 @@ class Rescue:
         """Find the topics of an interrupted rescue, and name the configs that other topics will lack."""
         for name, configs in self._existing.items():
             planned = self._topics[name]
-            if not config_differences(_temporary(name), configs):
+            if not config_differences(_temporary_configs(name), configs):
                 self._interrupted.add(name)
                 self.notes.append(f"{name}: an earlier rescue was interrupted, and is continued")
                 continue
-            for key, value in config_differences(self._given(name), configs).items():
+            for key, value in config_differences(self._overrides(name), configs).items():
                 self.notes.append(f"{name}: -c changes {key} from {configs.get(key)} to {value}, for all its records")
-            if lacking := config_differences(planned.limits | planned.configs, configs | self._given(name)):
+            if lacking := config_differences(planned.limits | planned.configs, configs | self._overrides(name)):
                 listed = ", ".join(f"{key}={value}" for key, value in sorted(lacking.items()))
                 self.notes.append(f"{name} exists already, and keeps its configs, instead of {listed}")
-        if skipped := [name for name in self._topics if self._given(name) != self._configs]:
+        if skipped := [name for name in self._topics if self._overrides(name) != self._configs]:
             self.notes.append(f"-c cleanup.policy is not applied to schemas and schedules: {', '.join(skipped)}")
 
     def _compare_partition_counts(self, cluster: ClusterAccess) -> dict[str, int]:
@@ -331,52 +337,58 @@ class Rescue:
     ) -> None:
         """Find the records that an earlier rescue has published to a topic, and whether the others can follow."""
         new = self.into(tp)
-        given = {} if new.topic in self._interrupted else self._given(new.topic)
+        given = {} if new.topic in self._interrupted else self._overrides(new.topic)
         admission = Admission.of(self._existing[new.topic] | given)
         in_force = self._topics[new.topic].configs if new.topic in self._interrupted else admission.configs
         is_compacted = "compact" in effective_config(in_force, "cleanup.policy")
         if span is None:
-            found = TargetComparison(0, "it has no leader, or an open transaction hides its last records; rerun later")
+            comparison = TargetComparison(
+                0, "it has no leader, or an open transaction hides its last records; rerun later"
+            )
         else:
             stored, translation = cluster.committed_records(new, *span), self._translation(tp, span[0])
             records = self._records(tp, files)
-            found = compare_target(new, admission, span, stored, records, newest_ms, translation.published)
-            self._continued[tp] = found.present, translation, span[1]
-            if new.topic == SCHEMAS_TOPIC and not found.refusal:
+            comparison = compare_target(new, admission, span, stored, records, newest_ms, translation.published)
+            self._continued[tp] = comparison.present, translation, span[1]
+            if new.topic == SCHEMAS_TOPIC and not comparison.refusal:
                 stored = cluster.committed_records(new, *span)
-                found = self._compare_schemas(found, list(stored), list(self._records(tp, files)))
-            if is_compacted and not found.refusal:
+                comparison = self._compare_schemas(comparison, list(stored), list(self._records(tp, files)))
+            if is_compacted and not comparison.refusal:
                 stored = (each for each in cluster.committed_records(new, *span) if not is_reservation(each))
-                self._name_surplus(new, surplus_keys(stored, self._records(tp, files)))
-        if found.refusal:
+                self._note_surplus_keys(new, surplus_keys(stored, self._records(tp, files)))
+        if comparison.refusal:
             self._refused.add(tp)
-            self.missing[f"the records of {new} ({found.refusal})"] = None
-        elif found.follows_others:
+            self.missing[f"the records of {new} ({comparison.refusal})"] = None
+        elif comparison.follows_others:
             keys = ", and replace the values of the same keys" if is_compacted else ""
-            again = "" if found.present else ". If it deleted those of an earlier rescue, this publishes them again"
+            again = (
+                "" if comparison.present else ". If it deleted those of an earlier rescue, this publishes them again"
+            )
             self.notes.append(f"{new} has or had other records. The rescued ones follow them{keys}{again}")
 
-    def _compare_schemas(self, found: TargetComparison, own: list[Record], records: list[Record]) -> TargetComparison:
+    def _compare_schemas(
+        self, comparison: TargetComparison, own: list[Record], records: list[Record]
+    ) -> TargetComparison:
         """Refuse a registry's `records` if an ID would change its meaning, or else note what they will change."""
-        merge = compare_registries(own, records, found.present)
+        merge = compare_registries(own, records, comparison.present)
         if merge.conflicts:
             text = (
                 f"this cluster's registry differs from the source's in {join_abridged(merge.conflicts, ', ')}."
                 " Rescued records may not be decoded correctly here"
             )
-            if found.present < len(records):
-                return found._replace(refusal=f"{text}; {exact_copy_advice(SCHEMAS_TOPIC)}")
+            if comparison.present < len(records):
+                return comparison._replace(refusal=f"{text}; {exact_copy_advice(SCHEMAS_TOPIC)}")
             self.notes.append(text)  # the cluster had all of the source's schemas, and has changed them since
         if merge.replaced:
             self.notes.append(f"the rescued schemas delete or replace {join_abridged(merge.replaced, ', ')}")
-        if found.follows_others:
+        if comparison.follows_others:
             self.notes.append(
                 "the rescued schemas, compatibility levels and modes are applied to an existing registry. If either"
                 " has deleted a schema permanently, its ID may name another schema"
             )
-        return found
+        return comparison
 
-    def _name_surplus(self, tp: TopicPartition, keys: list[bytes]) -> None:
+    def _note_surplus_keys(self, tp: TopicPartition, keys: list[bytes]) -> None:
         if target_of(tp.topic):
             keys = [key for key in keys if not key.startswith(PROGRESS)]
         listed = join_abridged([repr(key.decode(errors="replace")) for key in keys], ", ")
@@ -398,11 +410,11 @@ class Rescue:
             f"{known.topic_id if known is not None else name}={name}-uploaded"
         )
 
-    def _planned(self, name: str) -> PlannedTopic:
+    def _plan_topic(self, name: str) -> PlannedTopic:
         state = self._survivor.state
-        here = {tp.partition for tp, _files in self.partitions if tp.topic == name}
+        local_partitions = {tp.partition for tp, _files in self.partitions if tp.topic == name}
         known = state.topics.topics.get(name) if state is not None else None
-        count = max(len(known.partitions) if known is not None else 0, max(here, default=0) + 1)
+        count = max(len(known.partitions) if known is not None else 0, max(local_partitions, default=0) + 1)
         if known is None:
             own = {"cleanup.policy": "compact"} if name == SCHEMAS_TOPIC or target_of(name) else {"retention.ms": "-1"}
             if (self._target or name) not in self._existing:
@@ -411,10 +423,12 @@ class Rescue:
                     f"{name}: its configs and partition count cannot be read here; it is created with {key}={value}"
                 )
         else:
-            inherited = {key: value for key, value in known.configs.items() if key in INHERITED and not self.everything}
+            inherited = {
+                key: value for key, value in known.configs.items() if key in INHERITED and not self.is_full_rescue
+            }
             own = without_closing_configs({**inherited, **known.own})
             own.pop(STARTS_CONFIG, None)  # the records get other offsets
-        if self._survivor.whole and (absent := sorted(set(range(count)) - here)):
+        if self._survivor.is_data_directory and (absent := sorted(set(range(count)) - local_partitions)):
             numbers = ", ".join(map(str, absent))
             self.notes.append(
                 f"{name}: this node has no replica of partition {numbers}; rescue another node's directory for it"
@@ -423,11 +437,11 @@ class Rescue:
         before, after = (each.get("cleanup.policy", "") for each in (own | limits, self._configs))
         if "compact" in after and "compact" not in before:
             self.notes.append(f"{name}: compaction will delete records without a key, and all but the last of each key")
-        return PlannedTopic(count, own | self._given(self._target or name), limits)
+        return PlannedTopic(count, own | self._overrides(self._target or name), limits)
 
     def _summary(self, state: ClusterState) -> str:
         groups = {group for found in (self._commits, self._shares) for by_group in found.values() for group in by_group}
-        catalog = read_catalog(state)
+        catalog = catalog_of_state(state)
         return (
             f"also in this directory: configs, groups ({len(groups)}), users ({len(state.access.users.credentials)}),"
             f" ACLs ({len(catalog.rules or ())}) and quotas ({len(catalog.quotas)}). The configs of the cluster and of"
@@ -435,17 +449,17 @@ class Rescue:
             " cluster"
         )
 
-    def _horizon_ms(self, name: str, defaults: Mapping[str, str]) -> float:
+    def _retention_cutoff_ms(self, name: str, defaults: Mapping[str, str]) -> float:
         """The time before which retention will delete a topic's records."""
         if name in self._existing and name not in self._interrupted:
-            configs = self._existing[name] | self._given(name)
+            configs = self._existing[name] | self._overrides(name)
         else:
             configs = {**defaults, **self._topics[name].configs}
         retention = effective_config(configs, "retention.ms")
         deletes = "delete" in effective_config(configs, "cleanup.policy") and retention.isdecimal()
         return time.time() * 1000 - int(retention) if deletes else 0
 
-    # ── doing it ────────────────────────────────────────────────────────────────────────────────────────────────────
+    # ── carrying it out ─────────────────────────────────────────────────────────────────────────────────────────────
 
     def run(self, cluster: ClusterAccess, progress: Callable[[int], object]) -> None:
         """Carry out the plan. `progress` is called with the number of records just published."""
@@ -453,7 +467,7 @@ class Rescue:
         self.notes = writer.notes
         writer.missing |= self.missing
         self.missing = writer.missing
-        send_concurrently(lambda name: self._prepare(cluster, writer, name), self._topics)
+        send_concurrently(lambda name: self._prepare_topic(cluster, writer, name), self._topics)
         translations = {
             tp: self._publish(cluster, tp, files, progress) for tp, files in self.partitions if tp not in self._refused
         }
@@ -461,25 +475,25 @@ class Rescue:
             with writer.unless_refused(ID_PROTECTION):
                 reserve_schema_ids(cluster.client)
         state = self._survivor.state
-        if self.everything and state is not None:
-            writer.configs(read_catalog(state))
-            writer.access(read_catalog(state))
+        if self.is_full_rescue and state is not None:
+            writer.configs(catalog_of_state(state))
+            writer.access(catalog_of_state(state))
         if self._target is None:
             self._position_groups(writer, translations)
         send_concurrently(
-            lambda name: writer.open_topic(name, self._topics[name].configs, _temporary(name)), self._created
+            lambda name: writer.open_topic(name, self._topics[name].configs, _temporary_configs(name)), self._created
         )
 
-    def _prepare(self, cluster: ClusterAccess, writer: StateWriter, name: str) -> None:
+    def _prepare_topic(self, cluster: ClusterAccess, writer: StateWriter, name: str) -> None:
         count, configs, _limits = self._topics[name]
         if name not in self._existing:
-            own = {key: value for key, value in configs.items() if key not in VALIDATION}
-            writer.create_topic(name, count, -1, own, {**self._given(name), **_temporary(name)})
+            own = {key: value for key, value in configs.items() if key not in VALIDATION_CONFIGS}
+            writer.create_topic(name, count, -1, own, {**self._overrides(name), **_temporary_configs(name)})
             return
         if missing_partitions(count, cluster.partition_count(name)):
             cluster.client.add_partitions(name, count)
-        if self._given(name) and name not in self._interrupted:
-            cluster.set_configs(name, self._given(name))
+        if self._overrides(name) and name not in self._interrupted:
+            cluster.set_configs(name, self._overrides(name))
 
     def _records(self, tp: TopicPartition, files: PartitionFiles) -> Iterator[Record]:
         """The records to publish. Of schedules only those that the target lacks, because each is delivered once it is
@@ -511,16 +525,16 @@ class Rescue:
         target_id, own_id = (known[each].topic_id if each in known else "" for each in (target, name))
         return TargetCopy(target, target_id, own_id, [ends.get(n, sys.maxsize) for n in range(count)]), present
 
-    def _translation(self, tp: TopicPartition, first: Offset) -> Translation:
+    def _translation(self, tp: TopicPartition, first: Offset) -> OffsetTranslation:
         """A translation of the groups' positions in `tp`, for a new partition that starts at `first`."""
         wanted = [at.offset for at in self._commits.get(tp, {}).values()]
         for position in self._shares.get(tp, {}).values():
             wanted += [position.start, *(offset for span in position.spans or () for offset in span[:2])]
-        return Translation(first, wanted)
+        return OffsetTranslation(first, wanted)
 
     def _publish(
         self, cluster: ClusterAccess, tp: TopicPartition, files: PartitionFiles, progress: Callable[[int], object]
-    ) -> Translation:
+    ) -> OffsetTranslation:
         """Publish a partition's records in order, after those that an earlier rescue has published."""
         present, translation, end = self._continued.get(tp) or (0, self._translation(tp, 0), 0)
         topic, partition = new = self.into(tp)
@@ -553,29 +567,29 @@ class Rescue:
                 self.missing[f"{new} ({why}; for an exact copy, {exact_copy_advice(tp.topic)})"] = None
         return translation
 
-    def _position_groups(self, writer: StateWriter, translations: Mapping[TopicPartition, Translation]) -> None:
+    def _position_groups(self, writer: StateWriter, translations: Mapping[TopicPartition, OffsetTranslation]) -> None:
         """Set the positions of groups, except in partitions where they have one in the new cluster."""
         commits: dict[str, dict[TopicPartition, StoredOffset]] = {}
         shares: dict[str, dict[TopicPartition, ShareProgress]] = {}
-        for tp, new in translations.items():
-            for group, at in self._commits.get(tp, {}).items():
-                commits.setdefault(group, {})[tp] = at._replace(offset=new[at.offset])
+        for tp, translation in translations.items():
+            for group, stored in self._commits.get(tp, {}).items():
+                commits.setdefault(group, {})[tp] = stored._replace(offset=translation[stored.offset])
             for group, position in self._shares.get(tp, {}).items():
-                shares.setdefault(group, {})[tp] = new.position(position)
-            if not new.exact and (tp in self._commits or tp in self._shares):
+                shares.setdefault(group, {})[tp] = translation.position(position)
+            if not translation.is_exact and (tp in self._commits or tp in self._shares):
                 self.notes.append(
                     f"{tp} also has other records. "
                     "Its groups start before those records, so they consume the rescued records again"
                 )
         state = self._survivor.state
-        if state is not None and not self.everything:
+        if state is not None and not self.is_full_rescue:
             for group in [*commits, *shares]:
                 writer.group_configs(group, state.group_configs.get(group, {}))
-        keeping = [
+        has_kept = [
             *send_concurrently(lambda group: writer.commit(group, commits[group], only_missing=True), commits),
             *send_concurrently(lambda group: writer.position(group, shares[group], only_missing=True), shares),
         ]
-        if groups := [group for group, differs in zip([*commits, *shares], keeping, strict=True) if differs]:
+        if groups := [group for group, differs in zip([*commits, *shares], has_kept, strict=True) if differs]:
             self.notes.append(
                 "these groups keep their positions in this cluster, which differ from those in the directory, so they"
                 f" may skip or repeat records: {join_abridged(sorted(groups), ', ')}"

@@ -1,7 +1,6 @@
-"""Writes all that is not a record into a cluster: configs, positions of groups, users, ACLs and quotas.
+"""Writes a cluster's state for a restore or a rescue: configs, positions of groups, users, ACLs and quotas.
 
-`backup restore` and `log rescue` use it. A refusal would come again at each try,
-so the refused item is left out and named, and the rest is written. An outage raises.
+A retry would not help after a refusal, so a refused item is reported and skipped. An outage raises an error.
 """
 
 from __future__ import annotations
@@ -24,21 +23,21 @@ from nebula.errors.client import ClientError, GroupNotEmpty, NotAuthorised
 from nebula.model import TopicPartition
 from nebula.wire.errors import SECURITY_DISABLED
 
-BOUNDS = ("group.share.min.", "group.share.max.")
+SHARE_BOUND_PREFIXES = ("group.share.min.", "group.share.max.")
 """Prefixes of the cluster's bounds for share groups. A group may have a value from before a bound was narrowed."""
 
 
-def _refusal(act: Callable[[], object]) -> ClientError | None:
-    """The error with which the cluster refuses something; None if it is done.
+def _refusal(request: Callable[[], object]) -> ClientError | None:
+    """Make a request, and return the cluster's refusal, or None after a success.
 
     :raises ClientError: there is an outage.
     """
     try:
-        act()
-    except ClientError as failed:
-        if is_transient(failed):
+        request()
+    except ClientError as error:
+        if is_transient(error):
             raise
-        return failed
+        return error
     return None
 
 
@@ -68,24 +67,26 @@ class StateWriter:
             if isinstance(refused, NotAuthorised):
                 self.denied[what] = entry
 
-    def _configure(self, owner: str, write: Callable[[dict[str, str]], object], configs: Mapping[str, str]) -> set[str]:
-        """Set as many of the configs as the cluster takes. Returns the names of the others."""
+    def _set_configs(
+        self, owner: str, write: Callable[[dict[str, str]], object], configs: Mapping[str, str]
+    ) -> set[str]:
+        """Set as many of the configs as the cluster accepts. Return the names of the others."""
         if not configs or _refusal(partial(write, dict(configs))) is None:
             return set()
         # One config may be valid only after another one is set, so each gets a second try.
-        left = {name for name, value in configs.items() if _refusal(partial(write, {name: value}))}
-        for name in sorted(left):
+        rejected = {name for name, value in configs.items() if _refusal(partial(write, {name: value}))}
+        for name in sorted(rejected):
             with self.unless_refused(f"{name}={configs[name]} of {owner}"):
                 write({name: configs[name]})
-                left.remove(name)
-        return left
+                rejected.remove(name)
+        return rejected
 
     # ── topics ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def create_topic(
         self, name: str, partitions: int, replicas: int, own: Mapping[str, str], required: Mapping[str, str]
     ) -> None:
-        """Create a topic with the `required` configs, and those of its `own` that the cluster takes.
+        """Create a topic with the `required` configs, and those of its `own` that the cluster accepts.
 
         :raises ClientError: it is refused.
         """
@@ -93,14 +94,14 @@ class StateWriter:
         if _refusal(partial(create, {**own, **required})):
             create(required)
             others = {key: value for key, value in own.items() if key not in required}
-            self._configure(f"topic {name}", partial(self._cluster.set_configs, name), others)
+            self._set_configs(f"topic {name}", partial(self._cluster.set_configs, name), others)
 
     def open_topic(self, name: str, own: Mapping[str, str], temporary: Mapping[str, str]) -> None:
         """Replace a topic's `temporary` configs by its `own`.
         Where an own value is refused, the temporary one stays."""
         write = partial(self._cluster.set_configs, name)
         if _refusal(partial(write, {**dict.fromkeys(temporary), **own})):
-            self._configure(f"topic {name}", write, own)
+            self._set_configs(f"topic {name}", write, own)
             write({key: None for key in temporary if key not in own})
 
     # ── groups ──────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -119,7 +120,7 @@ class StateWriter:
         return differs
 
     def position(self, group: str, positions: Mapping[TopicPartition, ShareProgress], only_missing: bool) -> bool:
-        """Like `commit`, for where a share group is, and which later jobs are settled or delayed."""
+        """Like `commit`, for a share group's start offsets and the states of its later jobs."""
         differs = False
         with self.unless_refused(f"share group {group}"):
             known = self._cluster.share_positions(group) if positions and only_missing else {}
@@ -140,36 +141,36 @@ class StateWriter:
 
     def configs(self, catalog: Catalog) -> None:
         """Set the configs of the cluster, of groups and of nodes. Others that the cluster has stay."""
-        for_cluster = partial(self._configure, "the cluster", partial(self._cluster.set_configs, None))
+        set_cluster_configs = partial(self._set_configs, "the cluster", partial(self._cluster.set_configs, None))
         defaults = defaults_to_set(self._cluster, catalog, self.notes)
-        bounds = {name: value for name, value in defaults.items() if name.startswith(BOUNDS)}
-        for_cluster({name: value for name, value in defaults.items() if name not in bounds})
+        bounds = {name: value for name, value in defaults.items() if name.startswith(SHARE_BOUND_PREFIXES)}
+        set_cluster_configs({name: value for name, value in defaults.items() if name not in bounds})
         send_concurrently(lambda group: self.group_configs(group, catalog.group_configs[group]), catalog.group_configs)
-        for_cluster(bounds)
+        set_cluster_configs(bounds)
         running = {str(node.id) for node in self._client.nodes() if node.running}
         for node, configs in catalog.node_configs.items():
             if node in running:
-                self._configure(f"node {node}", partial(self._cluster.set_node_configs, int(node)), configs)
+                self._set_configs(f"node {node}", partial(self._cluster.set_node_configs, int(node)), configs)
             else:
                 self.notes.append(
                     f"there is no running node {node} in this cluster, so its configs are skipped: {', '.join(configs)}"
                 )
 
     def group_configs(self, group: str, configs: Mapping[str, str]) -> None:
-        self._configure(f"group {group}", partial(self._cluster.alter_group_configs, group), configs)
+        self._set_configs(f"group {group}", partial(self._cluster.alter_group_configs, group), configs)
 
     def access(self, catalog: Catalog) -> None:
         """Add users, ACLs and quotas. Others that the cluster has stay."""
         if catalog.users:
             with self.unless_refused("the users"):
-                self._users(catalog.users)
+                self._add_users(catalog.users)
         if catalog.users_without_credentials:
             names = ", ".join(catalog.users_without_credentials)
             self.notes.append(
                 f"the backup has no credentials for these users; create them with `nebula user add`: {names}"
             )
         if catalog.rules:
-            self._acls([Acl(**rule) for rule in catalog.rules])
+            self._add_acls([Acl(**rule) for rule in catalog.rules])
         for quota in catalog.quotas:
             entity = ", ".join(f"{kind} {'*' if name is None else name}" for kind, name in quota["entity"].items())
             with self.unless_refused(f"the quotas of {entity}"):
@@ -181,16 +182,8 @@ class StateWriter:
         node = next(node for node in self._client.nodes() if node.running)
         refused = _refusal(partial(self._client.order, node.id, "mirror-create", json.dumps(options)))
         if refused is not None:
-            words = [
-                "nebula",
-                "mirror",
-                "create",
-                options["name"],
-                "--topics",
-                options["topics"],
-                "--groups",
-                options["groups"],
-            ]
+            selection = ["--topics", options["topics"], "--groups", options["groups"]]
+            words = ["nebula", "mirror", "create", options["name"], *selection]
             command = shlex.join([*words, *(f"--{flag}" for flag in ("access", "users") if options.get(flag))])
             why = refused.text.rstrip(".")
             self.notes.append(
@@ -199,7 +192,7 @@ class StateWriter:
             )
         return refused is None
 
-    def _acls(self, acls: Sequence[Acl]) -> None:
+    def _add_acls(self, acls: Sequence[Acl]) -> None:
         refused = _refusal(partial(self._client.add_acls, acls))
         if refused is not None and refused.kafka_code == SECURITY_DISABLED:
             self.notes.append("the ACLs are skipped: this cluster does not authenticate clients")
@@ -208,13 +201,13 @@ class StateWriter:
                 with self.unless_refused(f"the ACL {' '.join(map(str, acl))}"):
                     self._client.add_acls([acl])
 
-    def _users(self, rows: list[list[Any]]) -> None:
-        there = set(StateReader(self._cluster).user_names())
+    def _add_users(self, rows: list[list[Any]]) -> None:
+        existing = set(StateReader(self._cluster).user_names())
         nodes = self._client.nodes()
-        send_concurrently(partial(self._set_credential, nodes), [row for row in rows if row[0] not in there])
-        both = sorted(there.intersection(row[0] for row in rows))
-        if both:
-            self.notes.append(f"existing users keep their passwords: {', '.join(both)}")
+        send_concurrently(partial(self._set_credential, nodes), [row for row in rows if row[0] not in existing])
+        kept = sorted(existing.intersection(row[0] for row in rows))
+        if kept:
+            self.notes.append(f"existing users keep their passwords: {', '.join(kept)}")
 
     def _set_credential(self, nodes: list[Node], row: list[Any]) -> None:
         """Set a credential through any node, because some may be down."""
@@ -222,6 +215,6 @@ class StateWriter:
             for node in nodes:
                 try:
                     return self._client.order(node.id, "credentials", json.dumps(row))
-                except ClientError as failed:
-                    if not failed.retriable or node is nodes[-1]:
+                except ClientError as error:
+                    if not error.retriable or node is nodes[-1]:
                         raise

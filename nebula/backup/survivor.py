@@ -1,5 +1,4 @@
-"""Reads the files of a stopped node for a rescue: its partitions, the cluster's state and the positions of groups.
-No file is changed."""
+"""Reads a stopped node's partitions, cluster state and group positions for a rescue. No file is changed."""
 
 from __future__ import annotations
 
@@ -39,19 +38,19 @@ class Survivor:
 
     def __init__(self, directory: str) -> None:
         """:raises NotALog: it is neither."""
-        found = find_partitions(directory)
-        self.whole = found[0].directory != os.path.abspath(directory)
-        """False for one partition's directory."""
-        self.partitions = [(tp, files) for files in found if (tp := _topic_partition(files)) is not None]
+        all_files = find_partitions(directory)
+        self.is_data_directory = all_files[0].directory != os.path.abspath(directory)
+        """Whether the directory is a whole data directory, and not that of one partition."""
+        self.partitions = [(tp, files) for files in all_files if (tp := _topic_partition(files)) is not None]
         self.state: ClusterState | None = None
         """The cluster's state as far as this node had it; None if it cannot be read."""
-        root = escape(os.path.dirname(found[0].directory))
+        root = escape(os.path.dirname(all_files[0].directory))
         for path in glob(os.path.join(root, CONTROLLER + "*")):
             with suppress(NotALog, DecodeError, InvalidBatch):
-                self.state = _replayed(PartitionFiles.open(path))
+                self.state = _replay_controller_log(PartitionFiles.open(path))
         self.internal = [(tp, files) for tp, files in self.partitions if tp.topic in INTERNAL]
         """The node's replicas of the internal topics."""
-        for path in () if self.whole else glob(os.path.join(root, "*-__*")):
+        for path in () if self.is_data_directory else glob(os.path.join(root, "*-__*")):
             with suppress(NotALog):
                 files = PartitionFiles.open(path)
                 if (tp := _topic_partition(files)) is not None and tp.topic in INTERNAL:
@@ -78,43 +77,45 @@ class Survivor:
 
     def commits(self) -> dict[TopicPartition, dict[str, StoredOffset]]:
         """Committed offsets by partition and group. Left out: the unknown offset -1, and offsets in deleted topics."""
-        found: dict[TopicPartition, dict[str, StoredOffset]] = {}
+        commits: dict[TopicPartition, dict[str, StoredOffset]] = {}
         for key, value in self._newest_values(group_records.TOPIC):
             with suppress(DecodeError):
-                if isinstance(name := group_records.read_key(key), group_records.OffsetKey):
-                    at = group_records.read_offset(value)
-                    identified = self.state is not None and at.topic_id != group_records.NO_ID
-                    if at.offset >= 0 and not (identified and self._topic_name(at.topic_id.hex()) is None):
-                        tp = TopicPartition(name.topic, name.partition)
-                        found.setdefault(tp, {})[name.group] = StoredOffset(at.offset, at.metadata, writer=at.writer)
-        return found
+                if isinstance(offset_key := group_records.read_key(key), group_records.OffsetKey):
+                    stored = group_records.read_offset(value)
+                    has_topic_id = self.state is not None and stored.topic_id != group_records.NO_ID
+                    if stored.offset >= 0 and not (has_topic_id and self._topic_name(stored.topic_id.hex()) is None):
+                        tp = TopicPartition(offset_key.topic, offset_key.partition)
+                        commits.setdefault(tp, {})[offset_key.group] = StoredOffset(
+                            stored.offset, stored.metadata, writer=stored.writer
+                        )
+        return commits
 
     def share_positions(self) -> dict[TopicPartition, dict[str, ShareProgress]]:
         """The positions of share groups, by partition and group."""
-        found: dict[TopicPartition, dict[str, ShareProgress]] = {}
+        positions: dict[TopicPartition, dict[str, ShareProgress]] = {}
         for key, value in self._newest_values(share_records.TOPIC):
             with suppress(DecodeError):
-                name = share_records.read_key(key)
+                share_key = share_records.read_key(key)
                 state = share_records.read_value(value)
-                if state.start != share_records.UNKNOWN and (topic := self._topic_name(name.topic_id)):
-                    tp = TopicPartition(topic, name.partition)
-                    found.setdefault(tp, {})[name.group] = ShareProgress(state.start, state.spans)
-        return found
+                if state.start != share_records.UNKNOWN and (topic := self._topic_name(share_key.topic_id)):
+                    tp = TopicPartition(topic, share_key.partition)
+                    positions.setdefault(tp, {})[share_key.group] = ShareProgress(state.start, state.spans)
+        return positions
 
     def _topic_name(self, topic_id: str) -> str | None:
         topic = self.state.topics.by_id.get(topic_id) if self.state is not None else None
         return topic.name if topic is not None else None
 
 
-def _replayed(files: PartitionFiles) -> ClusterState | None:
-    """The state that the controller's log leads to; None if a command in it is lost."""
+def _replay_controller_log(files: PartitionFiles) -> ClusterState | None:
+    """Apply the controller's log, and return the resulting state. Return None if the log lacks a command."""
     state = ClusterState.decode(files.start.snapshot) if files.start.snapshot else ClusterState()
     for record, _state in classified_records(files, files.start.position.offset):
         state.apply(bytes(record.value or b""))
     return None if files.corruptions or files.quarantined else state
 
 
-def read_catalog(state: ClusterState) -> Catalog:
+def catalog_of_state(state: ClusterState) -> Catalog:
     """The cluster's configs, users, ACLs and quotas, as a backup has them."""
     return Catalog(
         "",
@@ -131,4 +132,5 @@ def read_catalog(state: ClusterState) -> Catalog:
 def _acl(rule: Rule) -> Acl:
     operation = next(word for word, number in OPERATIONS.items() if number == rule.operation)
     kind = next(word for word, number in KINDS.items() if number == rule.resource)
-    return Acl(rule.principal, operation, kind, rule.name, rule.pattern == Pattern.PREFIXED, rule.allow, rule.host)
+    is_prefix = rule.pattern == Pattern.PREFIXED
+    return Acl(rule.principal, operation, kind, rule.name, prefix=is_prefix, allow=rule.allow, host=rule.host)

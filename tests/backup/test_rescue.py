@@ -12,7 +12,7 @@ from unittest import mock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.backup.cluster_access import ClusterAccess, ShareProgress
-from nebula.backup.rescue import Rescue, Translation
+from nebula.backup.rescue import OffsetTranslation, Rescue
 from nebula.backup.survivor import Survivor
 from nebula.client.core.membership.commits import CommittedOffset
 from nebula.cluster.shares.spans import StoredSpan
@@ -156,7 +156,7 @@ class TranslationTests(SynchronousTestCase):
         """If this failed, other jobs than the finished ones would count as finished,
         also those published during the rescue."""
         spans = [StoredSpan(11, 13, 4, 0), StoredSpan(13, 21, 2, 1), StoredSpan(21, 40, 2, 1)]
-        translation = Translation(0, [10, 11, 13, 21, 40])
+        translation = OffsetTranslation(0, [10, 11, 13, 21, 40])
         for old, new in ((10, 0), (13, 1), (20, 2), (21, 3), (30, 5)):
             translation.published(old, new)
         wanted = ShareProgress(0, [StoredSpan(1, 3, 2, 1), StoredSpan(3, 4, 2, 1)])

@@ -9,7 +9,7 @@ from pathlib import Path
 from nebula.backup import rescue
 from nebula.backup.catalog import BackupFailed
 from nebula.backup.cluster_access import StoredOffset
-from nebula.backup.rescue import WHILE_PUBLISHED, Rescue
+from nebula.backup.rescue import CONFIGS_WHILE_PUBLISHING, Rescue
 from nebula.backup.schema_ids import is_reservation
 from nebula.backup.survivor import Survivor
 from nebula.broker.upkeep.cleaner import Cleaner
@@ -108,8 +108,8 @@ class RecordTests(RescueCase):
         self.node.configure(**given)
         before(self.new, "publish_later", TimedOut(), lambda _topic, key, _value: key == b"d", times=1)
         self.assertRaises(TimedOut, self.rescue, "t")
-        self.assertEqual(self.new.own_configs("t"), WHILE_PUBLISHED)
-        before(self.new, "publish_later", lambda: self.assertEqual(self.new.own_configs("t"), WHILE_PUBLISHED))
+        self.assertEqual(self.new.own_configs("t"), CONFIGS_WHILE_PUBLISHING)
+        before(self.new, "publish_later", lambda: self.assertEqual(self.new.own_configs("t"), CONFIGS_WHILE_PUBLISHING))
         self.rescue("t", configs={"retention.ms": "9" * 12}, notes=["was interrupted"])
         self.assertEqual((self.new.text(), self.new.own_configs("t")), ("bcd", given | {"retention.ms": "9" * 12}))
 

@@ -1,10 +1,9 @@
 """The changes, refusals and exit statuses of `nebula members` and `nebula upgrade`."""
 
 from nebula.client import Moving, Quorum, TopicPartition
-from nebula.errors.client import ConnectionLost, NoSuchTopic, NotAuthorised, TimedOut
+from nebula.errors.client import NotAuthorised, TimedOut
 from nebula.levels import DRAIN_ORDER
-from nebula.operations.feedback import Feedback
-from nebula.operations.reassignment import POLL_S, Pacer, run_paced
+from nebula.operations.reassignment import POLL_S, Pacer
 from tests.cli.fake_cluster import ADDRESS, UNKNOWN_REPORT, FakeClusterCase, in_turn, partition
 
 TIER = "quick"
@@ -208,23 +207,6 @@ class BalanceTests(FakeClusterCase):
         for rate in ("0", "fast"):
             self.expect(2, f"members balance --yes --throttle {rate}")
 
-    def test_pacer_limits(self):
-        """If this failed, too many partitions would move at once, or idle time would earn a burst."""
-        pacer = Pacer(2, 100, self.time.monotonic)
-        self.assertEqual([pacer.admit(2, 100), pacer.admit(1, 100), pacer.admit(0, 100)], [False, True, False])
-        for pause in (1, 60):
-            self.time.sleep(pause)
-            self.assertEqual([pacer.admit(0, 100), pacer.admit(0, 100)], [True, False])
-
-    def test_paced_moves_survive_failures(self):
-        """If this failed, a move would be forgotten after an outage, or start beyond the limit."""
-        states, started = [{"old"}, {"old"}, set(), {"a"}, TimedOut(), set(), {"b"}, set()], []
-        outcome = in_turn(NoSuchTopic(), ConnectionLost(), None)
-        self.responses["moving"] = lambda: states.pop(0)
-        self.responses["move_replicas"] = lambda moves: started.append((*moves, len(states))) or outcome()
-        run_paced(self.client, {"a": [1], "b": [2], "reordered": [2, 1]}, {"a": 0, "b": 0}, Pacer(1, None), Feedback())
-        self.assertEqual((started, states), ([("reordered", 8), ("a", 5), ("a", 5), ("b", 2)], []))
-
     def test_spread_over_racks(self):
         """If this failed, a dry run would move replicas, or both would stay in one rack."""
         self.topics["orders"] = [partition(0, (1, 2))]
@@ -249,13 +231,6 @@ class BalanceTests(FakeClusterCase):
         """If this failed, the cluster would be called balanced although nothing has moved."""
         self.responses["move_replicas"] = NotAuthorised()
         self.expect(1, "members balance --yes", without=["is balanced"], changes=None)
-
-    def test_a_rerun_waits_for_earlier_moves_and_reorders_all_partitions(self):
-        """If this failed, the cluster would be called balanced while moves are in progress or were left out."""
-        states = [{"a", "b"}, {"b"}, set()]
-        self.responses["moving"] = lambda: states.pop(0)
-        run_paced(self.client, {number: [2, 1] for number in range(201)}, {}, Pacer(1, None), Feedback())
-        self.assertEqual((states, len(self.targets())), ([], 201))
 
 
 class UpgradeTests(FakeClusterCase):

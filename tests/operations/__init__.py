@@ -1,0 +1,1 @@
+"""The administrative procedures. `tests/cli` tests them further through their commands."""
