@@ -9,7 +9,7 @@ from threading import BoundedSemaphore
 from nebula.backup.catalog import Catalog, CatalogTopic
 from nebula.backup.chunk_files import ChunkName
 from nebula.backup.cluster_access import ClusterAccess
-from nebula.backup.positions import Place
+from nebula.backup.places import Place
 from nebula.client.core.administration.admin import Config
 from nebula.cluster.config_edits import topic_defaults
 from nebula.cluster.configs import effective_config

@@ -93,7 +93,7 @@ class OffsetTranslation:
         self._wanted = sorted(set(wanted), reverse=True)
         self._translated: dict[Offset, Offset] = {}
         self.is_exact = True
-        """False if the partition has other records before or among the rescued ones, so that some positions move back."""
+        """False if the partition has other records before or among the rescued ones, so that positions move back."""
 
     def published(self, old: Offset, new: Offset) -> None:
         """Note the next record's offsets."""

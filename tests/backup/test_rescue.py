@@ -160,4 +160,4 @@ class TranslationTests(SynchronousTestCase):
         for old, new in ((10, 0), (13, 1), (20, 2), (21, 3), (30, 5)):
             translation.published(old, new)
         wanted = ShareProgress(0, [StoredSpan(1, 3, 2, 1), StoredSpan(3, 4, 2, 1)])
-        self.assertEqual((translation.position(ShareProgress(10, spans)), translation.exact), (wanted, False))
+        self.assertEqual((translation.position(ShareProgress(10, spans)), translation.is_exact), (wanted, False))

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import initialize, rule
 
 from nebula.backup.cluster_access import ClusterAccess
-from nebula.backup.rescue import Rescue, Translation
+from nebula.backup.rescue import Rescue, OffsetTranslation
 from nebula.model import TopicPartition
 from nebula.records.record import build_batch
 from nebula.records.schedules import DELIVERY_ID, schedule_topic
@@ -198,7 +198,7 @@ class Rescues(CopyMachine):
 
     @rule(killed_at=st.integers(0, 12))
     def interrupt(self, killed_at) -> None:
-        with at_call(Translation, "published", killed_at, kill):
+        with at_call(OffsetTranslation, "published", killed_at, kill):
             self.run_command("--yes")
 
     @rule()
