@@ -154,9 +154,10 @@ class BackupWriter:
                     f"this restore point lacks topics of the previous one, such as {min(others)}. Only `restore --at`"
                     " finds them. Use another location for each selection of topics"
                 )
+        describe = partial(_describe_topic, self._cluster, defaults=self.catalog.defaults, notes=self.notes)
         described = {
             name: description
-            for name, description in zip(names, send_concurrently(self._describe_topic, names), strict=True)
+            for name, description in zip(names, send_concurrently(describe, names), strict=True)
             if description
         }
         if any(
@@ -420,41 +421,6 @@ class BackupWriter:
         )
         return previous if same else None
 
-    def _describe_topic(self, name: str) -> tuple[CatalogTopic, dict[str, Config]] | None:
-        """A topic without its offsets, and all its configs.
-        None if it was deleted meanwhile, or is being restored itself."""
-        info = self._client.describe_topic(name, offsets=False)
-        configs = self._client.topic_configs(name)
-        # Kafka reports a retention from log.retention.hours as its built-in default,
-        # so values are compared and not sources.
-        in_force = {key: each.value for key, each in configs.items() if each.value is not None}
-        given = configs_set_at(configs, TOPIC_SOURCE)
-        own = without_closing_configs(inherited_differences(in_force, topic_defaults(self.catalog.defaults)) | given)
-        if given.get(MIRROR) and target_of(name):  # a restored mirror adopts the topic
-            own[UNRECONCILED] = WAS_MIRRORED
-        if given.get(RESTORING) == "true":
-            self.notes.append(f"{name} is skipped: it is being restored from a backup")
-            return None
-        replicas = max(len(part.replicas) for part in info.partitions)
-        topic = CatalogTopic(
-            _topic_id(name, info.id),
-            replicas,
-            own,
-            [(0, 0)] * len(info.partitions),
-            is_mirrored=bool(given.get(MIRROR)),
-        )
-        own.pop(ORDINARY, None)
-        if target_of(name) and not (topic.may_hold_schedules and self._lists_as_schedules(name)):
-            own[ORDINARY] = "true"
-        return topic, configs
-
-    def _lists_as_schedules(self, name: str) -> bool:
-        """Whether the cluster's listing allows for a schedule topic. Kafka and release 0.4.0 do not tell them apart."""
-        try:
-            return name not in self._client.topics() or self._cluster.level() in (0, SCHEDULES)
-        except NotAuthorised:  # a backup of some topics needs no permission on the cluster
-            return True
-
     def _chunk_folder(self, name: str, topic: CatalogTopic, configs: Mapping[str, Config]) -> str:
         """Return the folder for a topic's chunks: that of its earlier chunks, or a new one.
 
@@ -691,3 +657,39 @@ class BackupWriter:
         """:raises BackupFailed: the client has failed over to another cluster.
         Later backups would reuse chunks with its records."""
         check_same_cluster("backup", self.catalog.cluster, self._client.cluster_id())
+
+
+def _describe_topic(cluster: ClusterAccess, name: str, defaults: Mapping[str, str], notes: list[str]) -> tuple[CatalogTopic, dict[str, Config]] | None:
+    """Return a topic without its offsets, and all its configs. Return None if it is being restored itself."""
+    info = cluster.client.describe_topic(name, offsets=False)
+    configs = cluster.client.topic_configs(name)
+    # Kafka reports a retention from log.retention.hours as its built-in default,
+    # so values are compared and not sources.
+    in_force = {key: each.value for key, each in configs.items() if each.value is not None}
+    given = configs_set_at(configs, TOPIC_SOURCE)
+    own = without_closing_configs(inherited_differences(in_force, topic_defaults(defaults)) | given)
+    if given.get(MIRROR) and target_of(name):  # a restored mirror adopts the topic
+        own[UNRECONCILED] = WAS_MIRRORED
+    if given.get(RESTORING) == "true":
+        notes.append(f"{name} is skipped: it is being restored from a backup")
+        return None
+    replicas = max(len(part.replicas) for part in info.partitions)
+    topic = CatalogTopic(
+        _topic_id(name, info.id),
+        replicas,
+        own,
+        [(0, 0)] * len(info.partitions),
+        is_mirrored=bool(given.get(MIRROR)),
+    )
+    own.pop(ORDINARY, None)
+    if target_of(name) and not (topic.may_hold_schedules and _lists_as_schedules(cluster, name)):
+        own[ORDINARY] = "true"
+    return topic, configs
+
+def _lists_as_schedules(cluster: ClusterAccess, name: str) -> bool:
+    """Whether the cluster's listing allows for a schedule topic. Kafka and release 0.4.0 do not tell them apart."""
+    try:
+        return name not in cluster.client.topics() or cluster.level() in (0, SCHEDULES)
+    except NotAuthorised:  # a backup of some topics needs no permission on the cluster
+        return True
+

@@ -253,7 +253,7 @@ class Restorer:
             [topic for topic in topics if topic.name in schedule_topics or not target_of(topic.name)]
         )
         self._include_tier({topic.name for topic in topics})
-        is_resumed = bool(already_open) and was_opening and self._are_filled(topics)
+        is_resumed = bool(already_open) and was_opening and _are_filled(self._cluster, self._catalog, topics)
         if other := next((topic for topic in already_open if not (is_resumed and self._has_same_records(topic))), None):
             raise BackupFailed(
                 f"the cluster already has a topic {other.into!r}. Restore it under another name or, if the existing "
@@ -346,18 +346,6 @@ class Restorer:
             if later and self._catalog.made:
                 self.notes.append(f"{name} includes {later:,} offsets that were uploaded to the tier after the backup")
         self.notes += _unverified_notes(unknown_ends, undescribed)
-
-    def _are_filled(self, topics: list[TopicToRestore]) -> bool:
-        """Whether the cluster's topics reach the end offsets in the backup."""
-        for topic in topics:
-            wanted = self._catalog.topics[topic.name].partitions
-            if missing_partitions(len(wanted), self._cluster.partition_count(topic.into)):
-                return False
-            partitions = [TopicPartition(topic.into, number) for number in range(len(wanted))]
-            actual = self._cluster.offsets(partitions)  # it waits for leaders
-            if any(actual[tp][1] < end for tp, (_first, end) in zip(partitions, wanted, strict=True)):
-                return False
-        return True
 
     def _has_same_records(self, topic: TopicToRestore) -> bool:
         """Whether an open topic has the backup's last records, as far as retention and compaction have left them."""
@@ -496,7 +484,8 @@ class Restorer:
         on_progress(max(0, min(at, end) - first))
         while at < end:
             try:
-                for data, request_end in self._requests(saved.id, tp, first, at, end):
+                batches = self._batches(saved.id, tp, max(at, first), end)
+                for data, request_end in _group_into_requests(batches, at, end, lambda: self._is_link_fast):
                     began = monotonic()
                     self._cluster.restore_batches(tp, data)
                     self._is_link_fast = len(data) >= (monotonic() - began) * FAST_BYTES_PER_S
@@ -543,24 +532,6 @@ class Restorer:
             why = "a replica change has used the offset; delete the topic, and restore it again"
             self.missing[f"offset {offset} of {tp} ({why})"] = None
         return at
-
-    def _requests(
-        self, topic_id: str, tp: TopicPartition, first: Offset, at: Offset, end: Offset
-    ) -> Iterator[tuple[bytes, Offset]]:
-        """Yield the batches of each request from offset `at` on, with the log end offset after them."""
-        parts: list[bytearray] = []
-        size = 0
-        for batch, base, after in _from_offset(self._batches(topic_id, tp, max(at, first), end), at):
-            limit = LARGE_REQUEST_BYTES if self._is_link_fast and len(parts) < LARGE_REQUEST_BATCHES else REQUEST_BYTES
-            if parts and size + len(batch) > limit:
-                yield b"".join(parts), at
-                parts, size = [], 0
-            parts.append(batch_for_restore(batch, base))
-            size += len(batch)
-            at = after
-        if at < end or not parts:  # the last records were removed: an empty batch covers their offsets
-            parts.append(batch_for_restore(filler_batch(end - 1, end, 0), end - 1))
-        yield b"".join(parts), end
 
     def _batches(
         self, topic_id: str, tp: TopicPartition, at: Offset, end: Offset
@@ -782,6 +753,36 @@ def _check_schedule_targets(topics: list[TopicToRestore]) -> None:
                 "delivered to "
                 f"{target_of(into)}. Use {_schedules_option(targets[0])}"
             )
+
+
+def _are_filled(cluster: ClusterAccess, catalog: Catalog, topics: list[TopicToRestore]) -> bool:
+    """Whether the cluster's topics reach the end offsets in the backup."""
+    for topic in topics:
+        wanted = catalog.topics[topic.name].partitions
+        if missing_partitions(len(wanted), cluster.partition_count(topic.into)):
+            return False
+        partitions = [TopicPartition(topic.into, number) for number in range(len(wanted))]
+        actual = cluster.offsets(partitions)  # it waits for leaders
+        if any(actual[tp][1] < end for tp, (_first, end) in zip(partitions, wanted, strict=True)):
+            return False
+    return True
+
+
+def _group_into_requests(batches: Iterable[tuple[Buffer, Offset, Offset]], at: Offset, end: Offset, is_link_fast: Callable[[], bool]) -> Iterator[tuple[bytes, Offset]]:
+    """Yield the batches of each request from offset `at` on, with the log end offset after them."""
+    parts: list[bytearray] = []
+    size = 0
+    for batch, base, after in _from_offset(batches, at):
+        limit = LARGE_REQUEST_BYTES if is_link_fast() and len(parts) < LARGE_REQUEST_BATCHES else REQUEST_BYTES
+        if parts and size + len(batch) > limit:
+            yield b"".join(parts), at
+            parts, size = [], 0
+        parts.append(batch_for_restore(batch, base))
+        size += len(batch)
+        at = after
+    if at < end or not parts:  # the last records were removed: an empty batch covers their offsets
+        parts.append(batch_for_restore(filler_batch(end - 1, end, 0), end - 1))
+    yield b"".join(parts), end
 
 
 def _from_offset(

@@ -16,7 +16,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import platforms
 from nebula.backup import places
-from nebula.backup.catalog import FORM, BackupFailed, Catalog, CatalogOffset, CatalogTopic
+from nebula.backup.catalog import NEWEST_FORMAT, BackupFailed, Catalog, CatalogOffset, CatalogTopic
 from nebula.backup.checking import batches_between
 from nebula.backup.chunk_files import ChunkName
 from nebula.backup.places import EXPIRY_S, LEASE_FOLDER, TRUSTED_S, BackupBucket, place_at
@@ -139,7 +139,7 @@ class FileTests(SynchronousTestCase):
             catalog = Catalog("now", "cluster", **fields)
             self.assertEqual((json.loads(catalog.encode())["form"], Catalog.decode(catalog.encode())), (form, catalog))
         self.assertRaises(
-            DecodeError, Catalog.decode, json.dumps(json.loads(catalog.encode()) | {"form": FORM + 1}).encode()
+            DecodeError, Catalog.decode, json.dumps(json.loads(catalog.encode()) | {"form": NEWEST_FORMAT + 1}).encode()
         )
 
     def test_files_are_synced(self):

@@ -17,7 +17,7 @@ from nebula.backup.checking import DOWNLOADS, Gap, batches_between, merged, take
 from nebula.backup.chunk_files import ChunkName, chunks
 from nebula.backup.places import BackupBucket
 from nebula.backup.restore_points import list_restore_points, prune
-from nebula.backup.restoring import PARTITIONS_AT_ONCE, Restorer, TopicToRestore
+from nebula.backup.restoring import MAX_CONCURRENT_PARTITIONS, Restorer, TopicToRestore
 from nebula.backup.tier_recovery import restore_plan
 from nebula.backup.tier_references import CurrentTopic, TierChunk, TierListing, current_topic
 from nebula.buckets import ObjectMissing, StoredObject
@@ -425,7 +425,7 @@ class ReferenceTests(SynchronousTestCase):
         self.assertEqual(verify_backup(self.place, lambda _count: None), 25 + partitions * each)
         self.assertLessEqual(max(counts), 3 * each)
         self.assertEqual(self.reported()[0], "")
-        self.assertLessEqual(max(counts), 2 * PARTITIONS_AT_ONCE * each)
+        self.assertLessEqual(max(counts), 2 * MAX_CONCURRENT_PARTITIONS * each)
         self.assertEqual(len(counts), 2 * (2 + partitions * each))
 
     def test_chunks_are_removed_once_uploaded(self) -> None:

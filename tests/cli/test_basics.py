@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula import __version__, native
 from nebula.cli.main import COMMANDS, root
 from nebula.cli.output import printable, table
-from nebula.cli.running import run, sentence
+from nebula.cli.running import format_error, run
 from nebula.errors.client import ConnectionRefused
 from nebula.model import NebulaError, NotLeading
 from tests.cli.running import nebula
@@ -99,12 +99,12 @@ class BasicsTests(SynchronousTestCase):
         self.assertIn("Commands: demo", nebula("qqqq").err)
         self.assertIn("Did you mean '--batches'", nebula("log", "dump", "--batch", ".").err)
 
-    def test_errors_become_a_sentence(self) -> None:
+    def test_errors_become_a_format_error(self) -> None:
         """If this failed, people would see tracebacks, or an error without what to do about it."""
-        self.assertIn("The client finds the new leader automatically", sentence(NotLeading("n1 does not lead t-0")))
-        self.assertTrue(sentence(NotLeading("n1 does not lead t-0")).startswith("NEB-2107 n1 does not lead t-0. "))
-        self.assertEqual(sentence(NebulaError("NEB-1202 cannot listen. Stop it.")), "NEB-1202 cannot listen. Stop it.")
-        self.assertTrue(sentence(ConnectionRefused("127.0.0.1:1")).startswith("NEB-3002 ConnectionRefused"))
+        self.assertIn("The client finds the new leader automatically", format_error(NotLeading("n1 does not lead t-0")))
+        self.assertTrue(format_error(NotLeading("n1 does not lead t-0")).startswith("NEB-2107 n1 does not lead t-0. "))
+        self.assertEqual(format_error(NebulaError("NEB-1202 cannot listen. Stop it.")), "NEB-1202 cannot listen. Stop it.")
+        self.assertTrue(format_error(ConnectionRefused("127.0.0.1:1")).startswith("NEB-3002 ConnectionRefused"))
 
     def test_exit_codes(self) -> None:
         """If this failed, scripts could not tell a wrong flag from a cluster that is down."""

@@ -178,7 +178,7 @@ class TableTests(SynchronousTestCase):
         """Key, value, and what else each record has."""
         client = Client()
         publisher = JsonPublisher(client, "t", None, False)  # type: ignore[arg-type]
-        for lines in batches(io.BytesIO(text.encode(encoding)), form=partial(csv_as_json_lines, null=null)):
+        for lines in batches(io.BytesIO(text.encode(encoding)), convert=partial(csv_as_json_lines, null=null)):
             publisher.publish(lines)
         return [(key, value, {k: v for k, v in more.items() if v}) for key, value, more in client.taken]
 

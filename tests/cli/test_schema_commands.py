@@ -82,8 +82,8 @@ class SchemaCommandTests(CommandCase):
     def test_list_reads_all_pages(self):
         """If this failed, subjects after the first page would be missing."""
         row = {"subject": "a", "version": 1, "id": 1}
-        sent = self.sent(0, "list", [[row] * schemas.PAGE, [row | {"subject": "last"}]], "last")
-        self.assertIn(f"offset={schemas.PAGE}&", sent[1])
+        sent = self.sent(0, "list", [[row] * schemas.PAGE_SIZE, [row | {"subject": "last"}]], "last")
+        self.assertIn(f"offset={schemas.PAGE_SIZE}&", sent[1])
 
     def test_the_password_goes_only_to_the_registry(self):
         """If this failed, the password would follow a redirect, or be sent without the configured TLS."""

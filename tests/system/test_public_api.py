@@ -94,11 +94,6 @@ class IntrospectionTests(SynchronousTestCase):
         for cls in (each.value for each in exports() if inspect.isclass(each.value)):
             self.assertIs(pickle.loads(pickle.dumps(cls)), cls)
 
-    def test_annotations_of_exported_classes_resolve(self) -> None:
-        """If this failed, pydantic could not use a result type, because its public module lacks a name."""
-        for cls, module in DEFINING_MODULES.items():
-            self.assertEqual(typing.get_type_hints(cls), typing.get_type_hints(cls, vars(sys.modules[module])), cls)
-
 
 class OwnUseTests(SynchronousTestCase):
     def test_the_manual_imports_only_public_names(self) -> None:

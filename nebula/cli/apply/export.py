@@ -14,7 +14,7 @@ from nebula.cli.apply.parsing import parse_declaration, parse_toml
 from nebula.cli.commands.acl import bare_user
 from nebula.client import Acl
 from nebula.cluster.access.acls import ANYWHERE
-from nebula.cluster.config_units import TIMES, SIZES
+from nebula.cluster.config_units import SIZES, TIMES
 from nebula.cluster.configs import SET_BY_NEBULA
 from nebula.wire.queue_restrictions import PAUSE_CONFIGS
 

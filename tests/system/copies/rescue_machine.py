@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import initialize, rule
 
 from nebula.backup.cluster_access import ClusterAccess
-from nebula.backup.rescue import Rescue, OffsetTranslation
+from nebula.backup.rescue import OffsetTranslation, Rescue
 from nebula.model import TopicPartition
 from nebula.records.record import build_batch
 from nebula.records.schedules import DELIVERY_ID, schedule_topic
