@@ -22,6 +22,7 @@ Committed offsets are read before the partitions' end offsets, and none is resto
 - `schedule_cut`: end offsets that divide no delivery of scheduled records.
   `schedule_reconciliation`: corrects a copy that does.
 - `making`, `restoring`: the steps themselves. `restore_notes`: how the result differs from the original.
+  `restore_requests`: groups batches into produce requests.
 - `continuation`: checks that the cluster still has the history that a backup continues.
 - `closed_topics`: compares the topics that an earlier restore has left closed with a newer backup.
 - `cluster_defaults`: keeps the defaults of either cluster from deleting records.

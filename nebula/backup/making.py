@@ -659,7 +659,9 @@ class BackupWriter:
         check_same_cluster("backup", self.catalog.cluster, self._client.cluster_id())
 
 
-def _describe_topic(cluster: ClusterAccess, name: str, defaults: Mapping[str, str], notes: list[str]) -> tuple[CatalogTopic, dict[str, Config]] | None:
+def _describe_topic(
+    cluster: ClusterAccess, name: str, defaults: Mapping[str, str], notes: list[str]
+) -> tuple[CatalogTopic, dict[str, Config]] | None:
     """Return a topic without its offsets, and all its configs. Return None if it is being restored itself."""
     info = cluster.client.describe_topic(name, offsets=False)
     configs = cluster.client.topic_configs(name)
@@ -686,10 +688,10 @@ def _describe_topic(cluster: ClusterAccess, name: str, defaults: Mapping[str, st
         own[ORDINARY] = "true"
     return topic, configs
 
+
 def _lists_as_schedules(cluster: ClusterAccess, name: str) -> bool:
     """Whether the cluster's listing allows for a schedule topic. Kafka and release 0.4.0 do not tell them apart."""
     try:
         return name not in cluster.client.topics() or cluster.level() in (0, SCHEDULES)
     except NotAuthorised:  # a backup of some topics needs no permission on the cluster
         return True
-

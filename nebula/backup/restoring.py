@@ -22,6 +22,7 @@ from nebula.backup.cluster_access import ClusterAccess, check_same_cluster, send
 from nebula.backup.cluster_defaults import POLICY, values_to_keep
 from nebula.backup.making import TIERED, WAS_MIRRORED
 from nebula.backup.places import BackupBucket, BackupFile, Place
+from nebula.backup.restore_requests import group_into_requests
 from nebula.backup.restored_groups import RestoredGroups
 from nebula.backup.restored_mirrors import RestoredMirrors
 from nebula.backup.schedule_reconciliation import reconcile
@@ -48,13 +49,11 @@ from nebula.cluster.equality import (
     missing_partitions,
     missing_schemas,
     named_schemas,
-    readable_records,
     records_between,
 )
 from nebula.errors.client import ClientError, InvalidConfig, OutOfOrderSequence
 from nebula.levels import SCHEDULES
-from nebula.model import Buffer, Offset, TopicPartition
-from nebula.records.compaction import filler_batch
+from nebula.model import Offset, TopicPartition
 from nebula.records.record import Record, build_batch
 from nebula.records.retries import GROUP_CONFIG, without_owner
 from nebula.records.schedule_history import TargetCopy
@@ -71,11 +70,6 @@ CONFIGS_WHILE_FILLING = {
 }
 """The configs of a closed topic. Retention would delete old records before the restore has finished, and the cluster
 may have fewer nodes than the topic's min.insync.replicas. Each batch is still stored by a majority."""
-REQUEST_BYTES = 1 << 20
-"""Bytes of one request, unless its first batch is larger."""
-LARGE_REQUEST_BYTES, LARGE_REQUEST_BATCHES = 3 << 20, 500
-"""The limits of a request beyond `REQUEST_BYTES`. Each request waits for a sync, so large ones are faster.
-Many batches would stall the node."""
 FAST_BYTES_PER_S = 1 << 20
 """A request is large only if the previous one had this rate. On a slow link it would time out."""
 MAX_CONCURRENT_PARTITIONS = 4
@@ -485,7 +479,7 @@ class Restorer:
         while at < end:
             try:
                 batches = self._batches(saved.id, tp, max(at, first), end)
-                for data, request_end in _group_into_requests(batches, at, end, lambda: self._is_link_fast):
+                for data, request_end in group_into_requests(batches, at, end, lambda: self._is_link_fast):
                     began = monotonic()
                     self._cluster.restore_batches(tp, data)
                     self._is_link_fast = len(data) >= (monotonic() - began) * FAST_BYTES_PER_S
@@ -766,34 +760,3 @@ def _are_filled(cluster: ClusterAccess, catalog: Catalog, topics: list[TopicToRe
         if any(actual[tp][1] < end for tp, (_first, end) in zip(partitions, wanted, strict=True)):
             return False
     return True
-
-
-def _group_into_requests(batches: Iterable[tuple[Buffer, Offset, Offset]], at: Offset, end: Offset, is_link_fast: Callable[[], bool]) -> Iterator[tuple[bytes, Offset]]:
-    """Yield the batches of each request from offset `at` on, with the log end offset after them."""
-    parts: list[bytearray] = []
-    size = 0
-    for batch, base, after in _from_offset(batches, at):
-        limit = LARGE_REQUEST_BYTES if is_link_fast() and len(parts) < LARGE_REQUEST_BATCHES else REQUEST_BYTES
-        if parts and size + len(batch) > limit:
-            yield b"".join(parts), at
-            parts, size = [], 0
-        parts.append(batch_for_restore(batch, base))
-        size += len(batch)
-        at = after
-    if at < end or not parts:  # the last records were removed: an empty batch covers their offsets
-        parts.append(batch_for_restore(filler_batch(end - 1, end, 0), end - 1))
-    yield b"".join(parts), end
-
-
-def _from_offset(
-    batches: Iterable[tuple[Buffer, Offset, Offset]], at: Offset
-) -> Iterator[tuple[Buffer, Offset, Offset]]:
-    """The same batches, each with its first offset and its end.
-    Of one that begins before `at`, each later record becomes a batch."""
-    for batch, base, end in batches:
-        if base >= at:
-            yield batch, base, end
-            continue
-        for each in readable_records(batch):
-            if each.offset >= at:
-                yield build_batch([(each.key, each.value, each.headers, each.timestamp)]), each.offset, each.offset + 1

@@ -75,8 +75,11 @@ def recreate_partitions(client: NebulaClient, topic: str, partitions: list[int],
     for name in names:
         order_through_any(client, nodes, "recreate", name)
     feedback.note(f"recreated {', '.join(names)} without records")
-    if topic in GROUP_TOPICS:
-        return True
+    return topic in GROUP_TOPICS or reset_groups(client, topic, partitions, feedback)
+
+
+def reset_groups(client: NebulaClient, topic: str, partitions: list[int], feedback: Feedback) -> bool:
+    """Reset all groups in recreated partitions. Return False if a group was not reset, or may not have been listed."""
     groups, why_incomplete = list_groups(client)
     were_reset = [_reset_group(client, group.name, topic, partitions, feedback) for group in groups]
     if why_incomplete:

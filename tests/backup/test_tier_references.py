@@ -11,7 +11,7 @@ from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.backup import restoring, tier_references
+from nebula.backup import restore_requests, restoring, tier_references
 from nebula.backup.catalog import BackupFailed, Catalog, CatalogTopic
 from nebula.backup.checking import DOWNLOADS, Gap, batches_between, merged, take_inventory, verify_backup
 from nebula.backup.chunk_files import ChunkName, chunks
@@ -283,11 +283,11 @@ class ReferenceTests(SynchronousTestCase):
             self.assertEqual(self.reported()[0], "")
             return [len(list(walk(call.args[1]))) for call in self.cluster.restore_batches.call_args_list]
 
-        self.patch(restoring, "REQUEST_BYTES", len(batches(10, 15)))
-        self.patch(restoring, "LARGE_REQUEST_BYTES", len(batches(10, 25)))
+        self.patch(restore_requests, "REQUEST_BYTES", len(batches(10, 15)))
+        self.patch(restore_requests, "LARGE_REQUEST_BYTES", len(batches(10, 25)))
         self.assertEqual(batch_counts(0), [5, 15, 5])
         self.assertEqual(batch_counts(1), [5] * 5)
-        self.patch(restoring, "LARGE_REQUEST_BATCHES", 8)
+        self.patch(restore_requests, "LARGE_REQUEST_BATCHES", 8)
         self.assertEqual(batch_counts(0), [5, 8, 8, 4])
 
     def test_the_newest_objects_are_lost(self) -> None:

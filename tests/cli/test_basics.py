@@ -103,7 +103,9 @@ class BasicsTests(SynchronousTestCase):
         """If this failed, people would see tracebacks, or an error without what to do about it."""
         self.assertIn("The client finds the new leader automatically", format_error(NotLeading("n1 does not lead t-0")))
         self.assertTrue(format_error(NotLeading("n1 does not lead t-0")).startswith("NEB-2107 n1 does not lead t-0. "))
-        self.assertEqual(format_error(NebulaError("NEB-1202 cannot listen. Stop it.")), "NEB-1202 cannot listen. Stop it.")
+        self.assertEqual(
+            format_error(NebulaError("NEB-1202 cannot listen. Stop it.")), "NEB-1202 cannot listen. Stop it."
+        )
         self.assertTrue(format_error(ConnectionRefused("127.0.0.1:1")).startswith("NEB-3002 ConnectionRefused"))
 
     def test_exit_codes(self) -> None:

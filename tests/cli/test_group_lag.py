@@ -10,12 +10,14 @@ from click.testing import CliRunner
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cli import health
-from nebula.cli.commands import groups, topic_admin
+from nebula.cli.commands import groups
 from nebula.cli.commands.groups import MAX_GROUPS_QUERIED, total_lags
 from nebula.client.core.administration.groups import GroupCalls
 from nebula.errors import InvalidConfig, NotLeader
 from nebula.operations.groups import list_groups
+from nebula.operations.topics import reset_groups
 from nebula.testing import Broker
+from tests.operations.procedure_case import RecordedFeedback
 from tests.support.tiers import in_tier
 
 TIER = "quick"
@@ -180,11 +182,10 @@ class IncompleteListTests(SynchronousTestCase):
     @in_tier("gate")
     def test_recreated_partitions(self) -> None:
         """Broken: `topic recreate` succeeds, and a group that it could not list skips the partition's new records."""
-        said: list[str] = []
+        feedback = RecordedFeedback()
         self.start_broker()
-        self.patch(topic_admin.click, "echo", lambda text, err: said.append(text))
-        self.assertTrue(topic_admin._rewind_all(self.client, "other", [0]))
+        self.assertTrue(reset_groups(self.client, "other", [0], feedback))
         self.lose_a_coordinator()
-        self.assertFalse(topic_admin._rewind_all(self.client, "t", [0]))
+        self.assertFalse(reset_groups(self.client, "t", [0], feedback))
         self.assertEqual(self.client.group_offsets("g"), {("t", 0): 0})
-        self.assertIn("nebula group reset GROUP -t t -p0 --to earliest --yes", said[-1])
+        self.assertIn("nebula group reset GROUP -t t -p0 --to earliest --yes", feedback.notes[-1])

@@ -5,8 +5,6 @@ from __future__ import annotations
 import inspect
 import pickle
 import re
-import sys
-import typing
 from collections.abc import Iterator
 from pathlib import Path
 from unittest import mock

@@ -7,7 +7,7 @@ from typing import get_type_hints
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from generators.console_api_page import answers, page
+from generators.console_api_page import page, queries
 from nebula.broker.http.console.responses.groups import ConsumerGroupRow
 from tests.broker.http.responses import misfits
 
@@ -26,7 +26,7 @@ class AnswerTests(SynchronousTestCase):
     def test_the_page(self) -> None:
         """If this fails, the manual does not build, lacks a path, or the type of a field leads nowhere."""
         text = page()
-        self.assertEqual([path for path, _answer, _takes in answers() if f"\n### GET {path}\n" not in text], [])
+        self.assertEqual([path for path, _answer, _takes in queries() if f"\n### GET {path}\n" not in text], [])
         heads = {
             re.sub(r"[^\w -]", "", head.lower()).replace(" ", "-") for head in re.findall(r"^#+ (.*)$", text, re.M)
         }
