@@ -18,6 +18,7 @@ Five thousand partitions on three nodes are five thousand active segments on eac
 from __future__ import annotations
 
 import os
+from collections import OrderedDict
 from typing import Protocol
 
 from nebula.broker.disk.system import SYSTEM, System
@@ -87,8 +88,8 @@ class Descriptors:
     def __init__(self, cap: int, system: System = SYSTEM) -> None:
         self.cap = max(MIN_OPEN_FILES, cap)
         self._files = system.files
-        self._open: dict[ClosableFile, None] = {}
-        """The oldest first."""
+        self._open: OrderedDict[ClosableFile, None] = OrderedDict()
+        """The oldest first. A plain dict would pass over all deleted entries to find its first."""
         self._reserve: list[int] = []
         self.reopened = 0
         """The number of times that a file was reopened. If it grows quickly, the limit on open files is too low."""
