@@ -72,7 +72,7 @@ from nebula.storage.journal_format import (
     write_journal_header,
 )
 from nebula.storage.layout import NodeLayout, SegmentFiles
-from nebula.storage.spread_sync import SPREAD, Pieces, SpreadSync, Timers, UnsyncedSegments
+from nebula.storage.spread_sync import MAX_TAKE_S, SPREAD, Pieces, SpreadSync, Timers, UnsyncedSegments
 
 GROWTH_FACTOR = 4
 """The ring grows by this factor when it is half full before a checkpoint is due by age."""
@@ -214,6 +214,8 @@ class NodeJournal:
         self._unsynced = UnsyncedSegments()
         self._syncing: UnsyncedSegments | None = None
         """The segments of the checkpoint that is in progress, or that has to be tried again."""
+        self._synced_files: list[File] = []
+        """The files of sealed segments that a checkpoint has synced, until they are closed."""
         self._checkpointing = False
         self._spread_sync: SpreadSync | None = None
         self._oldest_at = 0.0
@@ -437,7 +439,8 @@ class NodeJournal:
                 self._syncing = None
                 self._checkpointing = False
                 self.checkpoints += 1
-                segments.close()
+                self._synced_files += segments.sealed
+                self._close_synced_files()
 
         self._spread_sync = SpreadSync(
             Pieces(segments, used, self._settings.piece_bytes, self._logs.find_chain),
@@ -449,6 +452,15 @@ class NodeJournal:
             done=segments_synced,
         )
         self._spread_sync.start()
+
+    def _close_synced_files(self) -> None:
+        """Close files in time slices: closing a deleted one frees its space, and thousands may have been deleted."""
+        until = self._clock() + MAX_TAKE_S
+        while self._synced_files:
+            self._synced_files.pop().close()
+            if self._timers is not None and self._synced_files and self._clock() > until:
+                self._timers.callLater(0, self._close_synced_files)
+                return
 
     def _take_unsynced(self) -> UnsyncedSegments:
         """Move all unsynced segments to the next checkpoint, together with those of one that was given up."""
@@ -553,6 +565,8 @@ class NodeJournal:
         self.stop()
         self._jobs.settle()
         segments = self._take_unsynced()
+        segments.sealed += self._synced_files
+        self._synced_files = []
         file, self._file = self._file, None
         if file is None:
             return

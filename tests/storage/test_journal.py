@@ -7,8 +7,11 @@ import errno
 import random
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
+from types import SimpleNamespace
 from typing import Any
 
+from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.disk.space import Space
@@ -23,6 +26,7 @@ from nebula.storage.journal_format import BLOCK_BYTES, ENTRY, HEADER_POSITIONS, 
 from nebula.storage.journal_replay import JournalContents
 from nebula.storage.layout import LogLayout, NodeLayout
 from nebula.storage.small_files import JOURNAL_DAMAGED, Quarantine
+from nebula.storage.spread_sync import MAX_TAKE_S
 from tests.storage.world import ByHand, PowerCut, StoppableDisk, content, data, joined, mark
 from tests.support.simulator.disk import SimulatedDisk
 from tests.support.simulator.host import ME, ManualHost
@@ -357,6 +361,25 @@ class CheckpointTests(JournalTestCase):
         self.assertGreater(file.size(), 0)
         node.journal.checkpoint()
         self.assertRaises(OSError, file.size)
+
+    def test_sealed_segments_are_closed_in_slices(self) -> None:
+        """If this failed, a checkpoint would stall the node after many logs have rolled, or descriptors would leak."""
+        timers, closed = Clock(), []
+        node = Follower(self.disk, timers=timers)
+        node.write(1)
+
+        def close(number: int) -> None:
+            node.now += 0.6 * MAX_TAKE_S
+            closed.append(number)
+
+        for number in range(5):
+            node.journal.close_sealed(1, SimpleNamespace(close=partial(close, number)))
+        node.journal.checkpoint()
+        self.assertEqual((node.journal.checkpoints, len(closed)), (1, 2))
+        timers.calls.pop().func()
+        self.assertEqual(len(closed), 4)
+        node.journal.close()
+        self.assertEqual(sorted(closed), list(range(5)))
 
     def test_a_truncation_during_a_checkpoint(self):
         """If this failed, frames that an unfinished checkpoint has not freed would overwrite newer records."""
