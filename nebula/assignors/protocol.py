@@ -1,4 +1,4 @@
-"""The bytes that members of a consumer group send each other through the broker (Kafka's ConsumerProtocol)."""
+"""Kafka's ConsumerProtocol: the subscriptions and assignments that members of a group exchange through the broker."""
 
 from __future__ import annotations
 
@@ -33,44 +33,45 @@ class ProtocolReader:
 
     def __init__(self, data: bytes | memoryview) -> None:
         self._data = bytes(data)
-        self._at = 0
+        self._position = 0
 
     def left(self) -> bool:
-        return self._at < len(self._data)
+        """Whether any data remains."""
+        return self._position < len(self._data)
 
     def take(self, size: int) -> bytes:
-        if size < 0 or size > len(self._data) - self._at:
+        if size < 0 or size > len(self._data) - self._position:
             raise DecodeError(
-                f"the group protocol data needs {size} more bytes, but only {len(self._data) - self._at} remain"
+                f"the group protocol data needs {size} more bytes, but only {len(self._data) - self._position} remain"
             )
-        self._at += size
-        return self._data[self._at - size : self._at]
+        self._position += size
+        return self._data[self._position - size : self._position]
 
-    def number16(self) -> int:
+    def int16(self) -> int:
         return SHORT.unpack(self.take(2))[0]
 
-    def number32(self) -> int:
+    def int32(self) -> int:
         return INT.unpack(self.take(4))[0]
 
     def string(self) -> str:
-        return self.take(self.number16()).decode("utf-8", "replace")
+        return self.take(self.int16()).decode("utf-8", "replace")
 
     def block(self) -> bytes:
-        return self.take(max(0, self.number32()))
+        return self.take(max(0, self.int32()))
 
-    def count(self, smallest: int) -> int:
-        """The number of elements in an array, each of at least `smallest` bytes."""
-        count = self.number32()
-        if count > (len(self._data) - self._at) // smallest:
+    def count(self, min_element_bytes: int) -> int:
+        """Read the length of an array whose elements have at least `min_element_bytes` each."""
+        count = self.int32()
+        if count > (len(self._data) - self._position) // min_element_bytes:
             raise DecodeError(f"an array of {count} items exceeds the length of the group protocol data")
         return max(0, count)
 
     def partitions(self) -> AssignedPartitions:
-        """Topics with their partitions."""
+        """Read an array of topics with their partition numbers."""
         found: AssignedPartitions = []
         for _ in range(self.count(6)):
             topic = self.string()
-            found += [TopicPartition(topic, self.number32()) for _ in range(self.count(4))]
+            found += [TopicPartition(topic, self.int32()) for _ in range(self.count(4))]
         return found
 
 
@@ -79,11 +80,11 @@ def _encode_string(text: str) -> bytes:
     return SHORT.pack(len(data)) + data
 
 
-def _bytes(data: bytes | None) -> bytes:
+def _encode_bytes(data: bytes | None) -> bytes:
     return INT.pack(-1) if data is None else INT.pack(len(data)) + data
 
 
-def _partitions(partitions: Iterable[TopicPartition]) -> bytes:
+def _encode_partitions(partitions: Iterable[TopicPartition]) -> bytes:
     topics: dict[str, list[int]] = {}
     for topic, partition in partitions:
         topics.setdefault(topic, []).append(partition)
@@ -96,35 +97,35 @@ def _partitions(partitions: Iterable[TopicPartition]) -> bytes:
 def encode_subscription(subscription: TopicSubscription, assignor: str) -> bytes:
     """Encode the metadata that JoinGroup has for one assignor.
     As in Java, sticky assignors read the old assignment from the user data."""
-    user: bytes | None = None
+    user_data: bytes | None = None
     if assignor == "sticky":
-        user = _partitions(subscription.owned) + INT.pack(subscription.generation)
+        user_data = _encode_partitions(subscription.owned) + INT.pack(subscription.generation)
     elif assignor == "cooperative-sticky":
-        user = INT.pack(subscription.generation)
+        user_data = INT.pack(subscription.generation)
     topics = [_encode_string(topic) for topic in sorted(subscription.topics)]
-    head = SHORT.pack(VERSION) + INT.pack(len(topics)) + b"".join(topics) + _bytes(user)
-    return head + _partitions(subscription.owned) + INT.pack(subscription.generation)
+    head = SHORT.pack(VERSION) + INT.pack(len(topics)) + b"".join(topics) + _encode_bytes(user_data)
+    return head + _encode_partitions(subscription.owned) + INT.pack(subscription.generation)
 
 
 def decode_subscription(data: bytes | memoryview, assignor: str, instance: str | None = None) -> TopicSubscription:
     """Decode a member's metadata. :raises DecodeError: it is not valid."""
     reader = ProtocolReader(data)
-    version = reader.number16()
+    version = reader.int16()
     topics = [reader.string() for _ in range(reader.count(2))]
-    user = ProtocolReader(reader.block())
+    user_data = ProtocolReader(reader.block())
     owned = reader.partitions() if version >= 1 and reader.left() else []
-    generation = reader.number32() if version >= 2 and reader.left() else -1
-    if assignor == "sticky" and user.left():
-        owned = user.partitions()
-        generation = user.number32() if user.left() else -1
-    elif assignor == "cooperative-sticky" and user.left():
-        generation = max(generation, user.number32())
+    generation = reader.int32() if version >= 2 and reader.left() else -1
+    if assignor == "sticky" and user_data.left():
+        owned = user_data.partitions()
+        generation = user_data.int32() if user_data.left() else -1
+    elif assignor == "cooperative-sticky" and user_data.left():
+        generation = max(generation, user_data.int32())
     return TopicSubscription(topics, owned, generation, instance)
 
 
 def encode_assignment(partitions: AssignedPartitions, version: int = 0) -> bytes:
     """Encode a member's partitions for SyncGroup. All versions have the same fields."""
-    return SHORT.pack(min(version, MAX_ASSIGNMENT_VERSION)) + _partitions(partitions) + _bytes(None)
+    return SHORT.pack(min(version, MAX_ASSIGNMENT_VERSION)) + _encode_partitions(partitions) + _encode_bytes(None)
 
 
 def decode_assignment(data: bytes | memoryview) -> AssignedPartitions:
@@ -132,7 +133,7 @@ def decode_assignment(data: bytes | memoryview) -> AssignedPartitions:
     if not len(data):
         return []
     reader = ProtocolReader(data)
-    reader.number16()
+    reader.int16()
     return reader.partitions()
 
 
@@ -140,7 +141,7 @@ def has_user_data(assignment: bytes) -> bool:
     """Whether an assignment has data of its assignor after the partitions. False if it is not valid."""
     reader = ProtocolReader(assignment)
     try:
-        reader.number16()
+        reader.int16()
         reader.partitions()
         return bool(reader.block())
     except DecodeError:

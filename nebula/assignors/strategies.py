@@ -22,22 +22,22 @@ def uniform_assign(
     if len(subscriptions) != 1:
         return sticky_assign(partitions, members)
     (topics,) = subscriptions
-    free = {
+    unassigned = {
         TopicPartition(topic, number): None for topic in sorted(topics) for number in range(partitions.get(topic, 0))
     }
-    base_count, more = divmod(len(free), len(members))
+    base_count, remainder = divmod(len(unassigned), len(members))
     result: dict[str, AssignedPartitions] = {}
     for name in in_order(members):
-        held = [tp for tp in sorted(members[name].owned) if tp in free]
-        size = base_count + (more > 0 and len(held) > base_count)
-        more -= size > base_count
-        result[name] = held[:size]
+        owned = [tp for tp in sorted(members[name].owned) if tp in unassigned]
+        size = base_count + (remainder > 0 and len(owned) > base_count)
+        remainder -= size > base_count
+        result[name] = owned[:size]
         for tp in result[name]:
-            del free[tp]
-    rest = iter(free)
+            del unassigned[tp]
+    rest = iter(unassigned)
     for tps in result.values():
-        extra = more > 0 and len(tps) <= base_count
-        more -= extra
+        extra = remainder > 0 and len(tps) <= base_count
+        remainder -= extra
         tps += islice(rest, max(base_count + extra - len(tps), 0))
     return result
 
@@ -46,43 +46,43 @@ def uniform_assign(
 
 
 def in_order(members: Mapping[str, TopicSubscription]) -> list[str]:
-    """The members in order: first static members by their static names, then the others by member id."""
+    """The member IDs in assignment order: static members by instance ID, and then the others by member ID."""
     return sorted(members, key=lambda name: (members[name].instance is None, members[name].instance or "", name))
 
 
-def readers_of(topics: Iterable[str], members: Mapping[str, TopicSubscription]) -> dict[str, tuple[str, ...]]:
+def subscribers_by_topic(topics: Iterable[str], members: Mapping[str, TopicSubscription]) -> dict[str, tuple[str, ...]]:
     """The subscribers of each topic, in order, omitting topics without any.
     Topics with the same subscribers share one tuple."""
     order = {name: number for number, name in enumerate(in_order(members))}
     by_subscription: dict[frozenset[str], list[str]] = {}
     for name in order:
         by_subscription.setdefault(frozenset(members[name].topics), []).append(name)
-    kinds: dict[str, list[int]] = {topic: [] for topic in sorted(topics)}
-    for kind, subscribed in enumerate(by_subscription):
-        for topic in filter(kinds.__contains__, subscribed):
-            kinds[topic].append(kind)
+    indexes_by_topic: dict[str, list[int]] = {topic: [] for topic in sorted(topics)}
+    for index, subscribed in enumerate(by_subscription):
+        for topic in filter(indexes_by_topic.__contains__, subscribed):
+            indexes_by_topic[topic].append(index)
     names = list(by_subscription.values())
 
     @cache
-    def readers(of: tuple[int, ...]) -> tuple[str, ...]:
-        return tuple(sorted((name for kind in of for name in names[kind]), key=order.__getitem__))
+    def subscribers(indexes: tuple[int, ...]) -> tuple[str, ...]:
+        return tuple(sorted((name for index in indexes for name in names[index]), key=order.__getitem__))
 
-    return {topic: readers(tuple(of)) for topic, of in kinds.items() if of}
+    return {topic: subscribers(tuple(indexes)) for topic, indexes in indexes_by_topic.items() if indexes}
 
 
 def range_assign(
     partitions: Mapping[str, int], members: Mapping[str, TopicSubscription]
 ) -> dict[str, AssignedPartitions]:
-    """Give each member a run of neighbouring partitions of each topic.
+    """Give each member a range of consecutive partitions of each topic.
     If they do not divide evenly, the first members get one more."""
     result: dict[str, AssignedPartitions] = {name: [] for name in members}
-    for topic, readers in readers_of(partitions, members).items():
-        share, more = divmod(partitions[topic], len(readers))
-        at = 0
-        for tp, name in enumerate(readers[: partitions[topic]]):
-            size = share + (tp < more)
-            result[name] += [TopicPartition(topic, number) for number in range(at, at + size)]
-            at += size
+    for topic, topic_subscribers in subscribers_by_topic(partitions, members).items():
+        base_count, remainder = divmod(partitions[topic], len(topic_subscribers))
+        start = 0
+        for index, name in enumerate(topic_subscribers[: partitions[topic]]):
+            size = base_count + (index < remainder)
+            result[name] += [TopicPartition(topic, number) for number in range(start, start + size)]
+            start += size
     return result
 
 
@@ -92,9 +92,11 @@ def round_robin_assign(
     """Give the partitions of all topics, in order, to one member after the other."""
     result: dict[str, AssignedPartitions] = {name: [] for name in members}
     order, turn = {name: number for number, name in enumerate(in_order(members))}, 0
-    for topic, readers in readers_of(partitions, members).items():
+    for topic, topic_subscribers in subscribers_by_topic(partitions, members).items():
         for number in range(partitions[topic]):
-            name = readers[bisect_left(readers, turn, key=order.__getitem__) % len(readers)]
+            name = topic_subscribers[
+                bisect_left(topic_subscribers, turn, key=order.__getitem__) % len(topic_subscribers)
+            ]
             result[name].append(TopicPartition(topic, number))
             turn = order[name] + 1
     return result
@@ -128,75 +130,77 @@ def owners(partitions: Mapping[str, int], members: Subscriptions) -> dict[TopicP
 
 def sticky_assign(partitions: Mapping[str, int], members: Subscriptions) -> dict[str, AssignedPartitions]:
     """Let members keep their partitions, assign the free ones, then move some until the loads are even."""
-    readers, kept = readers_of(partitions, members), owners(partitions, members)
-    loads = MemberLoads(in_order(members), readers)
+    topic_subscribers, kept = subscribers_by_topic(partitions, members), owners(partitions, members)
+    loads = MemberLoads(in_order(members), topic_subscribers)
     for tp, owner in sorted(kept.items()):
         loads.give(owner, tp)
-    for tp in (TopicPartition(topic, number) for topic in readers for number in range(partitions[topic])):
+    for tp in (TopicPartition(topic, number) for topic in topic_subscribers for number in range(partitions[topic])):
         if tp not in kept:
-            loads.give(loads.lightest(loads.circle_of[tp.topic]), tp)
+            loads.give(loads.lightest(loads.set_id_of[tp.topic]), tp)
     loads.level()
     return {name: sorted(tp for some in held.values() for tp in some) for name, held in loads.held.items()}
 
 
 class MemberLoads:
-    """The load of each member. A *circle* is the set of a topic's subscribers;
-    many topics share one, so work is done per circle."""
+    """The partitions of each member, during sticky assignment.
 
-    def __init__(self, names: list[str], readers: Mapping[str, tuple[str, ...]]) -> None:
+    Many topics have the same subscribers, so the work is done once per *subscriber set*.
+    """
+
+    def __init__(self, names: list[str], topic_subscribers: Mapping[str, tuple[str, ...]]) -> None:
         self._order = {name: number for number, name in enumerate(names)}
         self._loads = dict.fromkeys(names, 0)
-        self.circle_of = {topic: id(subscribers) for topic, subscribers in readers.items()}
+        self.set_id_of = {topic: id(subscribers) for topic, subscribers in topic_subscribers.items()}
+        """The ID of each topic's subscriber set."""
         self.held: dict[str, dict[int, AssignedPartitions]] = {name: {} for name in names}
-        """By member, and by each circle that it is in."""
+        """The assigned partitions, by member and subscriber set."""
         self._heaps: dict[int, list[tuple[int, int, str]]] = {}
-        """Of each circle: (load, order, name). Each member has an entry that is not above its load."""
-        for circle, subscribers in {id(subscribers): subscribers for subscribers in readers.values()}.items():
-            self._heaps[circle] = [(0, self._order[name], name) for name in subscribers]
+        """A heap of (load, order, name) for each subscriber set. Each member has an entry that is at most its load."""
+        for set_id, subscribers in {id(subscribers): subscribers for subscribers in topic_subscribers.values()}.items():
+            self._heaps[set_id] = [(0, self._order[name], name) for name in subscribers]
             for name in subscribers:
-                self.held[name][circle] = []
+                self.held[name][set_id] = []
 
     def give(self, name: str, tp: TopicPartition) -> None:
-        self.held[name][self.circle_of[tp.topic]].append(tp)
+        self.held[name][self.set_id_of[tp.topic]].append(tp)
         self._loads[name] += 1
 
-    def lightest(self, circle: int) -> str:
-        """The first of its members that have least."""
-        heap = self._heaps[circle]
+    def lightest(self, set_id: int) -> str:
+        """The first member of a subscriber set that has the fewest partitions."""
+        heap = self._heaps[set_id]
         while heap[0][0] != self._loads[name := heap[0][2]]:
             heapq.heapreplace(heap, (self._loads[name], self._order[name], name))
         return name
 
     def level(self) -> None:
-        """Move partitions, one at a time, from the member with the most to the one with the fewest that can read it,
-        until loads are even.
+        """Move partitions from the most loaded member to the least loaded subscriber, until the loads are even.
 
-        Each move lowers the sum of the squares of the loads, so this ends.
+        Each move lowers the sum of the squares of the loads, so the loop terminates.
         """
         moved = True
         while moved:
-            moved, givers = False, sorted((-load, self._order[name], name) for name, load in self._loads.items())
-            while givers:
-                _load, order, giver = heapq.heappop(givers)
-                if self._give_one(giver):
+            moved, sources = False, sorted((-load, self._order[name], name) for name, load in self._loads.items())
+            while sources:
+                _load, order, source = heapq.heappop(sources)
+                if self._move_one(source):
                     moved = True
-                    heapq.heappush(givers, (-self._loads[giver], order, giver))
+                    heapq.heappush(sources, (-self._loads[source], order, source))
 
-    def _give_one(self, giver: str) -> bool:
-        takers = {circle: self.lightest(circle) for circle, partitions in self.held[giver].items() if partitions}
-        circle = min(takers, key=lambda each: self._loads[takers[each]], default=None)
-        if circle is None or self._loads[giver] - self._loads[takers[circle]] < 2:
+    def _move_one(self, source: str) -> bool:
+        targets = {set_id: self.lightest(set_id) for set_id, partitions in self.held[source].items() if partitions}
+        set_id = min(targets, key=lambda each: self._loads[targets[each]], default=None)
+        if set_id is None or self._loads[source] - self._loads[targets[set_id]] < 2:
             return False
-        self.give(takers[circle], self.held[giver][circle].pop())
-        self._loads[giver] -= 1
-        for each in self.held[giver]:
-            heapq.heappush(self._heaps[each], (self._loads[giver], self._order[giver], giver))
+        self.give(targets[set_id], self.held[source][set_id].pop())
+        self._loads[source] -= 1
+        for each in self.held[source]:
+            heapq.heappush(self._heaps[each], (self._loads[source], self._order[source], source))
         return True
 
 
 def cooperative_assign(partitions: Mapping[str, int], members: Subscriptions) -> dict[str, AssignedPartitions]:
     """Like `sticky_assign`, but partitions that have to move are only taken from their owner.
     The owner joins again without them, and that rebalance assigns them to the new one (KIP-429)."""
-    now = owners(partitions, members)
-    goal = sticky_assign(partitions, members)
-    return {name: [tp for tp in tps if now.get(tp, name) == name] for name, tps in goal.items()}
+    current_owners = owners(partitions, members)
+    target = sticky_assign(partitions, members)
+    return {name: [tp for tp in tps if current_owners.get(tp, name) == name] for name, tps in target.items()}

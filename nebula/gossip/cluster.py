@@ -1,4 +1,4 @@
-"""GossipCluster: the protocol.
+"""The SWIM protocol of one node, without I/O.
 Incoming datagrams change the table; outgoing ones are kept until the caller fetches them.
 
 Rules:
@@ -6,8 +6,8 @@ Rules:
 1. It reads no clock, draws no randomness it was not given, and sends nothing. Inputs are `tick(now)` and
    `receive(data, address, now)`. After each of these calls the caller fetches `outgoing()` and `events()`.
 2. `receive` never raises, whatever the datagram, and its work is bounded by the datagram's size.
-   Only sending the full state costs more, and that is rationed.
-3. Nothing from an address is believed or remembered before the address has proved itself (`Cookies`).
+   Only sending the full state costs more, and that is rate-limited.
+3. Nothing from an address is accepted or stored before the address is verified (`Cookies`).
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ from nebula.gossip.member import (
 from nebula.gossip.messages import (
     MAX_CLAIMS,
     MAX_DATAGRAM,
-    QUESTION_SIZE,
+    PADDED_PING_BYTES,
     Datagram,
     DatagramKind,
     decode,
@@ -57,13 +57,13 @@ from nebula.ports import HostPort
 
 MAX_OUTGOING = 4096
 """Datagrams kept for a caller that does not fetch them; UDP may lose any of them anyway."""
-GREETED_AT_ONCE = 32
-"""How many addresses get a datagram at once: seeds, members to meet again after joining a cluster, and good-byes."""
+MAX_BURST = 32
+"""The maximum number of addresses that get a datagram at once: seeds, members after a join, or at a leave."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GossipSettings:
-    """Times in seconds."""
+    """The timing and the limits of the gossip protocol. Times are in seconds."""
 
     probe_interval: float = 0.3
     calm_interval: float = 0.0
@@ -105,9 +105,9 @@ class GossipCluster:
     :param cluster: the cluster's name; empty while the node belongs to none.
     :param seeds: addresses to ping for as long as no live member is known there.
     :param rng: cookies and nonces come from it.
-        Others see nonces, so they must not tell what comes next: give a SystemRandom.
+        Others see nonces, so they must be unpredictable: pass a SystemRandom.
     :param generation: where `me`'s number begins.
-        It must be higher than at any earlier start; the wall clock in ms will do.
+        It must be higher than at any earlier start; for example, the wall clock in ms.
     """
 
     def __init__(
@@ -123,9 +123,9 @@ class GossipCluster:
         check_member(me)
         encode_meta(me.meta)
         check_text("cluster", cluster, MAX_NAME, may_be_empty=True)
-        self.settings = s = settings or GossipSettings()
+        self.settings = config = settings or GossipSettings()
         self.cluster = cluster
-        self.health = LocalHealth(s.worst_health)
+        self.health = LocalHealth(config.worst_health)
         self._seen_cluster = cluster
         """The cluster that this node talks to.
         Without a name of its own it is the first one heard; all others are ignored."""
@@ -134,19 +134,19 @@ class GossipCluster:
         self._seed_names: dict[HostPort, NodeName] = {}
         self._rng = rng
         self._now = now
-        self._cookies = Cookies(rng, 2 * s.max_members)
-        self._broadcasts = Broadcasts(s.retransmit)
-        self._table = Table(s.max_members, s.suspicion_min, s.suspicion_max, self._broadcasts.put)
+        self._cookies = Cookies(rng, 2 * config.max_members)
+        self._broadcasts = Broadcasts(config.retransmit)
+        self._table = Table(config.max_members, config.suspicion_min, config.suspicion_max, self._broadcasts.put)
         self._probes: dict[int, Probe] = {}
         self._round: list[NodeName] = []
-        self._due = {"probe": now, "join": now, "gossip": now, "pull": now + s.pull_first, "ration": now}
+        self._due = {"probe": now, "join": now, "gossip": now, "pull": now + config.pull_first, "ration": now}
         self._rest = 0.0
-        self._pull_wait = s.pull_first
-        self._pulls_left = s.pulls_per_second
+        self._pull_wait = config.pull_first
+        self._pulls_left = config.pulls_per_second
         self._outgoing: list[tuple[bytes, HostPort]] = []
         self._broadcasts.put(self._me)
 
-    # ── what the caller sees ────────────────────────────────────────────────────────────────────────────────────────
+    # ── public interface ────────────────────────────────────────────────────────────────────────────────────────────
 
     def outgoing(self) -> list[tuple[bytes, HostPort]]:
         """The datagrams to send. Each is returned once. A host may be a name if a seed was given by name."""
@@ -177,10 +177,11 @@ class GossipCluster:
             )
 
     def set_cluster(self, name: str) -> None:
-        """This node founded or joined the cluster `name`.
+        """Record that this node has founded or joined the cluster `name`.
 
-        It forgets what it believed, because that may be about another cluster.
-        It pings the members that it knew at once, so those of this cluster come back as "alive" within a round trip.
+        The table is cleared, because it may describe another cluster.
+        The previously known members are pinged at once, so those of this cluster come back as "alive" within a round
+        trip.
         """
         check_text("cluster", name, MAX_NAME)
         if name == self.cluster:
@@ -192,20 +193,20 @@ class GossipCluster:
         self._probes.clear()
         self._seed_names.clear()
         self._announce(self._me)
-        for member in known[:GREETED_AT_ONCE]:
+        for member in known[:MAX_BURST]:
             self._ping(Purpose.JOIN, member.name, member.address)
 
     def leave(self, now: float) -> None:
-        """Say good-bye. Afterwards datagrams are ignored, and none are made."""
-        if self._left:
+        """Announce that this node leaves. Afterwards it ignores datagrams, and sends none."""
+        if self._has_left:
             return
         self._now = now
         self._announce(Claim(self._me.member, Status.LEFT, self._me.number))
-        for entry in self._pick(GREETED_AT_ONCE):
+        for entry in self._sample_members(MAX_BURST):
             self._send(DatagramKind.GOSSIP, entry.member.address, claims=[encode_claim(self._me)])
 
     @property
-    def _left(self) -> bool:
+    def _has_left(self) -> bool:
         return self._me.status is Status.LEFT
 
     def _announce(self, claim: Claim) -> None:
@@ -217,28 +218,28 @@ class GossipCluster:
     def tick(self, now: float) -> None:
         """Run the timers that are due at `now`. Call it about every 0.1 s, or after `rest`."""
         gap, self._now = now - self._now, now
-        if self._left:
+        if self._has_left:
             return
         if not 0 <= gap <= self.settings.pause + self._rest:
-            self._shift(gap)
+            self._shift_deadlines(gap)
         self._rest = 0.0
         for name in self._table.expire(now, self.settings.dead_kept, self.settings.left_kept):
             self._broadcasts.drop(name)
         for probe in list(self._probes.values()):
-            self._age(probe)
-        s = self.settings
+            self._check_probe(probe)
+        config = self.settings
         if self._is_due("ration", 1.0):
-            self._pulls_left = s.pulls_per_second
-        if self._is_due("probe", max(self.health.scale(s.probe_interval), s.calm_interval * self.is_calm)):
+            self._pulls_left = config.pulls_per_second
+        if self._is_due("probe", max(self.health.scale(config.probe_interval), config.calm_interval * self.is_calm)):
             self._probe_next()
-        if self._is_due("join", s.join_interval if self._table.live() else s.probe_interval):
+        if self._is_due("join", config.join_interval if self._table.live() else config.probe_interval):
             self._join()
         if self._is_due("pull", self._pull_wait):
-            self._pull_wait = min(s.pull_interval, 2 * self._pull_wait)
-            for entry in self._pick(1):
+            self._pull_wait = min(config.pull_interval, 2 * self._pull_wait)
+            for entry in self._sample_members(1):
                 self._send(DatagramKind.PULL, entry.member.address, claims=[encode_claim(self._me)])
-        if self._broadcasts and self._is_due("gossip", s.gossip_interval):
-            for entry in self._pick(s.fanout):
+        if self._broadcasts and self._is_due("gossip", config.gossip_interval):
+            for entry in self._sample_members(config.fanout):
                 if self._broadcasts:
                     self._send(DatagramKind.GOSSIP, entry.member.address)
 
@@ -260,7 +261,7 @@ class GossipCluster:
             self._due[what] = self._now + interval
         return due
 
-    def _shift(self, gap: float) -> None:
+    def _shift_deadlines(self, gap: float) -> None:
         """Move all deadlines after this process was paused or its clock was set,
         so that no member is suspected for that silence."""
         self._table.shift(gap)
@@ -271,7 +272,7 @@ class GossipCluster:
         if gap > 0 and self._probes:
             self.health.worse()
 
-    def _age(self, probe: Probe) -> None:
+    def _check_probe(self, probe: Probe) -> None:
         if self._now >= probe.fails_at:
             del self._probes[probe.nonce]
             if probe.purpose is Purpose.PROBE:
@@ -280,7 +281,9 @@ class GossipCluster:
                 address, nonce = probe.asker
                 self._send(DatagramKind.NACK, address, nonce=nonce)
         elif probe.purpose is Purpose.PROBE and probe.helpers is None and self._now >= probe.indirect_at:
-            helpers = [e for e in self._pick(self.settings.indirect + 1) if e.member.name != probe.target]
+            helpers = [
+                each for each in self._sample_members(self.settings.indirect + 1) if each.member.name != probe.target
+            ]
             probe.helpers = {entry.member.name for entry in helpers[: self.settings.indirect]}
             for entry in helpers[: self.settings.indirect]:
                 self._send(DatagramKind.PING_REQ, entry.member.address, nonce=probe.nonce, target=probe.target)
@@ -310,20 +313,24 @@ class GossipCluster:
         This is how a healed partition is noticed."""
         live = {entry.member.name: entry.member.address for entry in self._table.live()}
         addresses = set(live.values())
-        missing = [s for s in self._seeds if s not in addresses and self._seed_names.get(s) not in live]
-        for seed in self._rng.sample(missing, min(len(missing), GREETED_AT_ONCE)):
+        missing = [
+            seed_address
+            for seed_address in self._seeds
+            if seed_address not in addresses and self._seed_names.get(seed_address) not in live
+        ]
+        for seed in self._rng.sample(missing, min(len(missing), MAX_BURST)):
             self._ping(Purpose.JOIN, "", seed)
         dead = [entry.member for entry in self._table if entry.status is Status.DEAD]
         if dead:
             member = self._rng.choice(dead)
             self._ping(Purpose.JOIN, member.name, member.address)
 
-    def _pick(self, count: int) -> list[KnownMember]:
-        """Some live members whose cookie we know, so that they will believe us."""
+    def _sample_members(self, count: int) -> list[KnownMember]:
+        """Up to `count` random live members whose cookie is known, so that they will accept this node's claims."""
         ready = [entry for entry in self._table.live() if self._cookies.theirs(entry.member.address)]
         return self._rng.sample(ready, min(count, len(ready)))
 
-    # ── what is said ────────────────────────────────────────────────────────────────────────────────────────────────
+    # ── sending ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def _ping(
         self,
@@ -350,12 +357,15 @@ class GossipCluster:
             repeated=repeated,
         )
         self._probes[probe.nonce] = probe
-        known = bool(self._cookies.theirs(address))
-        first = [encode_claim(self._me), *self._about(target)] if known else []
-        self._send(DatagramKind.PING, address, nonce=probe.nonce, target=target, claims=first, news=known)
+        has_cookie = bool(self._cookies.theirs(address))
+        claims = [encode_claim(self._me), *self._claim_to_refute(target)] if has_cookie else []
+        self._send(DatagramKind.PING, address, nonce=probe.nonce, target=target, claims=claims, news=has_cookie)
 
-    def _about(self, name: NodeName, number: int = -1) -> list[bytes]:
-        """The claim that a member must hear first: one about itself that it should refute."""
+    def _claim_to_refute(self, name: NodeName, number: int = -1) -> list[bytes]:
+        """The claim about a member that it should refute, if there is one.
+
+        It goes first in a datagram to that member.
+        """
         entry = self._table.get(name)
         if entry is None or (entry.status is Status.ALIVE and number in (-1, entry.number)):
             return []
@@ -401,15 +411,15 @@ class GossipCluster:
         # The head ends with the number of claims, which was 0.
         data = b"".join((head[:-1], bytes((len(included),)), *included))
         if kind is DatagramKind.PING:
-            data = data.ljust(QUESTION_SIZE, b"\0")
+            data = data.ljust(PADDED_PING_BYTES, b"\0")
         if len(data) <= limit and len(self._outgoing) < MAX_OUTGOING:
             self._outgoing.append((data, address))
 
-    # ── what is heard ───────────────────────────────────────────────────────────────────────────────────────────────
+    # ── receiving ───────────────────────────────────────────────────────────────────────────────────────────────────
 
     def receive(self, data: bytes, addr: tuple[str, int], now: float) -> None:
         """Handle a datagram. Never raises."""
-        if self._left:
+        if self._has_left:
             return
         if 0 <= now - self._now <= self.settings.pause + self._rest:  # the next tick handles a longer gap
             self._now = now
@@ -427,7 +437,7 @@ class GossipCluster:
             self._on_ping(message, address, proved, len(data))
         elif proved:
             self._cookies.remember(address, message.cookie)
-            self._absorb(message, address)
+            self._apply_claims(message, address)
             if message.kind is DatagramKind.PING_REQ:
                 self._relay(message, address)
             elif message.kind is DatagramKind.NACK:
@@ -447,9 +457,9 @@ class GossipCluster:
         claims: list[bytes] = []
         if proved:
             self._cookies.remember(address, message.cookie)
-            self._absorb(message, address)
+            self._apply_claims(message, address)
             own = [claim.number for claim in message.claims if claim.member.name == message.sender]
-            claims = [encode_claim(self._me), *self._about(message.sender, max(own, default=-1))]
+            claims = [encode_claim(self._me), *self._claim_to_refute(message.sender, max(own, default=-1))]
         self._send(
             DatagramKind.ACK,
             address,
@@ -467,7 +477,7 @@ class GossipCluster:
             return
         if probe.helpers and message.sender in probe.helpers and proved:
             del self._probes[probe.nonce]
-            self._absorb(message, address)
+            self._apply_claims(message, address)
             return
         if probe.target not in ("", message.sender):
             return
@@ -475,7 +485,7 @@ class GossipCluster:
         for known_at in (address, probe.address):  # they differ if we asked a host name, or one of several interfaces
             self._cookies.remember(known_at, message.cookie)
         self._on_probe_success(probe, message)
-        self._absorb(message, address)
+        self._apply_claims(message, address)
         if not message.proved and not probe.repeated:
             self._ping(Purpose.JOIN, message.sender, address, repeated=True)
 
@@ -504,28 +514,27 @@ class GossipCluster:
             return
         self._pulls_left -= 1
         chunk: list[bytes] = []
-        free_bytes = MAX_DATAGRAM - QUESTION_SIZE
+        free_bytes = MAX_DATAGRAM - PADDED_PING_BYTES
         for encoded in (encode_claim(self._me), *(encode_claim(entry.claim()) for entry in self._table)):
             if len(encoded) > free_bytes or len(chunk) == MAX_CLAIMS:
                 self._send(DatagramKind.STATE, address, claims=chunk, news=False)
-                chunk, free_bytes = [], MAX_DATAGRAM - QUESTION_SIZE
+                chunk, free_bytes = [], MAX_DATAGRAM - PADDED_PING_BYTES
             chunk.append(encoded)
             free_bytes -= len(encoded)
         self._send(DatagramKind.STATE, address, claims=chunk, news=False)
 
-    def _absorb(self, message: Datagram, address: HostPort) -> None:
-        """Take up the claims of a sender whose address is proved.
-        One without a cluster is believed only about itself."""
+    def _apply_claims(self, message: Datagram, address: HostPort) -> None:
+        """Apply the claims of a verified sender. A sender without a cluster is trusted only about itself."""
         self._seen_cluster = self._seen_cluster or message.cluster
-        unborn = bool(self.cluster) and not message.cluster
+        is_sender_outside = bool(self.cluster) and not message.cluster
         for claim in message.claims:
-            own = claim.member.name == message.sender
+            is_about_sender = claim.member.name == message.sender
             if claim.member.name == self._me.member.name:
                 self._refute(claim)
-            elif own or not unborn:
-                self._believe(claim, message, address if own else None)
+            elif is_about_sender or not is_sender_outside:
+                self._apply_claim(claim, message, address if is_about_sender else None)
 
-    def _believe(self, claim: Claim, message: Datagram, source: HostPort | None) -> None:
+    def _apply_claim(self, claim: Claim, message: Datagram, source: HostPort | None) -> None:
         if claim.member.host in UNSPECIFIED:
             if source is None:
                 return

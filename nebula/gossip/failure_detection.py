@@ -20,8 +20,7 @@ from nebula.ports import HostPort
 # Pending pings, and what a missed ack implies about this member's own health.
 
 MAX_PROBES = 512
-"""Pings that may wait at once: one per seed, per probe, and per member that asked for one.
-Above it no more are sent."""
+"""The maximum number of pings in flight, counting those to seeds, probes and relayed pings."""
 
 
 class Purpose(Enum):
@@ -57,14 +56,14 @@ class Probe:
 
 
 class LocalHealth:
-    """Lifeguard's multiplier: how much slower than the others we seem to be."""
+    """Lifeguard's local health multiplier, which lengthens this member's timeouts when it appears to be slow."""
 
-    def __init__(self, worst: int) -> None:
-        self._worst = worst
+    def __init__(self, max_score: int) -> None:
+        self._max_score = max_score
         self.score = 0
 
     def worse(self, by: int = 1) -> None:
-        self.score = min(self._worst, self.score + by)
+        self.score = min(self._max_score, self.score + by)
 
     def better(self) -> None:
         self.score = max(0, self.score - 1)
@@ -73,7 +72,10 @@ class LocalHealth:
         return seconds * (1 + self.score)
 
     def judge_silence(self, probe: Probe) -> None:
-        """A probe failed. Helpers that sent a nack could be reached, so they do not count against our own network."""
+        """Account for a failed probe.
+
+        Helpers that sent a nack were reachable, so they do not lower this member's health.
+        """
         if probe.helpers:
             self.worse(len(probe.helpers - probe.nacks))
         else:
@@ -87,17 +89,18 @@ class LocalHealth:
 # 1. A new claim replaces the current one only if its weight is higher (`member.py`). A new address needs a higher
 #    number.
 # 2. An unknown member is not added as dead or left, because such entries would circulate forever.
-# 3. There are at most `most` entries. Dead and departed members are evicted for live ones; if there are none, no member
+# 3. There are at most `limit` entries. Dead and departed members are evicted for live ones; if there are none, no
+# member
 #    is added.
 
 MAX_EVENTS = 4096
-"""Events kept until the caller asks for them: enough for several changes of every member. The oldest go first."""
+"""The maximum number of unread events, enough for several changes of every member. The oldest are dropped first."""
 MemberEvent = tuple[NodeName, str]
 
 
 @dataclass(slots=True)
 class Suspicion:
-    """How long a suspect has left (Lifeguard §3.3): `longest`, or `shortest` once enough others suspect it too."""
+    """The timeout of a suspect (Lifeguard §3.3): `longest`, or `shortest` once enough others suspect it too."""
 
     begun: float
     shortest: float
@@ -140,13 +143,13 @@ class KnownMember:
 
 
 class Table:
-    """All other members, by name. `news` is called with every claim that is to be passed on."""
+    """All other members, by name. `broadcast` is called with every claim that is to be passed on."""
 
-    def __init__(self, limit: int, shortest: float, longest: float, news: Callable[[Claim], None]) -> None:
+    def __init__(self, limit: int, shortest: float, longest: float, broadcast: Callable[[Claim], None]) -> None:
         self._limit = limit
         self._shortest = shortest
         self._longest = longest
-        self._broadcast = news
+        self._broadcast = broadcast
         self._entries: dict[NodeName, KnownMember] = {}
         self.events: deque[MemberEvent] = deque(maxlen=MAX_EVENTS)
 
@@ -163,30 +166,30 @@ class Table:
         return [entry for entry in self._entries.values() if entry.live]
 
     def states(self) -> dict[NodeName, MemberState]:
-        return {name: MemberState(e.member, e.status, e.number) for name, e in self._entries.items()}
+        return {name: MemberState(each.member, each.status, each.number) for name, each in self._entries.items()}
 
     def clear(self) -> None:
         self._entries.clear()
 
     def apply(self, claim: Claim, now: float) -> bool:
-        """Take up a claim if it outweighs the present one. True if the member is live now and was not before."""
+        """Apply a claim if it takes precedence over the current one. Return whether the member has become live."""
         entry = self._entries.get(claim.member.name)
         if entry is None:
             return self._learn(claim, now)
         if claim.weight <= entry.claim().weight:
             self._confirm(entry, claim)
             return False
-        was = entry.live
-        moved = claim.number > entry.number and claim.member != entry.member
-        if moved:
+        was_live = entry.live
+        has_changed = claim.number > entry.number and claim.member != entry.member
+        if has_changed:
             entry.member = claim.member
-        if moved and (claim.status is not Status.ALIVE or entry.status is Status.ALIVE):
+        if has_changed and (claim.status is not Status.ALIVE or entry.status is Status.ALIVE):
             self.events.append((entry.member.name, "updated"))
         self._adopt_claim(entry, claim, now)
-        return entry.live and not was
+        return entry.live and not was_live
 
     def _learn(self, claim: Claim, now: float) -> bool:
-        if claim.status in (Status.DEAD, Status.LEFT) or not self._has_capacity():
+        if claim.status in (Status.DEAD, Status.LEFT) or not self._ensure_capacity():
             return False
         entry = KnownMember(claim.member, Status.ALIVE, claim.number, now)
         self._entries[claim.member.name] = entry
@@ -194,7 +197,8 @@ class Table:
         self._adopt_claim(entry, claim, now)
         return True
 
-    def _has_capacity(self) -> bool:
+    def _ensure_capacity(self) -> bool:
+        """Evict the oldest dead or departed member if the table is full. Return whether a member can be added."""
         if len(self._entries) < self._limit:
             return True
         gone = [entry for entry in self._entries.values() if not entry.live]
@@ -220,12 +224,19 @@ class Table:
             self._broadcast(entry.claim(claim.by))
 
     def expire(self, now: float, dead_kept: float, left_kept: float) -> list[NodeName]:
-        """Declare suspects dead whose time is up. Forget members that are long dead or gone, and return their names."""
+        """Declare suspects dead whose timeout has expired.
+
+        Remove old dead and departed members, and return their names.
+        """
         for entry in self._entries.values():
             if entry.suspicion is not None and now >= entry.suspicion.deadline():
                 self._adopt_claim(entry, Claim(entry.member, Status.DEAD, entry.number), now)
-        kept = {Status.DEAD: dead_kept, Status.LEFT: left_kept}
-        expired = [n for n, e in self._entries.items() if not e.live and now - e.since > kept[e.status]]
+        retention = {Status.DEAD: dead_kept, Status.LEFT: left_kept}
+        expired = [
+            member_name
+            for member_name, each in self._entries.items()
+            if not each.live and now - each.since > retention[each.status]
+        ]
         for name in expired:
             del self._entries[name]
         return expired

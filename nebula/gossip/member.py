@@ -18,9 +18,12 @@ from nebula.ports import HostPort
 Scalar = str | int | float | bool | None
 
 MAX_NAME = 64
-"""Bytes of a member's name, disk id or cluster name."""
+"""The maximum length in bytes of a member's name, disk ID or cluster name."""
 MAX_HOST = 128
-"""Bytes of an address. Every datagram carries it, so a longer host name needs a shorter alias in DNS."""
+"""The maximum length in bytes of a host.
+
+Every datagram carries it, so a longer host name needs a shorter alias in DNS.
+"""
 MAX_VERSION = 32
 MAX_META = 200
 """The maximum size of encoded metadata.
@@ -49,7 +52,7 @@ class Member:
 
     name: NodeName
     incarnation_id: str
-    """The id of its disk, not of its process: to Raft, a node that lost its disk is another voter."""
+    """The ID of the member's disk, not of its process: to Raft, a node that lost its disk is another voter."""
     host: str
     port: int
     """The gossip port; the node's other ports follow from it."""
@@ -87,10 +90,7 @@ class Claim:
 
 
 def encode_meta(meta: Mapping[str, Scalar]) -> bytes:
-    """Meta as bytes.
-
-    :raises ValueError: not flat, or more than MAX_META bytes.
-    """
+    """Encode a member's metadata as JSON. :raises ValueError: it is nested, or larger than `MAX_META` bytes."""
     if not _is_flat(meta):
         raise ValueError("gossip meta must map strings to strings, numbers, booleans or None")
     encoded = json.dumps(dict(meta), separators=(",", ":"), sort_keys=True, allow_nan=False).encode()
@@ -100,10 +100,7 @@ def encode_meta(meta: Mapping[str, Scalar]) -> bytes:
 
 
 def decode_meta(encoded: bytes) -> dict[str, Scalar]:
-    """Meta from bytes that came over the network.
-
-    :raises DecodeError: `encode_meta` cannot have made them.
-    """
+    """Decode a member's metadata, which is untrusted input. :raises DecodeError: it is not valid."""
     try:
         meta = json.loads(encoded)
         encode_meta(meta)

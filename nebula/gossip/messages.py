@@ -38,10 +38,10 @@ MAX_DATAGRAM = 1390
 """The maximum size of a datagram.
 Sealed, it stays below any usual MTU, because losing one fragment loses the whole datagram."""
 LARGEST = 1400
-"""Datagrams of the first release may be as large as this."""
+"""The maximum size of a received datagram. The first release sends datagrams of up to this size."""
 MAX_CLAIMS = 255
 """The count byte allows this many; the size of a datagram allows some 60."""
-QUESTION_SIZE = 192
+PADDED_PING_BYTES = 192
 """Pings are padded to this size.
 A response without claims is shorter, so answering an unverified sender cannot amplify traffic."""
 
@@ -50,7 +50,7 @@ CACHE_SIZE = 256
 
 _NUMBERS = struct.Struct(">QQQ")
 _PORT = struct.Struct(">H")
-_STANDING = struct.Struct(">BQ")
+_STATUS_AND_NUMBER = struct.Struct(">BQ")
 
 
 class DatagramKind(IntEnum):
@@ -61,7 +61,7 @@ class DatagramKind(IntEnum):
     NACK = 4
     """The target did not respond to the relayed ping. Receiving this shows that the requester's own network works."""
     PULL = 5
-    """Please send all you know."""
+    """A request for the full membership table. The response is one or more STATE datagrams."""
     STATE = 6
     GOSSIP = 7
 
@@ -97,18 +97,18 @@ def encode(message: Datagram) -> bytes:
 
 @lru_cache(CACHE_SIZE)
 def encode_claim(claim: Claim) -> bytes:
-    m = claim.member
-    meta = encode_meta(m.meta)
+    member = claim.member
+    meta = encode_meta(member.meta)
     return b"".join(
         (
-            _text(m.name),
-            _text(m.incarnation_id),
-            _text(m.host),
-            _PORT.pack(m.port),
-            _text(m.version),
+            _text(member.name),
+            _text(member.incarnation_id),
+            _text(member.host),
+            _PORT.pack(member.port),
+            _text(member.version),
             bytes((len(meta),)),
             meta,
-            _STANDING.pack(STATUSES.index(claim.status), claim.number),
+            _STATUS_AND_NUMBER.pack(STATUSES.index(claim.status), claim.number),
             _text(claim.by),
         )
     )
@@ -133,19 +133,19 @@ def _text(text: str) -> bytes:
 
 
 class _Reader:
-    """A place in a datagram. Reading past the end raises ValueError, IndexError or struct.error."""
+    """Reads the fields of a datagram. Reading past the end raises ValueError, IndexError or struct.error."""
 
-    def __init__(self, data: bytes, at: int = len(MAGIC)) -> None:
+    def __init__(self, data: bytes, position: int = len(MAGIC)) -> None:
         self._data = data
-        self._at = at
+        self._position = position
 
     def message(self) -> Datagram:
         kind = DatagramKind(self._byte())
-        cluster, sender = self._text("cluster", MAX_NAME, True), self._text("sender", MAX_NAME, False)
+        cluster, sender = self._text("cluster", MAX_NAME), self._text("sender", MAX_NAME, may_be_empty=False)
         echo, cookie, nonce = self._unpack(_NUMBERS)
-        target = self._text("target", MAX_NAME, True)
+        target = self._text("target", MAX_NAME)
         proved = bool(self._byte())
-        claims = _claims(self._data[self._at :])
+        claims = _claims(self._data[self._position :])
         return Datagram(
             kind=kind,
             cluster=cluster,
@@ -162,37 +162,37 @@ class _Reader:
         return tuple(self._claim() for _ in range(self._byte()))
 
     def _claim(self) -> Claim:
-        name, incarnation = self._text("name", MAX_NAME, False), self._text("incarnation", MAX_NAME, True)
-        host = self._text("host", MAX_HOST, True)
+        name, incarnation = self._text("name", MAX_NAME, may_be_empty=False), self._text("incarnation", MAX_NAME)
+        host = self._text("host", MAX_HOST)
         (port,) = self._unpack(_PORT)
-        version = self._text("version", MAX_VERSION, True)
+        version = self._text("version", MAX_VERSION)
         meta = decode_meta(self._bytes(MAX_META))
-        status, number = self._unpack(_STANDING)
+        status, number = self._unpack(_STATUS_AND_NUMBER)
         member = Member(name, incarnation, host, port, version, meta)
         check_member(member)
         if number > MAX_NUMBER:
             raise ValueError(f"number {number}")
-        return Claim(member, STATUSES[status], number, self._text("by", MAX_NAME, True))
+        return Claim(member, STATUSES[status], number, self._text("by", MAX_NAME))
 
     def _byte(self) -> int:
-        self._at += 1
-        return self._data[self._at - 1]
+        self._position += 1
+        return self._data[self._position - 1]
 
     def _bytes(self, max_bytes: int) -> bytes:
         size = self._byte()
-        if size > min(max_bytes, len(self._data) - self._at):
+        if size > min(max_bytes, len(self._data) - self._position):
             raise ValueError(f"a field of {size} bytes")
-        self._at += size
-        return self._data[self._at - size : self._at]
+        self._position += size
+        return self._data[self._position - size : self._position]
 
-    def _text(self, what: str, max_bytes: int, may_be_empty: bool) -> str:
+    def _text(self, what: str, max_bytes: int, may_be_empty: bool = True) -> str:
         text = self._bytes(max_bytes).decode()
         check_text(what, text, max_bytes, may_be_empty)
         return text
 
     def _unpack(self, layout: struct.Struct) -> tuple[int, ...]:
-        self._at += layout.size
-        return layout.unpack_from(self._data, self._at - layout.size)
+        self._position += layout.size
+        return layout.unpack_from(self._data, self._position - layout.size)
 
 
 @lru_cache(CACHE_SIZE)

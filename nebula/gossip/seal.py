@@ -1,12 +1,11 @@
-"""Seal: datagrams that only members can make and read.
+"""Encryption and authentication of datagrams, so that only members can create and read them.
 
 The format, with big-endian numbers::
 
     "NBS\\x01" key:4 bytes nonce:12 bytes AES-256-GCM(sender:u64 began:u64 count:u64 datagram) tag:16 bytes
 
-`key` says which key it was sealed with; together with the version it is authenticated, not encrypted. `began` is when
-the sender's process started, and `count` the number of its datagram. With both a receiver notices what was
-recorded and sent again.
+`key` identifies the key. Like the version, it is authenticated but not encrypted. `began` is the start time of the
+sender's process, and `count` the sequence number of the datagram. A receiver uses both to detect replays.
 """
 
 from __future__ import annotations
@@ -26,25 +25,28 @@ from nebula.model import NodeName
 MAGIC = b"NBS\x01"
 NONCE = 12
 WINDOW = 64
-"""How far a datagram may come behind a later one of the same sender."""
+"""The size of the replay window: how many sequence numbers a datagram may be behind its sender's newest one."""
 SILENCE = 30.0
-"""Seconds after which a sender may have an earlier start than before.
-Else a node whose clock was set back would be ignored for long."""
+"""Seconds without datagrams after which a sender may report an earlier start time.
+
+Otherwise a node whose clock was set back would be ignored for a long time.
+"""
 MAX_SENDERS = 1024
-"""Senders remembered; only members can be among them."""
+"""The maximum number of replay windows. Only members can create one."""
 
 _HEAD = struct.Struct(">QQQ")
 
 
 @dataclass(slots=True)
-class HeardSender:
+class ReplayWindow:
     """The record of datagrams received from one sender."""
 
     began: int
     highest: int
     seen: int
-    """Bit k is set if number `highest - k` came."""
+    """Bit k is set if sequence number `highest - k` was received."""
     at: float
+    """The time at which the last datagram was accepted."""
 
     def take(self, count: int) -> bool:
         """Whether `count` arrives for the first time. A number that is too old to check counts as a replay."""
@@ -66,14 +68,14 @@ class Seal:
     def __init__(self, keys: Sequence[bytes], sender: NodeName, began: int, rng: Random) -> None:
         """
         :param keys: 32 bytes each. The first seals; all of them open.
-        :param began: higher than at any earlier start; the wall clock in ms will do.
-        :param rng: a SystemRandom. A nonce that came twice would give the key away.
+        :param began: higher than at any earlier start; for example, the wall clock in ms.
+        :param rng: a SystemRandom. A repeated nonce would compromise the key.
         """
         self._sender = int.from_bytes(blake2b(sender.encode(), digest_size=8).digest())
         self._began = began
         self._count = 0
         self._rng = rng
-        self._senders: OrderedDict[int, HeardSender] = OrderedDict()
+        self._senders: OrderedDict[int, ReplayWindow] = OrderedDict()
         self.use(keys)
 
     def use(self, keys: Sequence[bytes]) -> None:
@@ -82,32 +84,32 @@ class Seal:
         self._head, self._cipher = next(iter(self._ciphers.items()))
 
     def close(self, data: bytes) -> bytes:
-        """A datagram, sealed."""
+        """Encrypt and authenticate a datagram."""
         self._count += 1
         nonce = self._rng.randbytes(NONCE)
-        inside = _HEAD.pack(self._sender, self._began, self._count) + data
-        return self._head + nonce + self._cipher.encrypt(nonce, inside, self._head)
+        plaintext = _HEAD.pack(self._sender, self._began, self._count) + data
+        return self._head + nonce + self._cipher.encrypt(nonce, plaintext, self._head)
 
     def open(self, data: bytes, now: float) -> bytes | None:
-        """The datagram inside; None if no member sealed it, or if it came before. Never raises."""
+        """Decrypt a datagram. Return None if it is not authentic or is a replay. Never raises."""
         head = data[: len(MAGIC) + 4]
         cipher = self._ciphers.get(head)
         if cipher is None:
             return None
         try:
-            inside = cipher.decrypt(data[len(head) : len(head) + NONCE], data[len(head) + NONCE :], head)
-            sender, began, count = _HEAD.unpack_from(inside)
+            plaintext = cipher.decrypt(data[len(head) : len(head) + NONCE], data[len(head) + NONCE :], head)
+            sender, began, count = _HEAD.unpack_from(plaintext)
         except (InvalidTag, ValueError, struct.error):
             return None
-        return inside[_HEAD.size :] if self._is_new(sender, began, count, now) else None
+        return plaintext[_HEAD.size :] if self._is_new(sender, began, count, now) else None
 
     def _is_new(self, sender: int, began: int, count: int, now: float) -> bool:
-        known = self._senders.get(sender)
-        if known is None or began > known.began or (began < known.began and now - known.at > SILENCE):
-            known = self._senders[sender] = HeardSender(began, count, 0, now)
-        if began < known.began or not known.take(count):
+        window = self._senders.get(sender)
+        if window is None or began > window.began or (began < window.began and now - window.at > SILENCE):
+            window = self._senders[sender] = ReplayWindow(began, count, 0, now)
+        if began < window.began or not window.take(count):
             return False
-        known.at = now
+        window.at = now
         self._senders.move_to_end(sender)
         if len(self._senders) > MAX_SENDERS:
             self._senders.popitem(last=False)

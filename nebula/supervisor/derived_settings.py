@@ -16,9 +16,9 @@ from nebula.storage.layout import NodeLayout
 from nebula.supervisor.names import MAX_WORKERS, worker_name
 
 PORT = re.compile(r"(?<!\\)(:(?:port=)?)([0-9]{1,5})(?=:|$)")
-"""The port in an endpoint string: the first argument that is a number, or has this name."""
+"""The port in an endpoint string: the first argument that is a number, or the argument `port=`."""
 LOOPBACK_FOR_WILDCARD = {"": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}
-"""Where a node is reached on its own machine that listens on all addresses."""
+"""The local address of a node that listens on all interfaces."""
 
 
 def worker_settings(machine: NodeSettings, number: int) -> NodeSettings:
@@ -39,7 +39,7 @@ def worker_settings(machine: NodeSettings, number: int) -> NodeSettings:
         raise StartRefused(
             f"NEB-1206 --port: worker {number} would have port {settings.port + step}, but the maximum is {HIGHEST}"
         )
-    first = number == 1
+    is_first = number == 1
     return replace(
         settings,
         node=name,
@@ -52,16 +52,17 @@ def worker_settings(machine: NodeSettings, number: int) -> NodeSettings:
         listen_gossip=_with_shifted_port(settings.listen_gossip, step, "listen_gossip"),
         listen_http=_with_shifted_port(settings.listen_http, step, "listen_http"),
         advertise=tuple(_with_shifted_port(text, step, "advertise", -1) for text in settings.advertise),
-        secret_file=settings.secret_file if first else secret_path(settings),
-        join=settings.join if first else "",
+        secret_file=settings.secret_file if is_first else secret_path(settings),
+        join=settings.join if is_first else "",
     )
 
 
 def _with_shifted_port(text: str, step: int, name: str, which: int = 0) -> str:
-    """An endpoint string or address with a port that is `step` higher.
-    It is the first number in it, or the last one if `which` is -1.
+    """An endpoint string or address with its port increased by `step`.
 
-    :raises StartRefused: it has none.
+    The port is the first number in `text`, or the last if `which` is -1. `name` is the setting, for the error message.
+
+    :raises StartRefused: `text` has no port, or the result is too high.
     """
     if not step or text in ("", "off"):
         return text
@@ -76,10 +77,10 @@ def _with_shifted_port(text: str, step: int, name: str, which: int = 0) -> str:
 
 
 def _siblings(settings: NodeSettings, number: int) -> Iterator[tuple[NodeName, tuple[str, int]]]:
-    """The other worker nodes of the machine that this one is to look for.
+    """The names and gossip addresses of the machine's other worker nodes that this one uses as seeds.
 
-    A later worker node joins the cluster by the first. The first founds a cluster, alone or with other machines. But if
-    only its data were lost, it must join the cluster that the others know: so all look for those who belong to one.
+    Later worker nodes join through the first, which founds a cluster alone or with other machines. If only the first
+    loses its data, it must rejoin the existing cluster. So every worker node that belongs to a cluster is a seed too.
     """
     host, port = (
         parse_udp(settings.listen_gossip, settings.host) if settings.listen_gossip else (settings.host, settings.port)
@@ -99,9 +100,9 @@ def in_cluster(settings: NodeSettings, number: int) -> bool:
 
 
 def unstarted(machine: NodeSettings) -> list[NodeName]:
-    """Worker nodes that have data, and are more than the machine starts now."""
+    """The worker nodes that have data, but whose number is above the machine's `--workers`."""
     return [
-        worker_name(machine.node, each)
-        for each in range(machine.workers + 1, MAX_WORKERS + 1)
-        if in_cluster(machine, each)
+        worker_name(machine.node, number)
+        for number in range(machine.workers + 1, MAX_WORKERS + 1)
+        if in_cluster(machine, number)
     ]

@@ -1,6 +1,6 @@
-"""Names of worker nodes: `n1.w2` is the second of the nodes that run on machine `n1` as one; the first is `n1` itself.
+"""Names of worker nodes. On machine `n1`, the first is named `n1` and the second `n1.w2`.
 
-So a node that ran alone continues as the first worker node, and the names show which nodes fail together.
+So a standalone node can continue as the first worker node, and the names show which nodes fail together.
 """
 
 from __future__ import annotations
@@ -8,25 +8,25 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-_LATER = re.compile(r"(.+)\.w([1-9][0-9]?)")
+_NUMBERED_NAME = re.compile(r"(.+)\.w([1-9][0-9]?)")
 MAX_WORKERS = 64
 """The maximum number of worker nodes per machine.
 They use consecutive ports, and each takes about 70 MB of memory when idle."""
 
 
 def worker_name(machine: str, number: int) -> str:
-    """The node's name of worker `number`, counted from 1."""
+    """The name of a machine's worker node `number`, counted from 1."""
     return machine if number == 1 else f"{machine}.w{number}"
 
 
 def worker_of(node: str) -> tuple[str, int]:
-    """The machine of a node, and which of its worker nodes the node is. A node that runs alone is the first."""
-    found = _LATER.fullmatch(node)
+    """The machine and the worker number of a node. A standalone node has number 1."""
+    found = _NUMBERED_NAME.fullmatch(node)
     return (found[1], int(found[2])) if found is not None and int(found[2]) > 1 else (node, 1)
 
 
 def machine_of(node: str) -> str:
-    """The machine of a node: its own name, unless it is a later worker node."""
+    """The machine of a node, which is the node's name without a suffix such as `.w2`."""
     return worker_of(node)[0]
 
 

@@ -1,8 +1,7 @@
-"""A worker node's notifications to its supervisor: those that other nodes send to systemd,
-and one when its replicas have caught up.
+"""A worker node's notifications to its supervisor.
 
-Only then may the next worker node be restarted.
-Notifications go through an anonymous pipe, which other processes cannot open by name.
+They are those that a standalone node sends to systemd, and one more when its replicas have caught up. Only then may the
+next worker node be restarted. Notifications go through an anonymous pipe, which other processes cannot open.
 """
 
 from __future__ import annotations
@@ -20,12 +19,12 @@ from nebula.broker.services.service import NodeService
 CAUGHT_UP = "X_NEBULA_CAUGHT_UP=1"
 """Nebula's addition to the states of sd_notify(3)."""
 NOTICES = 3
-"""The worker node's end of the pipe."""
+"""The file descriptor of the worker node's end of the pipe."""
 PAUSE_S = 0.5
 
 
 class WorkerNotices(Supervisor):
-    """The notices for systemd, on their way to the supervisor of worker nodes."""
+    """Sends the notifications of sd_notify(3) to the supervisor instead of systemd."""
 
     def __init__(self, clock: Clock, alive: Callable[[], str]) -> None:
         super().__init__({"NOTIFY_SOCKET": "", "WATCHDOG_USEC": str(WATCHDOG_S * 1_000_000)}, clock, alive)
@@ -51,7 +50,7 @@ class CaughtUpNotice(NodeService):
         self._stopping = False
 
     def ready(self) -> None:
-        """The node is registered: from now on its replicas catch up."""
+        """Check whether the replicas have caught up. The first call comes when the node is registered."""
         if not self._stopping:
             self._missing().addCallback(self._on_readiness)
 

@@ -52,7 +52,8 @@ class _WorkerProtocol(ProcessProtocol):
             lines, rest = [*lines, rest], b""
         self._partial_lines[childFD] = rest
         for line in lines:
-            (self._on_notification if childFD == NOTICES else self._write)(line.decode(errors="replace"))
+            handle = self._on_notification if childFD == NOTICES else self._write
+            handle(line.decode(errors="replace"))
 
     def processEnded(self, reason: Any) -> None:
         for rest in filter(None, self._partial_lines.values()):

@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.gossip import MAX_DATAGRAM, GossipCluster, Member, Status, cluster
 from nebula.gossip.member import MAX_NUMBER, Claim, Scalar, check_member, encode_meta
-from nebula.gossip.messages import QUESTION_SIZE, Datagram, DatagramKind, decode, encode
+from nebula.gossip.messages import PADDED_PING_BYTES, Datagram, DatagramKind, decode, encode
 from nebula.model import DecodeError
 from nebula.ports import HostPort
 from tests.support.strategies import CHARACTERS
@@ -53,7 +53,7 @@ def make_node() -> GossipCluster:
 def acquaint(node: GossipCluster, address: HostPort, name: str) -> Datagram:
     """Ping `node` as `name`, and return its response. The response has the cookie that proves `address` from now on."""
     node.outgoing()
-    ping = encode(Datagram(kind=DatagramKind.PING, cluster="c", sender=name, cookie=7)).ljust(QUESTION_SIZE, b"\0")
+    ping = encode(Datagram(kind=DatagramKind.PING, cluster="c", sender=name, cookie=7)).ljust(PADDED_PING_BYTES, b"\0")
     node.receive(ping, address, 0.0)
     ((answer, to),) = node.outgoing()
     assert to == address
@@ -95,7 +95,7 @@ class Codec(SynchronousTestCase):
     def test_longest_answer_without_claims(self) -> None:
         """If this fails, a stranger's padded ping is shorter than the shortest answer to it: it can never join."""
         answer = Datagram(kind=DatagramKind.ACK, cluster="c" * 64, sender="s" * 64)
-        self.assertLessEqual(len(encode(answer)), QUESTION_SIZE)
+        self.assertLessEqual(len(encode(answer)), PADDED_PING_BYTES)
 
     def test_refused_members(self) -> None:
         """If this fails, names that break logs, or ports that break sockets, get into the table."""
@@ -115,7 +115,7 @@ class Strangers(SynchronousTestCase):
         question = encode(Datagram(kind=DatagramKind.PING, cluster="", sender="x"))
         node.receive(question, STRANGER, 0.0)
         self.assertEqual(node.outgoing(), [])
-        node.receive(question.ljust(QUESTION_SIZE, b"\0"), STRANGER, 0.0)
+        node.receive(question.ljust(PADDED_PING_BYTES, b"\0"), STRANGER, 0.0)
         self.assertEqual(len(node.outgoing()), 1)
 
     def test_an_unknown_sender_does_not_learn_the_cluster(self) -> None:
@@ -123,10 +123,12 @@ class Strangers(SynchronousTestCase):
         also from behind a false address."""
         node = make_node()
         question = Datagram(kind=DatagramKind.PING, cluster="", sender="x", cookie=7)
-        node.receive(encode(question).ljust(QUESTION_SIZE, b"\0"), STRANGER, 0.0)
+        node.receive(encode(question).ljust(PADDED_PING_BYTES, b"\0"), STRANGER, 0.0)
         ((first, _),) = node.outgoing()
         self.assertEqual((decode(first).cluster, decode(first).proved), ("", False))
-        node.receive(encode(replace(question, echo=decode(first).cookie)).ljust(QUESTION_SIZE, b"\0"), STRANGER, 0.0)
+        node.receive(
+            encode(replace(question, echo=decode(first).cookie)).ljust(PADDED_PING_BYTES, b"\0"), STRANGER, 0.0
+        )
         self.assertEqual(decode(node.outgoing()[0][0]).cluster, "c")
 
     def test_cookie_is_of_one_address(self) -> None:
@@ -191,7 +193,7 @@ class Proved(SynchronousTestCase):
     def test_undrained_is_bounded(self) -> None:
         """If this fails, a caller that does not fetch lets the queue grow with every datagram."""
         node = make_node()
-        ping = encode(Datagram(kind=DatagramKind.PING, cluster="c", sender="n2")).ljust(QUESTION_SIZE, b"\0")
+        ping = encode(Datagram(kind=DatagramKind.PING, cluster="c", sender="n2")).ljust(PADDED_PING_BYTES, b"\0")
         self.patch(cluster, "MAX_OUTGOING", 40)
         for _ in range(50):
             node.receive(ping, STRANGER, 0.0)

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.gossip.seal import NONCE, SILENCE, WINDOW, HeardSender, Seal
+from nebula.gossip.seal import NONCE, SILENCE, WINDOW, ReplayWindow, Seal
 from tests.support.tiers import in_tier
 
 TIER = "quick"
@@ -57,7 +57,7 @@ class SealTests(SynchronousTestCase):
 
     def test_a_very_old_number_is_refused_in_constant_memory(self):
         """If this failed, a repeated datagram would allocate a bit for each one that its sender has sent since."""
-        self.assertFalse(HeardSender(100, 2**64 - 1, 1, 0.0).take(1))
+        self.assertFalse(ReplayWindow(100, 2**64 - 1, 1, 0.0).take(1))
 
     def test_restarts(self) -> None:
         """If this failed, a datagram from before a node's restart would be accepted, or a node whose clock was set back

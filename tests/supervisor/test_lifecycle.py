@@ -146,7 +146,7 @@ class WorkerNodeTests(SynchronousTestCase):
     def test_a_worker_node_runs_only_under_its_supervisor(self):
         """If this failed, a worker node would outlive a supervisor that was killed."""
         system, twistd = mock.Mock(getppid=lambda: 7), self.enterContext(mock.patch("twisted.scripts.twistd.run"))
-        self.enterContext(mock.patch.multiple(entry, os=system, ctypes=system, _supervisor=[0]))
+        self.enterContext(mock.patch.multiple(entry, os=system, ctypes=system, _is_supervised=False))
         system.c_ulong = int
         self.assertFalse(entry.is_supervised())
         entry.run(7)

@@ -40,7 +40,7 @@ from nebula.cluster.producers import PartitionTransactions, ProducerState
 from nebula.cluster.state import ClusterState
 from nebula.cluster.transactions import transitions
 from nebula.gossip.failure_detection import Table
-from nebula.gossip.seal import HeardSender
+from nebula.gossip.seal import ReplayWindow
 from nebula.raft import runs
 from nebula.raft.election import LeaderElector
 from nebula.raft.follower import Follower
@@ -511,7 +511,7 @@ TRANSACTIONS = (
 )
 OTHERS = (
     Mutant("a datagram that was recorded counts again",
-           HeardSender.take, "if -ahead >= WINDOW or self.seen & bit:", "if False:",
+           ReplayWindow.take, "if -ahead >= WINDOW or self.seen & bit:", "if False:",
            (Test("gossip.test_seal.SealTests.test_each_opens_once"),)),
     Mutant("an older rumour of a death beats the dead node's own word",
            Table.apply, "claim.weight <= entry.claim().weight", "claim.weight[1] <= entry.claim().weight[1]",
