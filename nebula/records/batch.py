@@ -21,25 +21,29 @@ POSITION_FIELDS = struct.Struct(">qiibIhi")
 BEGINNING = struct.Struct(">qii")
 """Base offset, length and term."""
 PRODUCER_AT, NO_PRODUCER = slice(43, 51), b"\xff" * 8
-"""Where a batch's producer id is, and the bytes there if it has none."""
+"""The position of a batch's producer ID, and the bytes there if it has none."""
 ATTRIBUTES_AT = 22
-"""The byte that has all attributes in use."""
+"""The position of the low byte of the attributes. The high byte is unused."""
 _OFFSET = struct.Struct(">q")
 _EPOCH = struct.Struct(">i")
 CRC_FROM = 21
 MAGIC_AT = 16
 LENGTH_FROM = 12
 """The header's `length` counts the bytes from here on."""
+_MIN_LENGTH = HEADER_SIZE - LENGTH_FROM
 MAX_LENGTH = 1 << 30
 MAX_RECORDS = 1 << 17
-"""The maximum number of records in a producer's batch. Compacted topics inspect each record, and a kilobyte of zstd can
-hold millions. The smallest record has 9 bytes, so without compression a batch of a mebibyte, the usual limit, never has
-so many. Java's producer splits a batch that is too large, and librdkafka puts 10,000 records into one.
+"""The maximum number of records in a producer's batch.
+
+Compacted topics inspect each record, and a kilobyte of zstd can hold millions. The smallest record has 9 bytes, so
+without compression a batch of a mebibyte, the usual limit, never has that many. Java's producer splits a batch that is
+too large, and librdkafka puts 10,000 records into one.
 """
 PER_BYTE = 4
-"""The maximum number of records per byte of a producer's batch: inspecting a record takes 2 us, and must be paid for
-with bytes. Offsets rise from record to record, so real ones do not shrink without end: 131,000 equal records took 0.27
-bytes each, and mostly it is one or more.
+"""The maximum number of records per byte of a producer's batch, which bounds the work that a small batch can cause.
+
+Inspecting a record takes 2 us. Offset deltas differ, so real records cannot be compressed indefinitely: 131,000 equal
+records take 0.27 bytes each, and typical ones at least one byte.
 """
 
 CODEC_MASK, LOG_APPEND_TIME, TRANSACTIONAL, CONTROL, HORIZON = 0x07, 0x08, 0x10, 0x20, 0x40
@@ -64,11 +68,11 @@ class Header(NamedTuple):
     producer_id: int
     producer_epoch: int
     base_sequence: int
-    count: int  # type: ignore[assignment]  # Kafka's name; a tuple's own count() is not missed
+    count: int  # type: ignore[assignment]  # Kafka's name; it hides tuple.count(), which is unused
 
     @property
     def size(self) -> int:
-        """Bytes of the whole batch."""
+        """The size of the batch in bytes, including its header."""
         return self.length + LENGTH_FROM
 
     @property
@@ -78,7 +82,7 @@ class Header(NamedTuple):
 
     @property
     def width(self) -> int:
-        """How many offsets it covers; 0 for a term marker."""
+        """The number of offsets that the batch covers; 0 for a term marker."""
         return self.last_offset_delta + 1
 
     @property
@@ -105,8 +109,7 @@ class Header(NamedTuple):
 
 
 def _newest(attributes: int, base_ms: int, max_ms: int) -> int:
-    """The largest timestamp. Some clients leave `max_timestamp` at -1 (gotcha 39):
-    then the first record's timestamp counts."""
+    """The largest timestamp. If a client leaves `max_timestamp` at -1 (gotcha 39), this is the first record's."""
     return max_ms if max_ms >= base_ms or attributes & (LOG_APPEND_TIME | HORIZON) else base_ms
 
 
@@ -116,7 +119,7 @@ def newest_ms(batch: Buffer) -> int:
 
 
 def read_header(buf: Buffer, at: int = 0) -> Header:
-    """The header at `at`. :raises InvalidBatch: too few bytes, another magic, or an absurd length."""
+    """The header at `at`. :raises InvalidBatch: too few bytes, another magic, or an impossible length."""
     if len(buf) - at < HEADER_SIZE:
         raise InvalidBatch(f"{len(buf) - at} bytes are too few for a batch header")
     header = tuple.__new__(Header, HEADER.unpack_from(buf, at))
@@ -137,7 +140,9 @@ def crc_ok(buf: Buffer, at: int = 0) -> bool:
     """Whether the batch at `at` is complete and its checksum is correct."""
     _, length, _, magic, crc = _PREFIX.unpack_from(buf, at)
     end = at + LENGTH_FROM + length
-    return bool(magic == 2 and length >= 49 and end <= len(buf) and crc32c(memoryview(buf)[at + CRC_FROM : end]) == crc)
+    return bool(
+        magic == 2 and length >= _MIN_LENGTH and end <= len(buf) and crc32c(memoryview(buf)[at + CRC_FROM : end]) == crc
+    )
 
 
 def valid_prefix(view: memoryview) -> tuple[int, int]:
@@ -211,8 +216,8 @@ def check_produced(buf: Buffer, *, max_bytes: int) -> Header:
         raise RefusedBatch("no_batch", "the records are not a batch in Kafka's message format v2")
     try:
         header = read_header(buf)
-    except InvalidBatch as bad:
-        raise RefusedBatch("corrupt", str(bad)) from bad
+    except InvalidBatch as error:
+        raise RefusedBatch("corrupt", str(error)) from error
     if header.size > max_bytes:
         raise RefusedBatch("too_large", f"a batch of {header.size} bytes; max.message.bytes is {max_bytes}")
     if header.size != len(buf):

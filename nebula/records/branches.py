@@ -1,4 +1,4 @@
-"""How a decoded record says which of several types it has, as in an Avro union of records."""
+"""Names that identify the type of a decoded record among several, as in an Avro union of records."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ class BranchName(str):
     """The names of the union's other records, without their namespaces."""
 
     def among(self, names: Iterable[str]) -> BranchName:
-        """Note the full names of all records in the union, and return this name."""
+        """Store the names of the union's other records, given the full names of all. Return this name."""
         self.others = frozenset(map(short_name, names)) - {short_name(self)}
         return self
 

@@ -6,9 +6,9 @@ HOUR_MS = 3_600_000
 BINDINGS, RESULTS, EXCHANGE_PREFIX = "_bindings", "_results", "_exchange."
 """Names within a namespace. All other topics hold queues."""
 QUEUE_CONFIGS = {"retention.ms": "-1", "nebula.retention.consumed": "true"}
-"""A task waits for any time, and is deleted when it is finished."""
+"""The configs of a task queue's topic. Tasks are kept indefinitely, and deleted when they are finished."""
 EXCHANGE_CONFIGS = {"retention.ms": str(24 * HOUR_MS), "segment.ms": str(HOUR_MS)}
-"""A day is the default of Celery's `result_expires`."""
+"""The configs of an exchange's topic. The retention of a day is the default of Celery's `result_expires`."""
 BINDINGS_CONFIGS = {"cleanup.policy": "compact"}
 
 

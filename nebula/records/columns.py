@@ -1,5 +1,4 @@
-"""Reads selected parts of many records.
-With the C extension, no Python runs for the records and fields that are not wanted."""
+"""Reads selected parts of many records. With the C extension, unwanted records and fields cost no Python code."""
 
 from __future__ import annotations
 
@@ -43,6 +42,7 @@ class RecordColumns:
     def __init__(self, buffers: Sequence[bytes]) -> None:
         self.offsets, self.timestamps = (memoryview(each).cast("q") for each in buffers[:2])
         self.header_ends = memoryview(buffers[2]).cast("i")
+        # Each binary column has three buffers: validity, ends and data.
         self.keys, self.values, self.header_names, self.header_values = (
             BinaryColumn(*buffers[at : at + 3]) for at in range(3, 15, 3)
         )
@@ -77,11 +77,11 @@ def records_at(batch: memoryview, header: Header, offsets: Sequence[Offset]) -> 
 
     :raises InvalidBatch: the batch cannot be decoded.
     """
-    plain = decompress_batch(batch, header)
-    columns = RecordColumns.of(plain, offsets[0], offsets[-1] + 1) if header.count > 1 else None
+    uncompressed = decompress_batch(batch, header)
+    columns = RecordColumns.of(uncompressed, offsets[0], offsets[-1] + 1) if header.count > 1 else None
     if columns is None:
         wanted = set(offsets)
-        return (record for record in read_records(plain) if record.offset in wanted)
+        return (record for record in read_records(uncompressed) if record.offset in wanted)
     rows = ((bisect_left(columns.offsets, offset), offset) for offset in offsets)
     return (
         columns.record(row) for row, offset in rows if row < len(columns.offsets) and columns.offsets[row] == offset

@@ -30,7 +30,7 @@ RETRY_GRACE_MS = 60_000
 
 
 class CommittedProgress(NamedTuple):
-    """The facts in a commit that lag needs."""
+    """The summary of a commit from which lag is computed."""
 
     finished: int
     """The number of finished records after the committed offset."""
@@ -41,7 +41,10 @@ class CommittedProgress(NamedTuple):
 
 
 def metadata_of(unfinished: Sequence[int], end: int) -> str:
-    """Metadata which says that all other records from the first of these ascending offsets to `end` are finished."""
+    """Encode a commit's metadata, or return "" if it would be too long.
+
+    `unfinished` has ascending offsets. All other records from the first of them to `end` are finished.
+    """
     first, listed = unfinished[0], [each for each in unfinished if each < end]
     if not listed:
         return ""
@@ -56,18 +59,22 @@ def metadata_of(unfinished: Sequence[int], end: int) -> str:
 
 
 def unfinished_of(committed: tuple[Offset, str]) -> tuple[set[int], int]:
-    """The inverse of `metadata_of`. Any other metadata, and metadata for another offset, describes no records."""
+    """Decode a commit's metadata into the unfinished offsets and the end of the described range.
+
+    Metadata in another format, or for another offset, describes no records.
+    """
     first, metadata = committed[0], committed[1].partition(RETRIES_PREFIX)[0]
     found = re.fullmatch(rf"nebula\.(bits|gaps):{first}:([0-9]{{1,18}}):(.*)", metadata)
     if found is not None:
         with suppress(ValueError, InvalidBatch):
-            data, offsets, at = b64decode(found[3], validate=True), [first], 0
-            if found[1] == "bits":
+            form, span, encoded = found.groups()
+            data, offsets, at = b64decode(encoded, validate=True), [first], 0
+            if form == "bits":
                 offsets += [first + bit for bit in range(8 * len(data)) if data[bit // 8] >> bit % 8 & 1]
-            while found[1] == "gaps" and at < len(data):
+            while form == "gaps" and at < len(data):
                 gap, at = read_varint(data, at)
                 offsets.append(offsets[-1] + gap)
-            return set(offsets), first + int(found[2])
+            return set(offsets), first + int(span)
     return set(), -1
 
 

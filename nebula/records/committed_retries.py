@@ -1,6 +1,6 @@
 """The format of a consumer group's retries, which workers commit and read, and which the broker counts.
 
-A failed record waits in its worker. The metadata of the partition's commit tells the next worker about it, and ends
+A failed record waits in its worker. The metadata of the partition's commit describes it to the next worker, and ends
 with ``;nebula.retries:OFFSET:COUNT:BASE64``. That is valid only with the committed offset OFFSET. COUNT records have
 failed or were postponed, and are unfinished. BASE64 describes as many of the first ones as fit: it has a varint for
 each field of `CommittedRetry`, which is the difference from the same field of the previous record.
@@ -32,7 +32,7 @@ class CommittedRetry(NamedTuple):
 
 
 def encode_retries(committed: Offset, retries: Sequence[CommittedRetry], max_length: int) -> str:
-    """The end of a commit's metadata; empty without retries, or if not even their count fits."""
+    """Encode the suffix of a commit's metadata. It is empty without retries, or if not even their count fits."""
     head, data, previous = f"{RETRIES_PREFIX}{committed}:{len(retries)}:", b"", CommittedRetry()
     if not retries or len(head) > max_length:
         return ""
@@ -45,7 +45,7 @@ def encode_retries(committed: Offset, retries: Sequence[CommittedRetry], max_len
 
 
 def decode_retries(committed: Offset, metadata: str) -> list[CommittedRetry]:
-    """The retries that a commit describes. Any other metadata describes none."""
+    """Decode the retries in a commit's metadata. Metadata in another format has none."""
     retries, fields, at = [], list(CommittedRetry()), 0
     try:
         data = b64decode(_count_and_data(committed, metadata)[1], validate=True)

@@ -9,9 +9,9 @@ Rules that keep a compacted log valid (position rule 3):
    that covers a run of such batches of one term.
 3. A position inside a filler is still a position of the log. A reader that continues there gets the rest of the filler
    (`filler_from`). Only fillers have positions inside.
-4. Term markers and memberships are never touched. The batches that end transactions go long after the records of these
-   (`nebula.storage.ended_transactions`), and the records of aborted transactions with the next pass. An emptied batch
-   does not belong to a transaction any more: it would open one whose end is gone.
+4. Term markers and memberships are never touched. Transaction markers are removed long after their records
+   (`nebula.storage.ended_transactions`), and the records of aborted transactions in the next pass. An emptied batch
+   is no longer transactional, because it would open a transaction whose marker is gone.
 5. A *tombstone* is a record with a key and no value: it deletes the key. When compaction first sees a batch with
    tombstones, it writes the batch's delete horizon as Kafka does (KIP-534): attribute bit 6, and the time in the base
    timestamp. The records' times are then relative to that.

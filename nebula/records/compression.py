@@ -15,6 +15,7 @@ from typing import Any
 
 from nebula.model import InvalidBatch
 
+GZIP, SNAPPY, LZ4, ZSTD = 1, 2, 3, 4
 XERIAL = b"\x82SNAPPY\x00"
 XERIAL_HEADER = XERIAL + struct.pack(">ii", 1, 1)
 BLOCK = 32 << 10
@@ -35,16 +36,16 @@ def import_codecs() -> None:
 
 def compress(codec: int, data: bytes, level: int | None = None) -> bytes:
     """Compress for storage or sending; snappy has no levels. :raises InvalidBatch: unknown codec."""
-    if codec == 1:
+    if codec == GZIP:
         return _library("gzip").compress(data, 6 if level is None else level, mtime=0)
-    if codec == 2:
+    if codec == SNAPPY:
         blocks = (
             bytes(_library("cramjam").snappy.compress_raw(data[i : i + BLOCK])) for i in range(0, len(data), BLOCK)
         )
         return XERIAL_HEADER + b"".join(_SIZE.pack(len(b)) + b for b in blocks)
-    if codec == 3:
+    if codec == LZ4:
         return bytes(_library("lz4.frame").compress(data, level or 0, block_linked=False))
-    if codec == 4:
+    if codec == ZSTD:
         return _library("zstandard").ZstdCompressor(3 if level is None else level).compress(data)
     raise InvalidBatch(f"unknown compression codec {codec}")
 
@@ -54,31 +55,33 @@ def compress_to_fit(codec: int, data: bytes, level: int | None, limit: int) -> b
 
     A small batch may hold 64 MiB. To compress all of it, only to refuse the result, takes seconds.
     """
-    packer = _packer(codec, len(data), level)
+    compress_chunk = _stream_compressor(codec, len(data), level)
     out, size = [], 0
     for at in range(0, len(data) + PIECE, PIECE):  # the last, empty piece ends the stream
-        piece = packer(data[at : at + PIECE])
-        out.append(piece)
-        size += len(piece)
+        chunk = compress_chunk(data[at : at + PIECE])
+        out.append(chunk)
+        size += len(chunk)
         if size > limit:
             return None
     return b"".join(out)
 
 
-def _packer(codec: int, size: int, level: int | None) -> Callable[[bytes], bytes]:
-    """Compresses `size` bytes piece by piece. An empty piece ends the stream."""
-    if codec == 1:
-        gzipped = zlib.compressobj(6 if level is None else level, zlib.DEFLATED, 31)
-        return lambda piece: gzipped.compress(piece) if piece else gzipped.flush()
-    if codec == 3:
-        framed = _library("lz4.frame").LZ4FrameCompressor(compression_level=level or 0, block_linked=False)
-        start = [framed.begin(size)]
-        return lambda piece: (start.pop() if start else b"") + (framed.compress(piece) if piece else framed.flush())
-    if codec == 4:
-        packed = _library("zstandard").ZstdCompressor(3 if level is None else level).compressobj(size)
-        return lambda piece: packed.compress(piece) if piece else packed.flush()
-    headed = [XERIAL_HEADER]
-    return lambda piece: (headed.pop() if headed else b"") + compress(codec, piece)[len(XERIAL_HEADER) :]
+def _stream_compressor(codec: int, size: int, level: int | None) -> Callable[[bytes], bytes]:
+    """A function that compresses a stream of `size` bytes, one piece per call. An empty piece ends the stream."""
+    if codec == GZIP:
+        gzip_stream = zlib.compressobj(6 if level is None else level, zlib.DEFLATED, 31)
+        return lambda piece: gzip_stream.compress(piece) if piece else gzip_stream.flush()
+    if codec == LZ4:
+        lz4_stream = _library("lz4.frame").LZ4FrameCompressor(compression_level=level or 0, block_linked=False)
+        lz4_header = [lz4_stream.begin(size)]
+        return lambda piece: (
+            (lz4_header.pop() if lz4_header else b"") + (lz4_stream.compress(piece) if piece else lz4_stream.flush())
+        )
+    if codec == ZSTD:
+        zstd_stream = _library("zstandard").ZstdCompressor(3 if level is None else level).compressobj(size)
+        return lambda piece: zstd_stream.compress(piece) if piece else zstd_stream.flush()
+    snappy_header = [XERIAL_HEADER]
+    return lambda piece: (snappy_header.pop() if snappy_header else b"") + compress(codec, piece)[len(XERIAL_HEADER) :]
 
 
 def decompress(codec: int, data: bytes, limit: int) -> bytes:
@@ -95,43 +98,43 @@ def decompress(codec: int, data: bytes, limit: int) -> bytes:
         zlib.error,
         _library("cramjam").DecompressionError,
         _library("zstandard").ZstdError,
-    ) as e:
-        raise InvalidBatch(f"the records cannot be decompressed: {e}") from e
+    ) as error:
+        raise InvalidBatch(f"the records cannot be decompressed: {error}") from error
     if len(out) > limit:
         raise InvalidBatch(f"the decompressed records exceed {limit} bytes")
     return out
 
 
-def _read(read: Callable[[int], bytes], limit: int) -> bytes:
+def _read_bounded(read: Callable[[int], bytes], limit: int) -> bytes:
     """Read everything from `read`, but at most `limit` + 1 bytes."""
-    pieces, left, wanted = list[bytes](), limit + 1, PIECE
-    while left > 0:
-        piece = read(min(wanted, left))
+    pieces, remaining, read_size = list[bytes](), limit + 1, PIECE
+    while remaining > 0:
+        piece = read(min(read_size, remaining))
         if not piece:
             break
         pieces.append(piece)
-        left, wanted = left - len(piece), wanted * 2
+        remaining, read_size = remaining - len(piece), read_size * 2
     return b"".join(pieces)
 
 
-def _gunzip(data: bytes, limit: int) -> bytes:
-    return _read(_library("gzip").GzipFile(fileobj=io.BytesIO(data)).read, limit)
+def _decompress_gzip(data: bytes, limit: int) -> bytes:
+    return _read_bounded(_library("gzip").GzipFile(fileobj=io.BytesIO(data)).read, limit)
 
 
-def _unsnappy(data: bytes, limit: int) -> bytes:
+def _decompress_snappy(data: bytes, limit: int) -> bytes:
     if not data.startswith(XERIAL):
-        return _unsnap_block(data, limit)
+        return _decompress_snappy_block(data, limit)
     out, at = bytearray(), len(XERIAL_HEADER)
     while at < len(data):
         size = _SIZE.unpack_from(data, at)[0] if at + 4 <= len(data) else -1
         if size < 0 or at + 4 + size > len(data):
             raise InvalidBatch("a snappy block longer than its batch")
-        out += _unsnap_block(data[at + 4 : at + 4 + size], limit - len(out))
+        out += _decompress_snappy_block(data[at + 4 : at + 4 + size], limit - len(out))
         at += 4 + size
     return bytes(out)
 
 
-def _unsnap_block(block: bytes, limit: int) -> bytes:
+def _decompress_snappy_block(block: bytes, limit: int) -> bytes:
     # The raw format declares its size in a varint; it is checked before anything is allocated.
     size = shift = 0
     for byte in block[:5]:
@@ -144,26 +147,26 @@ def _unsnap_block(block: bytes, limit: int) -> bytes:
     return bytes(_library("cramjam").snappy.decompress_raw(block))
 
 
-def _unlz4(data: bytes, limit: int) -> bytes:
+def _decompress_lz4(data: bytes, limit: int) -> bytes:
     decompressor = _library("lz4.frame").LZ4FrameDecompressor()
-    rest = [data]
+    unread = [data]
 
     def read(size: int) -> bytes:
-        given = rest.pop() if rest else b""
-        if not given and (decompressor.eof or decompressor.needs_input):
+        compressed = unread.pop() if unread else b""
+        if not compressed and (decompressor.eof or decompressor.needs_input):
             return b""
-        return bytes(decompressor.decompress(given, max_length=size))
+        return bytes(decompressor.decompress(compressed, max_length=size))
 
-    return _read(read, limit)
+    return _read_bounded(read, limit)
 
 
-def _unzstd(data: bytes, limit: int) -> bytes:
+def _decompress_zstd(data: bytes, limit: int) -> bytes:
     with (
         _library("zstandard")
         .ZstdDecompressor(max_window_size=1 << 27)
         .stream_reader(data, read_across_frames=True) as reader
     ):
-        return _read(reader.read, limit)
+        return _read_bounded(reader.read, limit)
 
 
-_DECODERS = {1: _gunzip, 2: _unsnappy, 3: _unlz4, 4: _unzstd}
+_DECODERS = {GZIP: _decompress_gzip, SNAPPY: _decompress_snappy, LZ4: _decompress_lz4, ZSTD: _decompress_zstd}

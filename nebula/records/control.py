@@ -1,5 +1,7 @@
-"""Control batches: the term marker, which covers no offset and may carry a membership change;
-a membership change of its own and a transaction's end, which cover one."""
+"""Control batches: term markers, membership changes and transaction markers.
+
+A term marker covers no offset, and may carry a membership change. The other two cover one offset each.
+"""
 
 from __future__ import annotations
 
@@ -29,8 +31,22 @@ VOTERS_KEY = b"\x00\x00\x4e\x01"
 
 
 def term_marker(term: Term, offset: Offset, timestamp_ms: int) -> bytearray:
-    """A new leader's first entry: moves the term and not the offset."""
-    fields = (offset, HEADER_SIZE - LENGTH_FROM, term, 2, 0, CONTROL, -1, timestamp_ms, timestamp_ms, -1, -1, -1, 0)
+    """Build a new leader's first entry, which advances the term but not the offset."""
+    fields = Header(
+        base_offset=offset,
+        length=HEADER_SIZE - LENGTH_FROM,
+        leader_epoch=term,
+        magic=2,
+        crc=0,
+        attributes=CONTROL,
+        last_offset_delta=-1,
+        base_timestamp=timestamp_ms,
+        max_timestamp=timestamp_ms,
+        producer_id=-1,
+        producer_epoch=-1,
+        base_sequence=-1,
+        count=0,
+    )
     return _with_crc(bytearray(HEADER.pack(*fields)))
 
 
@@ -52,7 +68,7 @@ def members_term_marker(
 
 
 def _with_crc(buf: bytearray) -> bytearray:
-    buf[17:21] = crc32c(memoryview(buf)[CRC_FROM:]).to_bytes(4, "big")
+    buf[CRC_FROM - 4 : CRC_FROM] = crc32c(memoryview(buf)[CRC_FROM:]).to_bytes(4, "big")
     return buf
 
 
@@ -62,12 +78,12 @@ def without_voters(data: Buffer) -> list[Buffer]:
     Kafka has control batches only in topics with transactions, and librdkafka (2.16) has a bug with them: closing a
     consumer commits the offset after a control batch, even if the program never received the records before it.
     """
-    view, found, kept = memoryview(data), list[Buffer](), 0
+    view, chunks, unchanged_from = memoryview(data), list[Buffer](), 0
     for at, header in walk(view):
         if header.width and is_voters(view[at : at + header.size], header):
-            found += [view[kept:at], _voters_placeholder(header)]
-            kept = at + header.size
-    return [each for each in (*found, view[kept:]) if len(each)]
+            chunks += [view[unchanged_from:at], _voters_placeholder(header)]
+            unchanged_from = at + header.size
+    return [each for each in (*chunks, view[unchanged_from:]) if len(each)]
 
 
 def _voters_placeholder(change: Header) -> bytearray:
@@ -89,12 +105,12 @@ def is_voters(buf: Buffer, header: Header) -> bool:
 
 
 def read_voters(buf: Buffer) -> tuple[tuple[Voter, ...], tuple[Voter, ...]]:
-    """Voters and learners of a membership change. :raises InvalidBatch: it is none."""
+    """Voters and learners of a membership change. :raises InvalidBatch: the batch is not one."""
     try:
         raw = json.loads(read_records(buf)[0].value or b"")
         return tuple(Voter(*v) for v in raw["voters"]), tuple(Voter(*v) for v in raw["learners"])
-    except (ValueError, KeyError, TypeError, IndexError) as bad:
-        raise InvalidBatch(f"not a membership change: {bad}") from bad
+    except (ValueError, KeyError, TypeError, IndexError) as error:
+        raise InvalidBatch(f"not a membership change: {error}") from error
 
 
 # A transaction's end in a partition's log: a control batch that covers one offset, as Kafka writes it.
@@ -134,8 +150,8 @@ def read_end(batch: Buffer) -> TransactionEnd:
     try:
         record = read_records(batch)[0]
         kind, epoch = _KEY.unpack_from(record.key or b"")[1], _VALUE.unpack_from(record.value or b"")[1]
-    except (struct.error, IndexError) as bad:
-        raise InvalidBatch(f"not a transaction marker: {bad}") from bad
+    except (struct.error, IndexError) as error:
+        raise InvalidBatch(f"not a transaction marker: {error}") from error
     if kind not in (ABORT, COMMIT):
         raise InvalidBatch(f"a transaction marker of unknown type {kind}")
     return TransactionEnd(kind == COMMIT, epoch)

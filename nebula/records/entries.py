@@ -1,5 +1,4 @@
-"""A log as Raft and storage see it: its entries, and the start record that stands for those that were deleted
-(position rule 4)."""
+"""The entries of a log as Raft and storage see it, and the start record, which replaces deleted entries."""
 
 from __future__ import annotations
 
@@ -28,27 +27,24 @@ class Followed(NamedTuple):
     last: int
     """The index of the last batch in the entry's bytes."""
     batches: int
-    """How many there are."""
+    """The number of batches."""
     numbered: int
     """The number of batches from idempotent producers."""
     marks: Sequence[tuple[int, Offset, int]]
-    """A sparse index, `MARKED_EVERY` bytes apart: each batch's byte index, its offset,
-    and the largest timestamp before it."""
+    """A sparse index of the batches, `MARKED_EVERY` bytes apart: (byte index, offset, largest earlier timestamp)."""
 
 
 class Entry(NamedTuple):
-    """One batch, or several data batches of one term that arrived together and are written,
-    sent and committed together."""
+    """The unit that is written, sent and committed: one batch, or data batches of one term that arrived together."""
 
     end: Position
     """The position right after the entry."""
     data: Buffer
     """The entry's stored bytes, with their offset and term."""
     kind: int
-    """DATA, TERM_MARKER (covers no offset), VOTERS (a membership change;
-    covers one) or TRANSACTION_END (covers one)."""
+    """DATA, TERM_MARKER, VOTERS (a membership change) or TRANSACTION_END."""
     followed: Followed | None = None
-    """None for a single batch that was not followed."""
+    """The result of scanning the batches; None for a single batch that was not scanned."""
 
     @property
     def changes_members(self) -> bool:
@@ -65,10 +61,10 @@ class Run(NamedTuple):
 
 
 def follow_entry(data: Buffer, position: Position) -> tuple[Entry | None, int]:
-    """One entry of all batches in `data` that continue a log at `position` in the same term,
-    and how many bytes they have.
+    """Join the leading batches of `data` that continue a log at `position`, in the same term, into one entry.
 
-    None if the first batch does not, or has no records.
+    Return the entry and its size in bytes. The entry is None if the first batch does not continue the log, or has no
+    records.
     """
     size, offset, newest, last, count, numbered, marks = follow(data, position.offset, position.term, MARKED_EVERY)
     if not count:
@@ -147,14 +143,14 @@ class StartRecord:
             raw: dict[str, Any] = json.loads(body)
             return cls(
                 Position(*raw["position"]),
-                tuple((int(t), int(o)) for t, o in raw["terms"]),
-                tuple(Voter(*v) for v in raw["voters"]),
-                tuple(Voter(*v) for v in raw["learners"]),
+                tuple((int(term), int(offset)) for term, offset in raw["terms"]),
+                tuple(Voter(*voter) for voter in raw["voters"]),
+                tuple(Voter(*voter) for voter in raw["learners"]),
                 base64.b64decode(raw["producers"]),
                 base64.b64decode(raw["snapshot"]),
                 int(raw.get("visible", -1)),
                 bool(raw.get("tiered")),
                 int(raw["cold_newest_ms"]) if "cold_newest_ms" in raw else None,
             )
-        except (ValueError, KeyError, TypeError) as bad:
-            raise DecodeError(f"a start record that cannot be decoded: {bad}") from bad
+        except (ValueError, KeyError, TypeError) as error:
+            raise DecodeError(f"a start record that cannot be decoded: {error}") from error

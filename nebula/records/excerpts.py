@@ -1,6 +1,6 @@
 """Makes batches that have only some records of a stored batch.
 
-An excerpt has the header of its batch, but for the length, the count, the codec and the checksum. Its records keep
+An excerpt has the header of its batch, except for the length, the count, the codec and the checksum. Its records keep
 their bytes, and thus their offsets and timestamps. To a client it looks like a batch after compaction.
 """
 
@@ -20,7 +20,7 @@ class IndexedBatch:
     """The uncompressed records of a batch. They are scanned once, and only as far as excerpts need them."""
 
     def __init__(self, batch: Buffer, header: Header, max_bytes: int) -> None:
-        """:raises InvalidBatch: it is corrupt, or its records have more than `max_bytes`."""
+        """:raises InvalidBatch: the batch is corrupt, or its records have more than `max_bytes`."""
         if not crc_ok(batch):  # an excerpt would give corrupt records a valid checksum
             raise InvalidBatch(f"the checksum of the batch at offset {header.base_offset} is wrong")
         stored = bytes(batch[HEADER_SIZE : header.size])
@@ -31,13 +31,13 @@ class IndexedBatch:
 
     @property
     def nbytes(self) -> int:
-        """The memory that it takes when all records are scanned."""
+        """The memory that the batch uses when all its records are scanned."""
         return len(self._data) + 16 * self._header.count
 
     def excerpt(self, ranges: Iterable[tuple[Offset, Offset]]) -> bytearray | None:
         """A batch with the records in these ascending ranges of offsets; None if they have none.
 
-        :raises InvalidBatch: the records cannot be told apart.
+        :raises InvalidBatch: a record's length or offset is invalid.
         """
         header, parts, count = self._header, [], 0
         for first, end in ranges:
@@ -50,7 +50,8 @@ class IndexedBatch:
         records = b"".join(parts)
         codec = header.codec if HEADER_SIZE + len(records) > header.size else 0
         records = compress(codec, records) if codec else records
-        length, attributes = HEADER_SIZE - LENGTH_FROM + len(records), header.attributes & ~CODEC_MASK | codec
+        length = HEADER_SIZE - LENGTH_FROM + len(records)
+        attributes = header.attributes & ~CODEC_MASK | codec
         return sealed_batch(HEADER.pack(*header._replace(length=length, attributes=attributes, count=count)), records)
 
     def _scan(self, end_delta: int) -> None:

@@ -63,19 +63,20 @@ def skip_records(committed: tuple[Offset, str], offsets: set[Offset]) -> Partiti
     if committed[0] < 0 or (new_end := max(end, max(offsets) + 1)) - end > 8 * MAX_METADATA_BYTES:
         return None
     unfinished.update(range(end, new_end))
-    left = sorted(unfinished - offsets)
-    first, metadata = (left[0], metadata_of(left, new_end)) if left else (new_end, "")
-    if left and not metadata:
+    remaining = sorted(unfinished - offsets)
+    first, metadata = (remaining[0], metadata_of(remaining, new_end)) if remaining else (new_end, "")
+    if remaining and not metadata:
         return None
     retries = [each for each in decode_retries(*committed) if each.offset not in offsets]
     metadata += encode_retries(first, retries, MAX_METADATA_BYTES - len(metadata))
-    return PartitionReset(first, len(unfinished) - len(left), metadata=metadata)
+    return PartitionReset(first, len(unfinished) - len(remaining), metadata=metadata)
 
 
 def plan_share_reset(start: Offset, spans: bytes, target: Offset, may_keep: bool) -> PartitionReset:
     """Like `plan_commit_reset`, for a share group's start offset and packed spans."""
     rows = list(PACKED_SPAN.iter_unpack(spans))
-    plan = _plan(start, [range(*row[:2]) for row in rows if row[2] in FINISHED_STATES], target, may_keep)
+    finished = [range(first, end) for first, end, state, *_rest in rows if state in FINISHED_STATES]
+    plan = _plan(start, finished, target, may_keep)
     if not (may_keep and 0 <= start < target):
         return plan
     later = (PACKED_SPAN.pack(max(first, plan.offset), end, *rest) for first, end, *rest in rows if end > plan.offset)
@@ -89,18 +90,19 @@ def jobs_without_retries(
     kept = [(start - max(0, kept_before), start), *(row[:2] for row in spans if row[2] in FINISHED_STATES)]
     found, at = [], 0
     for first, end in kept:
-        found += [JobRange(*tp, at, first)] if at < first else []
+        if at < first:
+            found.append(JobRange(*tp, at, first))
         at = max(at, end)
     return [*found, JobRange(*tp, at, MAX_OFFSET)]
 
 
-def _plan(before: Offset, finished: Sequence[range], target: Offset, may_keep: bool) -> PartitionReset:
-    if before < 0:
+def _plan(current: Offset, finished: Sequence[range], target: Offset, may_keep: bool) -> PartitionReset:
+    if current < 0:
         return PartitionReset(target)
-    skipped = max(0, target - before) - count_within(finished, before, target)
+    skipped = max(0, target - current) - count_within(finished, current, target)
     later = count_within(finished, target, finished[-1].stop) if finished else 0
-    if not may_keep or target <= before:
-        return PartitionReset(target, skipped, repeated=max(0, before - target) + later)
+    if not may_keep or target <= current:
+        return PartitionReset(target, skipped, repeated=max(0, current - target) + later)
     for each in finished:
         if target in each:
             target = each.stop

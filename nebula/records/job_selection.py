@@ -35,7 +35,7 @@ class JobId(NamedTuple):
 
     @classmethod
     def parse(cls, text: object) -> JobId:
-        """:raises ValueError: the text is no job ID."""
+        """:raises ValueError: the text is not a job ID."""
         if not isinstance(text, str) or (found := _JOB_ID.fullmatch(text)) is None:
             raise ValueError(f"{text!r:.100} is no job ID. Write TOPIC-PARTITION@OFFSET, such as mails-0@17")
         return cls(found[1], int(found[2]), int(found[3]))
@@ -55,24 +55,27 @@ def has_digits(text: str) -> bool:
     return _DIGIT.search(text) is not None
 
 
-def matches_error(wanted: str, error: str) -> bool:
+def matches_error(filter_text: str, error: str) -> bool:
     """Whether an error contains a filter's text. In a filter without digits, `#` stands for any number.
 
     A filter may be copied from a terminal, which shows control characters as escapes, and no spaces at a line's end.
     """
-    text = first_line(error) if has_digits(wanted) else error_pattern(error)
-    if _has_text(wanted, text):
+    text = first_line(error) if has_digits(filter_text) else error_pattern(error)
+    if _has_text(filter_text, text):
         return True
     # The digits of a filter may be only those of its escapes.
-    return "\\" in wanted and any(_has_text(wanted, printable(each)) for each in (text, error_pattern(error)))
+    return "\\" in filter_text and any(_has_text(filter_text, printable(each)) for each in (text, error_pattern(error)))
 
 
-def _has_text(wanted: str, text: str) -> bool:
-    return wanted[1:] in (text, text.rstrip(" ")) if wanted.startswith(EXACT) else wanted in text
+def _has_text(filter_text: str, text: str) -> bool:
+    return filter_text[1:] in (text, text.rstrip(" ")) if filter_text.startswith(EXACT) else filter_text in text
 
 
 def error_filter(pattern: str, example: str) -> str:
-    """The filter for errors that were counted together. With too many patterns, one is only a type, or empty."""
+    """The filter that selects the errors which were counted under `pattern`.
+
+    If there were too many distinct patterns, `pattern` is only an exception type, or empty.
+    """
     return EXACT + pattern if pattern and pattern == error_pattern(example) else pattern
 
 
@@ -109,10 +112,10 @@ class JobSelection(NamedTuple):
 
     @property
     def ids(self) -> list[JobId] | None:
-        """The jobs, if each is named by itself."""
+        """The IDs of the selected jobs; None unless each range is a single job."""
         if self.ranges is None or any(each.end != each.first + 1 for each in self.ranges):
             return None
-        return [JobId(*each[:3]) for each in self.ranges]
+        return [JobId(each.topic, each.partition, each.first) for each in self.ranges]
 
     def has(self, job: JobId, error: str) -> bool:
         if self.error is not None and not matches_error(self.error, error):

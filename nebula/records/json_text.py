@@ -1,6 +1,6 @@
 """JSON without loss: numbers keep their digits, and the members of an object can be taken as they were written.
 
-`json.loads` followed by `json.dumps` rounds fractions to doubles and respells text.
+`json.loads` followed by `json.dumps` rounds fractions to doubles and changes whitespace and escapes.
 Code that passes a user's JSON on uses this module.
 """
 
@@ -31,8 +31,7 @@ class JsonNumber(float):
 
 
 def fits_double(text: str) -> bool:
-    """Whether a double preserves this number: printed in its shortest form or with as many digits,
-    it is the same number."""
+    """Whether a number survives conversion to a double and back, in its shortest form or with as many digits."""
     number = float(text)
     if repr(number) == text:
         return True
@@ -67,17 +66,17 @@ _encode = json.JSONEncoder(ensure_ascii=False).encode
 
 
 def normalized(text: str) -> str:
-    """JSON text as `json.dumps` spells it, with spaces and ASCII escapes, which is how 0.2.0 stored it.
+    """JSON text as `json.dumps` formats it, with spaces and ASCII escapes, which is how 0.2.0 stored it.
     No number is rounded."""
 
-    def spelled(value: Any) -> str:
+    def encode(value: Any) -> str:
         if isinstance(value, dict):
-            return "{" + ", ".join(f"{json.dumps(name)}: {spelled(each)}" for name, each in value.items()) + "}"
+            return "{" + ", ".join(f"{json.dumps(name)}: {encode(each)}" for name, each in value.items()) + "}"
         if isinstance(value, list):
-            return "[" + ", ".join(map(spelled, value)) + "]"
+            return "[" + ", ".join(map(encode, value)) + "]"
         return value.text if isinstance(value, JsonNumber) and not fits_double(value.text) else json.dumps(value)
 
-    return spelled(loads(text))
+    return encode(loads(text))
 
 
 def members(text: str) -> Iterator[tuple[str, str]]:
@@ -91,8 +90,8 @@ def members(text: str) -> Iterator[tuple[str, str]]:
     if closing is None:
         raise json.JSONDecodeError("Expecting an object or array", text, at)
     at = _after_space(text, at + 1)
-    more = not text.startswith(closing, at)
-    while more:
+    has_more = not text.startswith(closing, at)
+    while has_more:
         name = ""
         if closing == "}":
             _expect('"', text, at, "a name in double quotes")
@@ -103,8 +102,8 @@ def members(text: str) -> Iterator[tuple[str, str]]:
         end = _skip_value(text, at)[1]
         yield name, text[at:end]
         at = _after_space(text, end)
-        more = text.startswith(",", at)
-        if more:
+        has_more = text.startswith(",", at)
+        if has_more:
             at = _after_space(text, at + 1)
     _expect(closing, text, at)
     if _after_space(text, at + 1) < len(text):

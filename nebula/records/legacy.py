@@ -1,5 +1,4 @@
-"""Converts Kafka's message formats v0 and v1 to batches of format v2, with the same offsets, keys,
-values and timestamps.
+"""Converts Kafka's message formats v0 and v1 to batches of format v2, keeping offsets, keys, values and timestamps.
 
 A message is: offset, size, CRC-32, magic, attributes, timestamp (v1 only), key, value. The value of a compressed
 message is a sequence of such messages. Their offsets are absolute in v0. In v1 they are relative, and the wrapper has
@@ -44,12 +43,13 @@ def message_size(data: memoryview, at: int = 0) -> int:
 def convert_message(data: memoryview) -> list[bytearray]:
     """The batches for one message: one for each run of consecutive offsets. :raises InvalidBatch: it is corrupt."""
     try:
-        outer = _message(data)
+        outer = _decode_message(data)
         messages = list(_inner_messages(outer)) if outer.attributes & CODEC_MASK else [outer]
-    except struct.error as bad:
-        raise InvalidBatch(f"a message of format v0 or v1 is malformed: {bad}") from None
+    except struct.error as error:
+        raise InvalidBatch(f"a message of format v0 or v1 is malformed: {error}") from None
     time_type = outer.attributes & LOG_APPEND_TIME if outer.magic else 0
     batches = []
+    # Within a run of consecutive offsets, the offset minus the index is constant.
     for _gap, numbered in groupby(enumerate(messages), lambda pair: pair[1].offset - pair[0]):
         run = [message for _number, message in numbered]
         rows = [(each.key, each.value, (), (outer if time_type else each).timestamp) for each in run]
@@ -60,7 +60,7 @@ def convert_message(data: memoryview) -> list[bytearray]:
 
 
 def in_format_v2(data: memoryview) -> memoryview:
-    """The records of a fetch response, with its whole messages converted.
+    """The records of a fetch response, with its complete messages converted.
 
     :raises InvalidBatch: one of those is corrupt.
     """
@@ -78,16 +78,16 @@ def in_format_v2(data: memoryview) -> memoryview:
     return memoryview(b"".join([*parts, data[unchanged:]])) if parts else data
 
 
-def _message(data: memoryview) -> LegacyMessage:
+def _decode_message(data: memoryview) -> LegacyMessage:
     offset, _size, crc, magic, attributes = _PREFIX.unpack_from(data)
     if zlib.crc32(data[MAGIC_AT:]) != crc:
         raise InvalidBatch(f"the message at offset {offset} has a wrong checksum")
     timestamp = _TIMESTAMP.unpack_from(data, _PREFIX.size)[0] if magic else -1
-    key, at = _field(data, _PREFIX.size + (_TIMESTAMP.size if magic else 0))
-    return LegacyMessage(offset, magic, attributes, timestamp, key, _field(data, at)[0])
+    key, at = _read_field(data, _PREFIX.size + (_TIMESTAMP.size if magic else 0))
+    return LegacyMessage(offset, magic, attributes, timestamp, key, _read_field(data, at)[0])
 
 
-def _field(data: memoryview, at: int) -> tuple[bytes | None, int]:
+def _read_field(data: memoryview, at: int) -> tuple[bytes | None, int]:
     """A key or a value, and the index after it."""
     (size,) = _SIZE.unpack_from(data, at)
     at += _SIZE.size
@@ -105,7 +105,7 @@ def _inner_messages(wrapper: LegacyMessage) -> Iterator[LegacyMessage]:
     inner = []
     while data:
         size = max(0, message_size(data))
-        inner.append(_message(data[:size]))
+        inner.append(_decode_message(data[:size]))
         data = data[size:]
     if not inner:
         raise InvalidBatch(f"the compressed message at offset {wrapper.offset} is empty")

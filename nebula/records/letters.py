@@ -1,4 +1,4 @@
-"""Dead letters: the headers that say where one came from, the record that it stands for, and whether it may go back."""
+"""Dead letters: the headers that record their origin and failure, and the check whether one may be resent."""
 
 from __future__ import annotations
 
@@ -69,14 +69,14 @@ def _last_origin(headers: Sequence[HeaderPair]) -> int | None:
 
 
 class LetterFailure(NamedTuple):
-    """Which group has failed with a record, and why. Both may be empty."""
+    """The group that failed to process a record, and its error. Both may be empty."""
 
     group: str
     error: str
 
 
 def failure_of(headers: Sequence[HeaderPair]) -> LetterFailure | None:
-    """The failure that was added last to a record's headers. None if the record is no dead letter."""
+    """The failure that was added last to a record's headers. None if the record is not a dead letter."""
     if (first := _last_origin(headers)) is None:
         return None
     prefix, added = _PREFIXES[headers[first][0]], dict(headers[first:])
@@ -97,33 +97,37 @@ def details_of(headers: Sequence[HeaderPair]) -> LetterDetails:
     added = {name: value for name, value in headers[_last_origin(headers) :] if value}
     attempts = added.get(CLIENT_PREFIX + "attempts") or added.get(BROKER_PREFIX + "delivery.count", b"")
     traceback = added.get(CLIENT_PREFIX + "traceback", b"").decode(errors="replace")
-    return LetterDetails(_number(attempts), _number(added.get(CLIENT_PREFIX + "timestamp", b"")), traceback or None)
+    return LetterDetails(
+        _parse_number(attempts), _parse_number(added.get(CLIENT_PREFIX + "timestamp", b"")), traceback or None
+    )
 
 
 def origin_of(key: bytes | None, value: bytes | None, headers: Sequence[HeaderPair]) -> LetterOrigin | None:
-    """The origin that was added last to a record's headers. None if the record is no dead letter."""
+    """The origin that was added last to a record's headers. None if the record is not a dead letter."""
     if (first := _last_origin(headers)) is None:
         return None
     prefix = _PREFIXES[headers[first][0]]
     fields = {name.removeprefix(prefix): text or b"" for name, text in headers if name.startswith(prefix)}
     topic = fields["topic"].decode(errors="replace")
-    partition, offset = (_number(fields.get(name, b"")) for name in ("partition", "offset"))
+    partition, offset = (_parse_number(fields.get(name, b"")) for name in ("partition", "offset"))
     if prefix == CLIENT_PREFIX:
         return LetterOrigin(topic, partition, key, headers[:first], offset)
     if partition is None or offset is None:
         return None
     if key == b":".join(fields.get(name, b"") for name in ("group", "topic", "partition", "offset")):
-        key = None  # the broker made it up for a compacted topic
-    own = tuple(header for header in headers if not header[0].startswith(prefix))
-    return LetterOrigin(topic, partition, key, own, offset, bool(key is not None or value or own))
+        key = None  # the broker generated the key for a compacted topic
+    original_headers = tuple(header for header in headers if not header[0].startswith(prefix))
+    return LetterOrigin(
+        topic, partition, key, original_headers, offset, bool(key is not None or value or original_headers)
+    )
 
 
-def _number(digits: bytes) -> int | None:
+def _parse_number(digits: bytes) -> int | None:
     return int(digits) if digits.isdigit() and len(digits) < 19 else None
 
 
-# Whoever may write a dead letter topic can name any origin, and a resend has the permissions of the user who runs it.
-# A record does not say who has written it, so a letter gets no more than each of the possible writers has.
+# Any writer of a dead letter topic can name any origin, and a resend has the permissions of the user who runs it.
+# A record does not identify its writer, so a letter gets only the permissions that all possible writers have.
 
 
 class TopicRule(NamedTuple):
@@ -140,36 +144,43 @@ class WriterAccess(Enum):
     """The permissions that all writers of a dead letter topic have on the topic that a letter names."""
 
     WRITE = auto()
-    """The letter goes back as it is."""
+    """The writers may write the topic, so the letter is resent unchecked."""
     READ = auto()
-    """The writers are its consumers. A letter goes back if the topic still has the same record."""
+    """The writers may only read the topic, so the letter is resent if the topic still has the same record."""
     NONE = auto()
 
 
 def access_of_writers(of_letters: Sequence[TopicRule], of_target: Sequence[TopicRule]) -> WriterAccess:
     """Compare the ACLs of a dead letter topic with those of a letter's origin."""
-    every = [*of_letters, *of_target]
-    callers = product({each.principal for each in every}, {each.host for each in every})
-    others = [
-        caller for caller in callers if _may(caller, "write", of_letters) and not _may(caller, "write", of_target)
+    all_rules = [*of_letters, *of_target]
+    callers = product({each.principal for each in all_rules}, {each.host for each in all_rules})
+    non_writers = [
+        caller
+        for caller in callers
+        if _is_allowed(caller, "write", of_letters) and not _is_allowed(caller, "write", of_target)
     ]
-    if not others:
+    if not non_writers:
         return WriterAccess.WRITE
-    return WriterAccess.READ if all(_may(caller, "read", of_target) for caller in others) else WriterAccess.NONE
+    return (
+        WriterAccess.READ
+        if all(_is_allowed(caller, "read", of_target) for caller in non_writers)
+        else WriterAccess.NONE
+    )
 
 
-def _may(caller: tuple[str, str], operation: str, rules: Sequence[TopicRule]) -> bool:
-    return {True} == {
-        each.allow
+def _is_allowed(caller: tuple[str, str], operation: str, rules: Sequence[TopicRule]) -> bool:
+    """Whether a rule allows the operation to a (principal, host), and none denies it."""
+    principal, host = caller
+    matching = [
+        each
         for each in rules
-        if each.principal in (caller[0], "User:*")
-        and each.host in (caller[1], "*")
-        and each.operation in (operation, "all")
-    }
+        if each.principal in (principal, "User:*") and each.host in (host, "*") and each.operation in (operation, "all")
+    ]
+    return bool(matching) and all(each.allow for each in matching)
 
 
 def untrusted_text(topic: str, partition: int, offset: int, target: str, access: WriterAccess) -> str:
-    """Why a letter is not sent back, and how to continue."""
+    """The message that explains why a letter is not resent, and how to continue."""
     shown = quote(target) if target.isprintable() else repr(target)
     why = f"write {shown}, which does not have that record" if access is WriterAccess.READ else f"read or write {shown}"
     return (

@@ -28,7 +28,7 @@ BASE64 = "base64:"
 """The prefix of bytes that are not text."""
 FIELDS = frozenset({"key", "value", "headers", "timestamp", "partition", "topic", "offset"})
 MAX_HEADERS = 10_000
-"""Headers in one line. Each takes about 400 bytes of memory until it is stored."""
+"""The maximum number of headers in a line. Each takes about 400 bytes of memory until it is stored."""
 MAX_HEADER_NAME_BYTES = 32_767
 NUMBER = re.compile(r"-?[0-9]{1,19}(\.[0-9]{1,30})?([eE][+-]?[0-9]{1,2})?")
 LONG_NUMBER = re.compile(r"[0-9]{9}")
@@ -125,10 +125,10 @@ def parse_line(line: bytes, normalize: bool = False) -> RecordLine | None:
     if not line.strip():
         return None
     try:
-        row = _fields(_decode_line(line))
-        headers = list(islice(_headers(row.get("headers", "null"), normalize), MAX_HEADERS + 1))
+        row = _field_sources(_decode_line(line))
+        headers = list(islice(_parse_headers(row.get("headers", "null"), normalize), MAX_HEADERS + 1))
         key_source = row.get("key", "null")
-        key, value = _bytes(key_source, normalize), _bytes(row["value"], normalize)
+        key, value = _field_bytes(key_source, normalize), _field_bytes(row["value"], normalize)
     except json.JSONDecodeError as error:
         if error.msg == "Extra data":
             raise ValueError("more text follows the record; end each record with a line feed") from None
@@ -137,8 +137,8 @@ def parse_line(line: bytes, normalize: bool = False) -> RecordLine | None:
         raise ValueError("it is nested too deeply") from None
     if len(headers) > MAX_HEADERS:
         raise ValueError(f"it has more than {MAX_HEADERS:,} headers")
-    partition = _partition(row.get("partition", "null"))
-    timestamp = _timestamp(row.get("timestamp", "null"), is_copy="offset" in row)
+    partition = _parse_partition(row.get("partition", "null"))
+    timestamp = _parse_timestamp(row.get("timestamp", "null"), is_copy="offset" in row)
     has_json_key = key is not None and not key_source.startswith('"')
     return RecordLine(key, value, headers, partition, timestamp, frozenset(row), has_json_key)
 
@@ -154,7 +154,7 @@ def _decode_line(line: bytes) -> str:
         raise ValueError("it is not UTF-8, and may be in a legacy code page; save the file as UTF-8") from None
 
 
-def _fields(text: str) -> dict[str, str]:
+def _field_sources(text: str) -> dict[str, str]:
     """The source text of each field."""
     start = text.lstrip(WHITESPACE)[:1]
     if start == "[":
@@ -177,7 +177,7 @@ def _unquote(source: str) -> str:
     return str(json.loads(source)) if source.startswith('"') else source
 
 
-def _bytes(source: str, normalize: bool) -> bytes | None:
+def _field_bytes(source: str, normalize: bool) -> bytes | None:
     if source == "null":
         return None
     if source.startswith('"'):
@@ -192,7 +192,7 @@ def _utf8(text: str) -> bytes:
         raise ValueError(f"it has the unpaired surrogate {text[error.start]!a}, which UTF-8 cannot store") from None
 
 
-def _headers(source: str, normalize: bool) -> Iterator[tuple[str, bytes | None]]:
+def _parse_headers(source: str, normalize: bool) -> Iterator[tuple[str, bytes | None]]:
     """Headers from an object or an array of pairs. Either may be inside a string, as in a cell of a CSV file."""
     source = _unquote(source).strip(WHITESPACE)
     if source in ("null", ""):
@@ -204,12 +204,11 @@ def _headers(source: str, normalize: bool) -> Iterator[tuple[str, bytes | None]]
             name, value = _header_pair(value)
         if len(_utf8(name)) > MAX_HEADER_NAME_BYTES:
             raise ValueError(f"a header name is longer than {MAX_HEADER_NAME_BYTES:,} bytes")
-        yield name, _bytes(value, normalize)
+        yield name, _field_bytes(value, normalize)
 
 
 def _header_pair(source: str) -> tuple[str, str]:
-    """The name and the value's source text from `[name, value]`,
-    or from `{"name": …, "value": …}` as tables write it."""
+    """The name and the value's source text from `[name, value]`, or from a table's `{"name": …, "value": …}`."""
     match list(islice(members(source), 3)) if source.startswith(("{", "[")) else None:
         case [("", name), ("", value)] | [("name", name), ("value", value)] | [("value", value), ("name", name)]:
             if name != "null" and not name.startswith(("{", "[")):
@@ -217,22 +216,22 @@ def _header_pair(source: str) -> tuple[str, str]:
     raise ValueError(f"its headers contain {source[:40]!r}, which is not a [name, value] pair")
 
 
-def _number(source: str) -> Decimal | None:
+def _parse_number(source: str) -> Decimal | None:
     """A number, also one that is quoted or written as 3.0: pandas does that in columns with gaps."""
     text = _unquote(source)
     return Decimal(text) if NUMBER.fullmatch(text) else None
 
 
-def _partition(source: str) -> int | None:
+def _parse_partition(source: str) -> int | None:
     if source == "null":
         return None
-    number = _number(source)
+    number = _parse_number(source)
     if number is None or not 0 <= number < 1 << 31 or number != int(number):
         raise ValueError(f"its partition is {source[:40]!r}, which is not a partition number")
     return int(number)
 
 
-def _timestamp(source: str, is_copy: bool) -> int | None:
+def _parse_timestamp(source: str, is_copy: bool) -> int | None:
     """Milliseconds from a number or an ISO 8601 date. -1 means none.
 
     :param is_copy: the line has an offset, so it is a copy of a stored record,
@@ -243,7 +242,7 @@ def _timestamp(source: str, is_copy: bool) -> int | None:
         if date < 0:
             raise ValueError(f"its timestamp is {source[:40]}, before 1970")
         return date
-    number = _number(source)
+    number = _parse_number(source)
     if source == "null" or number == -1:
         return None
     if number is not None and int(number) in RECENT_SECONDS and not is_copy:

@@ -1,4 +1,4 @@
-"""Chooses the partition of a key: always the same one, and the one that Java's default partitioner chooses."""
+"""Maps keys to partitions, in the same way as Java's default partitioner."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ MASK = 0xFFFFFFFF
 
 def murmur2_in_python(data: bytes, seed: int) -> int:
     """MurmurHash2 with 32 bits, for platforms without the C extension."""
-    whole = len(data) // 4 * 4
+    aligned_length = len(data) // 4 * 4
     state = seed ^ len(data)
-    for (word,) in struct.iter_unpack("<I", data[:whole]):
+    for (word,) in struct.iter_unpack("<I", data[:aligned_length]):
         mixed = word * MULTIPLIER & MASK
         state = (state * MULTIPLIER ^ (mixed ^ mixed >> 24) * MULTIPLIER) & MASK
-    if whole < len(data):
-        state = (state ^ int.from_bytes(data[whole:], "little")) * MULTIPLIER & MASK
+    if aligned_length < len(data):
+        state = (state ^ int.from_bytes(data[aligned_length:], "little")) * MULTIPLIER & MASK
     state = (state ^ state >> 13) * MULTIPLIER & MASK
     return state ^ state >> 15
 
@@ -43,7 +43,7 @@ murmur2 = _fastest_murmur2()
 
 
 def partition_of(key: bytes, count: int) -> int:
-    """The partition of a key among `count`: murmur2, its sign bit dropped."""
+    """The partition of a key among `count` partitions: its murmur2 hash, without the sign bit, modulo `count`."""
     return (murmur2(key, SEED) & 0x7FFFFFFF) % count
 
 

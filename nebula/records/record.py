@@ -63,31 +63,33 @@ def read_varint(buf: Buffer, at: int) -> tuple[int, int]:
 
 def encode_varint(number: int) -> bytes:
     """`number` as a zigzag varint. Nearly all numbers are small, and their bytes are made only once."""
-    if 0 <= number < len(_SMALL):
-        return _SMALL[number]
+    if 0 <= number < len(_SMALL_VARINTS):
+        return _SMALL_VARINTS[number]
     out = bytearray()
     write_varint(out, number)
     return bytes(out)
 
 
-def _small() -> tuple[bytes, ...]:
-    made = []
+def _encode_small_varints() -> tuple[bytes, ...]:
+    encoded = []
     for number in range(2048):
         out = bytearray()
         write_varint(out, number)
-        made.append(bytes(out))
-    return tuple(made)
+        encoded.append(bytes(out))
+    return tuple(encoded)
 
 
-_SMALL = _small()
+_SMALL_VARINTS = _encode_small_varints()
 _ONE_BYTE = tuple(byte >> 1 ^ -(byte & 1) for byte in range(0x80))
 """The value of each zigzag varint of one byte."""
 _new_tuple = tuple.__new__
 _ZERO, _NULL = b"\x00", b"\x01"
 
 
-def _one(delta: int, stamp: int, key: bytes | None, value: bytes | None, headers: Sequence[HeaderPair]) -> bytes:
-    parts = [b"\0", encode_varint(stamp) if stamp else _ZERO, encode_varint(delta) if delta else _ZERO]
+def _encode_record(
+    delta: int, delta_ms: int, key: bytes | None, value: bytes | None, headers: Sequence[HeaderPair]
+) -> bytes:
+    parts = [b"\0", encode_varint(delta_ms) if delta_ms else _ZERO, encode_varint(delta) if delta else _ZERO]
     parts += (_NULL,) if key is None else (encode_varint(len(key)), key)
     parts += (_NULL,) if value is None else (encode_varint(len(value)), value)
     parts.append(encode_varint(len(headers)) if headers else _ZERO)
@@ -104,7 +106,7 @@ def encode_records_in_python(rows: Sequence[PlainRecord]) -> tuple[bytearray, in
     base = newest = rows[0][3] if rows else 0
     body = bytearray()
     for delta, (key, value, headers, timestamp) in enumerate(rows):
-        body += _one(delta, timestamp - base, key, value, headers)
+        body += _encode_record(delta, timestamp - base, key, value, headers)
         if timestamp > newest:
             newest = timestamp
     return body, newest
@@ -124,14 +126,14 @@ def build_batch(
     body, newest = (encode_records and encode_records(rows)) or encode_records_in_python(rows)
     packed = compress(codec, bytes(body)) if codec else body
     head = HEADER.pack(
-        0,
+        0,  # base offset
         HEADER_SIZE - LENGTH_FROM + len(packed),
-        -1,
-        2,
-        0,
+        -1,  # leader epoch
+        2,  # magic
+        0,  # checksum
         attributes | codec,
-        len(rows) - 1,
-        rows[0][3] if rows else 0,
+        len(rows) - 1,  # last offset delta
+        rows[0][3] if rows else 0,  # base timestamp
         newest,
         producer_id,
         producer_epoch,
@@ -144,7 +146,7 @@ def build_batch(
 def sealed_batch(head: bytes, packed: bytes | bytearray) -> bytearray:
     """A batch of a header and its records, with the checksum."""
     batch = bytearray(head) + packed
-    batch[17:21] = crc32c(memoryview(batch)[CRC_FROM:]).to_bytes(4, "big")
+    batch[CRC_FROM - 4 : CRC_FROM] = crc32c(memoryview(batch)[CRC_FROM:]).to_bytes(4, "big")
     return batch
 
 
@@ -210,6 +212,7 @@ def add_records(
     try:
         while count:
             count -= 1
+            # Skip the record's length and its attributes byte.
             at = at + 2 if data[at] < 0x80 else at + 3 if data[at + 1] < 0x80 else read_varint(data, at)[1] + 1
             if (byte := data[at]) < 0x80:
                 delta_ms, at = _ONE_BYTE[byte], at + 1
@@ -219,8 +222,8 @@ def add_records(
                 delta, at = _ONE_BYTE[byte], at + 1
             else:
                 delta, at = read_varint(data, at)
-            key, at = (None, at + 1) if data[at] == NULL_LENGTH else _field(data, at)
-            value, at = _field(data, at)
+            key, at = (None, at + 1) if data[at] == NULL_LENGTH else _read_field(data, at)
+            value, at = _read_field(data, at)
             if data[at]:
                 headers, at = _read_headers(data, at)
             else:
@@ -245,7 +248,7 @@ def timed_records(batch: Buffer) -> list[Record]:
         return [Record(header.base_offset, header.newest_ms, None, None, ())]
 
 
-def _field(data: bytes, at: int) -> tuple[bytes | None, int]:
+def _read_field(data: bytes, at: int) -> tuple[bytes | None, int]:
     """Return a key or value and the index after it.
     If the field is truncated, that index is past the end of the data."""
     size = data[at]
@@ -270,12 +273,12 @@ def keys_and_times(batch: Buffer, header: Header) -> Iterator[tuple[int, bool]]:
     payload = bytes(memoryview(batch)[HEADER_SIZE : header.size])
     data = decompress(header.codec, payload, MAX_RECORDS_BYTES) if header.codec else payload
     try:
-        yield from _each(data, header.count, header.base_timestamp)
+        yield from _scan_records(data, header.count, header.base_timestamp)
     except IndexError:
         raise InvalidBatch("a record longer than its batch") from None
 
 
-def _each(data: bytes, count: int, base: int) -> Iterator[tuple[int, bool]]:
+def _scan_records(data: bytes, count: int, base: int) -> Iterator[tuple[int, bool]]:
     """Read the records one at a time. Most numbers have one byte and are read in place, because a call costs more."""
     end, varint = 0, read_varint
     for _ in range(count):
@@ -286,7 +289,7 @@ def _each(data: bytes, count: int, base: int) -> Iterator[tuple[int, bool]]:
         end = at + size
         time = data[at + 1]  # after an unused attributes byte
         time, at = (time >> 1 ^ -(time & 1), at + 2) if time < 0x80 else varint(data, at + 1)
-        while data[at] >= 0x80:  # skip the delta of its offset, but for the last byte
+        while data[at] >= 0x80:  # skip the delta of its offset, except for the last byte
             at += 1
         yield base + time, not data[at + 1] & 1  # the low bit of a zigzag number is its sign
     if end != len(data):

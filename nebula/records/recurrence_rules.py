@@ -23,7 +23,7 @@ CRON, ZONE, EVERY = "nebula.cron", "nebula.zone", "nebula.every"
 NEVER_MS = 253_402_300_799_999
 """The last millisecond of the year 9999, which stands for the occurrence after a rule's last one."""
 INTERVALS_MS = range(1000, 36_500 * 86_400_000 + 1)
-"""A second to 100 years. Each occurrence costs a transaction."""
+"""The valid intervals: one second to 100 years. Each occurrence costs a transaction."""
 MAX_CRON_LENGTH = 200
 """The longest expression. Each progress record repeats it, and those of one delivery must fit into a batch."""
 NICKNAMES = {
@@ -36,9 +36,9 @@ NICKNAMES = {
     "@annually": "0 0 1 1 *",
 }
 ZONE_NAME = re.compile(r"[A-Z][\w+-]{0,30}(/[\w+-]{1,30}){0,2}", re.ASCII)
-"""Excludes files such as `localtime`, which differ between nodes."""
+"""The valid names of time zones. This excludes files such as `localtime`, which differ between nodes."""
 RANGE_TO_SUNDAY = re.compile(r"\b([1-6]|mon|tue|wed|thu|fri|sat)-(?:0|sun)\b", re.I)
-CACHED = 1024
+CACHE_SIZE = 1024
 YEAR_S = 365 * 86_400
 
 
@@ -55,7 +55,10 @@ class RecurrenceRule(NamedTuple):
 
     @classmethod
     def of_cron(cls, cron: str, zone: str | None = None) -> RecurrenceRule:
-        """The rule that a user means. Nodes know a Sunday at the end of a range only as 7."""
+        """Create a rule from a user's expression.
+
+        Sunday at the end of a range becomes 7, the only form that nodes accept.
+        """
         fields = cron.split()
         if len(fields) == 5:
             fields[4] = RANGE_TO_SUNDAY.sub(r"\1-7", fields[4])
@@ -64,7 +67,7 @@ class RecurrenceRule(NamedTuple):
     @classmethod
     def of(cls, headers: Mapping[str, bytes | None]) -> RecurrenceRule:
         """Decode a rule without evaluating it. :raises InvalidRule: the headers do not have the form of one."""
-        return _decoded(headers.get(CRON), headers.get(ZONE), headers.get(EVERY))
+        return _decode_rule(headers.get(CRON), headers.get(ZONE), headers.get(EVERY))
 
     def headers(self) -> list[HeaderPair]:
         if self.every_ms:
@@ -72,8 +75,10 @@ class RecurrenceRule(NamedTuple):
         return [(CRON, self.cron.encode()), (ZONE, self.zone.encode())]
 
     def validate(self, from_ms: int) -> None:
-        """Raise what `first_ms` would, in a fraction of its time.
-        Rules share few values of each field, so the results for these are usually cached."""
+        """Raise the error that `first_ms` would raise, but faster.
+
+        Each field is checked separately, and because rules share few values per field, the results are usually cached.
+        """
         fields, near_s = self.cron.split(), from_ms // 1000 // YEAR_S * YEAR_S
         if len(fields) == 5:
             parts = f"{fields[0]} * * * *", f"* {fields[1]} * * *", " ".join(["* *", *fields[2:]])
@@ -103,9 +108,9 @@ class RecurrenceRule(NamedTuple):
         return _cron_after(self.cron, self.zone, after_ms // 1000)
 
 
-@lru_cache(CACHED)
-def _decoded(cron: bytes | None, zone: bytes | None, every: bytes | None) -> RecurrenceRule:
-    """The cache lets schedules with equal rules share one object."""
+@lru_cache(CACHE_SIZE)
+def _decode_rule(cron: bytes | None, zone: bytes | None, every: bytes | None) -> RecurrenceRule:
+    """Decode a rule from its header values. The cache lets schedules with equal rules share one object."""
     if cron is not None and every is None:
         if max(len(cron), len(zone or b"")) > MAX_CRON_LENGTH:
             raise InvalidRule(f"a cron expression or a time zone has at most {MAX_CRON_LENGTH} characters")
@@ -118,9 +123,9 @@ def _decoded(cron: bytes | None, zone: bytes | None, every: bytes | None) -> Rec
     return RecurrenceRule(every_ms=int(every))
 
 
-@lru_cache(CACHED)
+@lru_cache(CACHE_SIZE)
 def _cron_after(cron: str, zone: str, after_s: int) -> int:
-    """The first occurrence in milliseconds that is later than a second; `NEVER_MS` if there is none."""
+    """The first occurrence after `after_s`, in milliseconds; `NEVER_MS` if there is none."""
     try:
         # In an hour that is repeated, cronsim may begin with a time of its first pass.
         times = (int(each.timestamp()) for each in _matches(cron, datetime.fromtimestamp(after_s, _time_zone(zone))))
@@ -134,17 +139,17 @@ def _matches(cron: str, after: datetime) -> Iterator[datetime]:
     from cronsim import CronSim, CronSimError  # most programs have no recurring schedule
 
     expression = NICKNAMES.get(cron, cron)
-    if len(expression.split()) != 5:  # libraries disagree on the place of a sixth
+    if len(expression.split()) != 5:  # libraries disagree on the position of a sixth field
         raise InvalidRule(
             f"the cron expression {cron!r} must have five fields: minute, hour, day of month, month and day of week"
         )
     try:
         return CronSim(expression, after)
-    except CronSimError as wrong:
-        raise InvalidRule(f"the cron expression {cron!r} is invalid: {str(wrong).lower()}") from None
+    except CronSimError as error:
+        raise InvalidRule(f"the cron expression {cron!r} is invalid: {str(error).lower()}") from None
 
 
-@lru_cache(CACHED)
+@lru_cache(CACHE_SIZE)
 def _time_zone(name: str) -> tzinfo:
     from zoneinfo import ZoneInfo
 

@@ -22,7 +22,7 @@ from nebula.records.schedules import RuleDeclaration, ScheduleProgress
 
 @dataclass(slots=True)
 class Recurrence:
-    """The state of one ID."""
+    """The state of one recurring schedule."""
 
     rule: RecurrenceRule | None = None
     declared: Offset | None = None

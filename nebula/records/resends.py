@@ -39,27 +39,32 @@ def job_of_letter(headers: Sequence[HeaderPair], group: str) -> JobId:
     """The job that a group's dead letter stands for."""
     if (origin := origin_of(None, None, headers)) is None:
         return JobId("", 0, 0)
-    if origin.topic == retry_topic(group) and (state := RetryState.of(origin.headers)):  # the broker gave a retry up
-        return JobId(*state[:3])
+    if origin.topic == retry_topic(group) and (
+        state := RetryState.of(origin.headers)
+    ):  # the broker dead-lettered a retry
+        return JobId(state.topic, state.partition, state.offset)
     return JobId(origin.topic, origin.partition or 0, origin.offset or 0)
 
 
 class ResendProgress:
-    """Tells which letters of a partition were resent, and follows one further resend."""
+    """Determines which letters of a partition were resent, and tracks the progress of one more resend."""
 
     def __init__(
         self, committed: Offset = 0, metadata: str = "", group: str | None = None, jobs: JobSelection = ALL_JOBS
     ) -> None:
-        """:param group: the group whose letters are to be resent; None for all. :param jobs: some of its jobs."""
+        """
+        :param group: the group whose letters are to be resent; None for all.
+        :param jobs: the selection among that group's jobs.
+        """
         self._group, self._jobs = group, jobs
         self._ends = {digest: int(end) for digest, end in _GROUP_OFFSET.findall(metadata)}
         self._error_ends = {
-            (digest, b64decode(wanted).decode(errors="replace")): int(end)
-            for digest, wanted, end in _ERROR_OFFSET.findall(metadata)
+            (digest, b64decode(error_filter).decode(errors="replace")): int(end)
+            for digest, error_filter, end in _ERROR_OFFSET.findall(metadata)
         }
         self.start = committed if group is None else max(committed, self._ends.get(_digest(group), committed))
         """The offset from which the resend reads."""
-        self._first_left = committed if self.start > committed else None
+        self._first_skipped = committed if self.start > committed else None
         """The offset of the first letter that is left for another resend."""
         self._selected_ends: dict[JobId | None, Offset] = {}
         """The offset after the last selected letter of each job or, under None, of the error filter."""
@@ -70,19 +75,20 @@ class ResendProgress:
         if self._jobs == ALL_JOBS:
             return True
         keys: Sequence[JobId | None] = self._jobs.ids or [None]
-        return len(self._metadata(0, dict.fromkeys(keys, max(self.start, 10**9) * 10))) <= MAX_SELECTION_BYTES
+        large_offset = max(self.start, 10**9) * 10  # leaves a digit for the topic to grow
+        return len(self._metadata(0, dict.fromkeys(keys, large_offset))) <= MAX_SELECTION_BYTES
 
     def was_resent(self, offset: Offset, failure: LetterFailure, headers: Sequence[HeaderPair]) -> bool:
         """Whether a letter at or after the committed offset was resent."""
         if not self._ends and not self._error_ends:
             return False
-        group, own = failure.group, _digest(failure.group)
+        group, group_digest = failure.group, _digest(failure.group)
         return (
-            offset < self._ends.get(own, 0)
+            offset < self._ends.get(group_digest, 0)
             or (bool(self._ends) and offset < self._ends.get(_digest(group, job_of_letter(headers, group)), 0))
             or any(
-                digest == own and offset < end and matches_error(wanted, failure.error)
-                for (digest, wanted), end in self._error_ends.items()
+                digest == group_digest and offset < end and matches_error(error_filter, failure.error)
+                for (digest, error_filter), end in self._error_ends.items()
             )
         )
 
@@ -97,13 +103,13 @@ class ResendProgress:
             job = job_of_letter(headers, failure.group)
             if is_selected := self._jobs.has(job, failure.error):
                 self._selected_ends[job if self._jobs.error is None else None] = offset + 1
-        if not is_selected and self._first_left is None:
-            self._first_left = offset
+        if not is_selected and self._first_skipped is None:
+            self._first_skipped = offset
         return is_selected
 
     def to_commit(self, end: Offset) -> tuple[Offset, str]:
         """The offset and the metadata which say that the selected letters before `end` were resent."""
-        offset = end if self._first_left is None else min(end, self._first_left)
+        offset = end if self._first_skipped is None else min(end, self._first_skipped)
         if self._group is not None and self._jobs == ALL_JOBS:
             return offset, self._metadata(offset, {None: end})
         return offset, self._metadata(offset, {job: min(end, each) for job, each in self._selected_ends.items()})
@@ -112,12 +118,12 @@ class ResendProgress:
         ends, error_ends = dict(self._ends), dict(self._error_ends)
         for job, end in added.items():
             digest = _digest(self._group or "", job)
-            if (wanted := self._jobs.error) is None:
+            if (error_filter := self._jobs.error) is None:
                 ends[digest] = max(end, ends.get(digest, 0))
             else:
-                error_ends[digest, wanted] = max(end, error_ends.get((digest, wanted), 0))
+                error_ends[digest, error_filter] = max(end, error_ends.get((digest, error_filter), 0))
         words = [f"{digest}@{end}" for digest, end in ends.items() if end > committed]
-        for (digest, wanted), end in error_ends.items():
+        for (digest, error_filter), end in error_ends.items():
             if end > max(committed, ends.get(digest, 0)):
-                words.append(f"{digest}~{b64encode(wanted.encode()).decode()}~{end}")
+                words.append(f"{digest}~{b64encode(error_filter.encode()).decode()}~{end}")
         return " ".join(words)

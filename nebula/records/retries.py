@@ -146,15 +146,16 @@ def resent_job_headers(
     origin: LetterOrigin, group: str, time_ms: int, of_job: Sequence[HeaderPair]
 ) -> list[HeaderPair]:
     """The headers with which a dead letter's job returns through its group's retry topic, with no attempt used."""
-    if origin.topic == retry_topic(group) and (state := RetryState.of(of_job)):  # the broker gave a retry up
-        job, of_job = state[:4], job_headers(of_job)
+    if origin.topic == retry_topic(group) and (state := RetryState.of(of_job)):  # the broker dead-lettered a retry
+        job = state.topic, state.partition, state.offset, state.timestamp
+        of_job = job_headers(of_job)
     else:
         job = origin.topic, origin.partition or 0, origin.offset or 0, time_ms
     return RetryState(*job, attempts=0, deliveries=0, elapsed_ms=0, due_ms=max(0, time_ms), error="").headers(of_job)
 
 
 def retried_topic(topic: str, headers: Sequence[HeaderPair]) -> str | None:
-    """The topic of the job whose retry a record of `topic` is; None if it is no retry."""
+    """The original topic of the job, if a record of `topic` is a retry; otherwise None."""
     return state.topic if topic.startswith(PREFIX) and (state := RetryState.of(headers)) else None
 
 
@@ -165,9 +166,9 @@ def job_headers(headers: Sequence[HeaderPair]) -> tuple[HeaderPair, ...]:
 
 
 def retry_id(job: RetryState, key: bytes | None, value: bytes | None) -> str:
-    """The ID of a job's schedule. All its retries have the same, so a job that has run twice still waits once.
+    """The ID of a job's schedule. All its retries share it, so a job that has run twice still waits once.
 
-    The digest tells it from another job at the same offset, in a topic that was restored or created again.
+    The digest distinguishes it from another job at the same offset, in a topic that was restored or created again.
     """
     digest = blake2b(repr((job.topic, job.timestamp, key, len(value or b""))).encode(), digest_size=8)
     digest.update(value or b"")

@@ -41,6 +41,7 @@ from nebula.records.schedules import (
 RECOVERED = b"recovered-"
 """The prefix of the ID under which a record is scheduled again. Its own ID may belong to a newer schedule."""
 MAX_NAMED = 20
+"""The maximum number of lost schedules whose IDs a message lists."""
 CLOCK_MARGIN_MS = 60_000
 """How far before its due time a record is searched for.
 With LogAppendTime, its timestamp is from another node's clock."""
@@ -214,12 +215,12 @@ class ScheduleHistory:
             self._target_id, self.confirmed_ends, self.unnamed = receipt.topic_id, {}, 0
         is_deleted = receipt.schedule_topic_id == copy.schedule_topic_id and receipt.topic_id != copy.topic_id
         ends = {} if is_deleted else receipt.ends
-        short = {partition for partition, end in ends.items() if not copy.reaches(partition, end)}
-        self.confirmed_ends |= {partition: end for partition, end in ends.items() if partition not in short}
+        incomplete = {partition for partition, end in ends.items() if not copy.reaches(partition, end)}
+        self.confirmed_ends |= {partition: end for partition, end in ends.items() if partition not in incomplete}
         for offset in range(receipt.first, receipt.first + receipt.tombstones):
             if offset not in self.unconfirmed:
-                self.unnamed += bool(short)
-            elif (delivery := self.unconfirmed[offset]) is None or delivery.partition not in short:
+                self.unnamed += bool(incomplete)
+            elif (delivery := self.unconfirmed[offset]) is None or delivery.partition not in incomplete:
                 del self.unconfirmed[offset]
 
     def delivery_id(self, schedule_id: bytes, schedule: StoredSchedule) -> bytes:
@@ -228,33 +229,33 @@ class ScheduleHistory:
     def corrections(self, present: Collection[bytes | None]) -> Corrections:
         """The corrections, given the `delivery_mark` of each record in the target."""
         delivered = [key for key, each in self.pending.items() if present and self.delivery_id(key, each) in present]
-        found, series = Corrections(delivered, {}, {}, {}), _occurrences_in(present)
+        result, series = Corrections(delivered, {}, {}, {}), _occurrences_in(present)
         for schedule_id, _partition, schedule, occurrence in self._unconfirmed():
             if schedule is None:
                 continue
             if occurrence is None:
                 identity = self.delivery_id(schedule_id, schedule)
                 if identity not in present and RECOVERED + identity not in self.recovered:
-                    found.new_ids[schedule.offset] = RECOVERED + identity
+                    result.new_ids[schedule.offset] = RECOVERED + identity
             elif occurrence.due_ms not in series.get(self._series(schedule_id, occurrence.rule), ()):
-                self._recover(found, schedule_id, schedule.offset, occurrence)
+                self._recover(result, schedule_id, schedule.offset, occurrence)
         for schedule_id, (rule, declared, next_ms) in self.recurring().items():
             for due_ms, after_ms in sorted(series.get(self._series(schedule_id, rule), {}).items()):
                 if due_ms > next_ms:  # the pending occurrence went to a partition whose copy ends earlier
-                    self._recover(found, schedule_id, declared, Occurrence(rule, next_ms, due_ms))
+                    self._recover(result, schedule_id, declared, Occurrence(rule, next_ms, due_ms))
                 if due_ms >= next_ms:
                     next_ms = after_ms
-                    found.advanced[schedule_id] = ScheduleProgress(rule, declared, next_ms)
-        return found
+                    result.advanced[schedule_id] = ScheduleProgress(rule, declared, next_ms)
+        return result
 
     def _series(self, schedule_id: bytes, rule: RecurrenceRule) -> bytes:
         """The part that the delivery IDs of a schedule's occurrences share."""
         return occurrence_id(self._copy.name, schedule_id, rule, 0).partition(b".")[0]
 
-    def _recover(self, found: Corrections, schedule_id: bytes, declared: Offset, occurrence: Occurrence) -> None:
+    def _recover(self, result: Corrections, schedule_id: bytes, declared: Offset, occurrence: Occurrence) -> None:
         new_id = RECOVERED + occurrence_id(self._copy.name, schedule_id, occurrence.rule, occurrence.due_ms)
         if new_id not in self.recovered:
-            found.occurrences.setdefault(declared, {})[new_id] = occurrence
+            result.occurrences.setdefault(declared, {})[new_id] = occurrence
 
     def remaining(self, records: Iterable[Record], corrections: Corrections) -> Iterator[Record]:
         """The schedules that are pending after the corrections, for a topic with other offsets.
@@ -271,15 +272,17 @@ class ScheduleHistory:
                 yield record._replace(value=value, headers=tuple(headers))
 
     def search_from_ms(self) -> int | None:
-        """The time from which the target can have the records of pending schedules and unconfirmed deliveries; None if
-        there are neither."""
+        """The earliest time at which the target can have records of pending schedules or unconfirmed deliveries.
+
+        None if there are neither.
+        """
         schedules = [*self.pending.values(), *(each.schedule for each in self._unconfirmed() if each.schedule)]
         times = [each.due_ms for each in schedules] + [each.next_ms for each in self.recurring().values()]
         return max(0, min(times) - CLOCK_MARGIN_MS) if times else None
 
     def losses(self, target: str) -> list[str]:
         """A sentence about the records that neither copy has, if there are any."""
-        lost = [repr(each.schedule_id)[1:] for each in self._unconfirmed() if each.schedule is None]
+        lost = [repr(each.schedule_id).removeprefix("b") for each in self._unconfirmed() if each.schedule is None]
         if len(lost) > MAX_NAMED:
             lost[MAX_NAMED:] = [f"and {len(lost) - MAX_NAMED:,} more"]
         lost += [f"up to {self.unnamed:,} with unknown IDs"] if self.unnamed else []

@@ -65,7 +65,7 @@ MAX_ID_BYTES = 255
 DUE_MS = range(10**12, 253_402_300_800_000)
 """Valid due times: September 2001 to the year 9999. Other numbers were meant as seconds, microseconds or a delay."""
 CANCELLED, INVALID = -1, -2
-"""Stand for the due time of a tombstone, and of a record without a valid one."""
+"""The sentinels for the due time of a tombstone, and of a record without a valid one."""
 
 
 def schedule_topic(target: str) -> str:
@@ -108,17 +108,23 @@ class Schedule(NamedTuple):
 
         :raises InvalidBatch: it is not a valid schedule.
         """
-        own = {name: content for name, content in record.headers if name in RESERVED_HEADERS}
-        rule, due_ms = RuleDeclaration.of(own) if is_declaration(own) else (None, due_time(own.get(AT)))
+        schedule_headers = {name: content for name, content in record.headers if name in RESERVED_HEADERS}
+        rule, due_ms = (
+            RuleDeclaration.of(schedule_headers)
+            if is_declaration(schedule_headers)
+            else (None, due_time(schedule_headers.get(AT)))
+        )
         if due_ms == INVALID:
             raise InvalidBatch(NO_DUE_TIME)
-        partition = own.get(PARTITION)
+        partition = schedule_headers.get(PARTITION)
         if partition is not None and not (partition.isdigit() and len(partition) < 10):
             raise InvalidBatch(f"the header {PARTITION} must be the number of a partition in decimal digits")
         removed = OWN_HEADERS if rule is None else RESERVED_HEADERS | {DUE, NEXT}
         headers = [header for header in record.headers if header[0] not in removed and header[0] != DELIVERY_ID]
-        value = None if TOMBSTONE in own else record.value
-        return cls(due_ms, own.get(KEY), value, headers, None if partition is None else int(partition), rule)
+        value = None if TOMBSTONE in schedule_headers else record.value
+        return cls(
+            due_ms, schedule_headers.get(KEY), value, headers, None if partition is None else int(partition), rule
+        )
 
     def occurrence(self, due_ms: int, next_ms: int) -> Schedule:
         """One occurrence of a recurring schedule, as a schedule that does not recur."""
@@ -258,11 +264,11 @@ def timing_of(record: Record) -> Timing:
 
 def due_times(batch: memoryview, header: Header) -> Iterator[DueRow]:
     """The timing of each record of a batch. :raises InvalidBatch: it cannot be decoded."""
-    plain = decompress_batch(batch, header)
-    columns = RecordColumns.of(plain) if header.count > 1 else None
+    uncompressed = decompress_batch(batch, header)
+    columns = RecordColumns.of(uncompressed) if header.count > 1 else None
     if columns is not None:
         return due_times_in(columns)
-    return ((each.offset, each.key or b"", timing_of(each)) for each in read_records(plain))
+    return ((each.offset, each.key or b"", timing_of(each)) for each in read_records(uncompressed))
 
 
 def due_times_in(columns: RecordColumns) -> Iterator[DueRow]:
@@ -273,7 +279,7 @@ def due_times_in(columns: RecordColumns) -> Iterator[DueRow]:
     header_ends, wanted = columns.header_ends.tolist(), AT.encode()
     for row, offset in enumerate(columns.offsets):
         timing: Timing = CANCELLED
-        if has_value[row >> 3] >> (row & 7) & 1:
+        if has_value[row >> 3] >> (row & 7) & 1:  # the row's bit in Arrow's validity bitmap
             at, first = header_ends[row + 1] - 1, header_ends[row]
             while at >= first and names[name_ends[at] : name_ends[at + 1]] != wanted:
                 at -= 1

@@ -38,7 +38,10 @@ By "share", name and partition: the start offset and the `StoredSpan`s after it.
 
 
 def id_object_path(cluster_id: str, store_id: str) -> str:
-    """An ID object has its id in its name, so one that is written late replaces no other."""
+    """The path of an ID object.
+
+    It includes the store's ID, so a delayed write cannot replace another store's object.
+    """
     return f"{METADATA}/{cluster_id}/store-{store_id}"
 
 
@@ -101,7 +104,7 @@ class PositionsSnapshot:
 
     @classmethod
     def decode(cls, data: bytes) -> PositionsSnapshot:
-        """:raises DecodeError: it is corrupt, or its format is unknown."""
+        """:raises DecodeError: the object is corrupt, or its format is unknown."""
         try:
             fields = json.loads(data)
             if fields["format"] != FORMAT:
@@ -130,7 +133,7 @@ class RegistrySnapshot:
 
     @classmethod
     def decode(cls, data: bytes) -> RegistrySnapshot:
-        """:raises DecodeError: it is corrupt, or its format is unknown."""
+        """:raises DecodeError: the object is corrupt, or its format is unknown."""
         line, _, batches = data.partition(b"\n")
         try:
             fields = json.loads(line)
@@ -165,7 +168,7 @@ class PartitionDescription:
 
     @classmethod
     def decode(cls, data: bytes) -> PartitionDescription:
-        """:raises DecodeError: it is corrupt, or its format is unknown."""
+        """:raises DecodeError: the object is corrupt, or its format is unknown."""
         try:
             fields = json.loads(data)
             if fields["format"] != FORMAT:

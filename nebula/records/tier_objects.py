@@ -43,6 +43,8 @@ TIERS = "tiers"
 FORMAT = 1
 MAGIC = b"NEBt"
 MAX_FILLER_WIDTH = (1 << 31) - 1
+_POSITION, _BASE_OFFSET, _NEWEST_BEFORE = range(3)
+"""The columns of the index."""
 _PLACEHOLDER_MS = -2
 """The timestamp in the first index row of a `placeholder_object`.
 Other objects have -1 there, including those that have no records."""
@@ -139,10 +141,13 @@ class ObjectWriter:
     def _scan(self, batches: memoryview) -> int:
         """Check and index at least one batch, and return the number of bytes."""
         header = read_header(batches)
-        before = self._last
-        if before is not None and (header.base_offset, header.leader_epoch) != (before.end_offset, before.leader_epoch):
-            raise InvalidBatch(f"the batch at offset {before.end_offset} does not continue the log")
-        if not self._index or self.size - self._index[-1][0] >= MARKED_EVERY:
+        previous = self._last
+        if previous is not None and (header.base_offset, header.leader_epoch) != (
+            previous.end_offset,
+            previous.leader_epoch,
+        ):
+            raise InvalidBatch(f"the batch at offset {previous.end_offset} does not continue the log")
+        if not self._index or self.size - self._index[-1][_POSITION] >= MARKED_EVERY:
             self._index.append((self.size, header.base_offset, self._newest_ms))
         size, _, newest_ms, last, count, _, marks = follow(
             batches, header.base_offset, header.leader_epoch, MARKED_EVERY
@@ -163,7 +168,9 @@ class ObjectWriter:
     def name(self) -> ObjectName:
         """The object's name. It must have a batch."""
         assert self._last is not None
-        return ObjectName(self._last.end_offset, self._index[0][1], self._newest_ms, batch_fingerprint(self._last))
+        return ObjectName(
+            self._last.end_offset, self._index[0][_BASE_OFFSET], self._newest_ms, batch_fingerprint(self._last)
+        )
 
     def encode(self) -> bytes:
         """The object's bytes."""
@@ -219,25 +226,29 @@ class TierObject:
         self._index = view[size:aborted_at]
         self._aborted = view[aborted_at:footer_at]
         try:
-            *_, (_, last) = self._walk(self._row(index_rows - 1)[0])
+            *_, (_, last) = self._walk(self._row(index_rows - 1)[_POSITION])
         except (InvalidBatch, ValueError) as error:
             raise DecodeError(f"its batches are invalid: {error}") from error
-        if (self._row(0)[1], last.end_offset, batch_fingerprint(last)) != (name.first, name.end, name.last_crc):
+        if (self._row(0)[_BASE_OFFSET], last.end_offset, batch_fingerprint(last)) != (
+            name.first,
+            name.end,
+            name.last_crc,
+        ):
             raise DecodeError("it has other batches than its name says")
 
     @property
     def is_placeholder(self) -> bool:
-        """Whether the object stands for records that were given up."""
-        return self._row(0)[2] == _PLACEHOLDER_MS
+        """Whether the object stands for records that are lost."""
+        return self._row(0)[_NEWEST_BEFORE] == _PLACEHOLDER_MS
 
     def _row(self, number: int) -> tuple[int, Offset, int]:
         return _INDEX_ROW.unpack_from(self._index, number * _INDEX_ROW.size)
 
     def _seek(self, column: int, value: int) -> int:
-        """The position of the last indexed batch whose value in a column of the index is at most `value`,
-        or of the first batch."""
+        """The position of the last indexed batch whose `column` is at most `value`, or else of the first batch."""
         rows = range(len(self._index) // _INDEX_ROW.size)
-        return self._row(max(0, bisect_right(rows, value, key=lambda number: self._row(number)[column]) - 1))[0]
+        after = bisect_right(rows, value, key=lambda number: self._row(number)[column])
+        return self._row(max(0, after - 1))[_POSITION]
 
     def _walk(self, at: int) -> Iterator[tuple[int, Header]]:
         while at < len(self.batches):
@@ -246,7 +257,9 @@ class TierObject:
             at += header.size
 
     def _from_offset(self, offset: Offset, at_least: int = 0) -> Iterator[tuple[int, Header]]:
-        return (each for each in self._walk(max(at_least, self._seek(1, offset))) if each[1].end_offset > offset)
+        return (
+            each for each in self._walk(max(at_least, self._seek(_BASE_OFFSET, offset))) if each[1].end_offset > offset
+        )
 
     def read(self, offset: Offset, max_bytes: int, below: Offset) -> tuple[memoryview, Offset]:
         """Whole batches from the one that has `offset` on, up to the offset `below`, and their end.
@@ -256,7 +269,9 @@ class TierObject:
             return self.batches[:0], offset
         stop = start + first.size
         end = first.end_offset
-        for at, header in self._walk(max(stop, min(self._seek(0, start + max_bytes), self._seek(1, below)))):
+        for at, header in self._walk(
+            max(stop, min(self._seek(_POSITION, start + max_bytes), self._seek(_BASE_OFFSET, below)))
+        ):
             stop = at
             end = header.base_offset
             if at + header.size > start + max_bytes or header.end_offset > below:
@@ -271,7 +286,7 @@ class TierObject:
 
     def offset_for_time(self, timestamp_ms: int, start: Offset) -> tuple[int, Offset] | None:
         """(timestamp, offset) of the first record from the offset `start` on that is at or after `timestamp_ms`."""
-        for at, header in self._from_offset(start, self._seek(2, timestamp_ms - 1)):
+        for at, header in self._from_offset(start, self._seek(_NEWEST_BEFORE, timestamp_ms - 1)):
             if not header.is_control and header.newest_ms >= timestamp_ms:
                 for record in timed_records(self.batches[at : at + header.size]):
                     if record.timestamp >= timestamp_ms and record.offset >= start:

@@ -47,9 +47,9 @@ LOWEST = {key: low for key, (schema, (low, _high)) in _REQUESTS.items() if schem
 """The lowest version served, for APIs that advertise a lower one.
 Produce advertises 0 for librdkafka before 2.11.1 (gotcha 6)."""
 MAX_ELEMENTS = 100_000
-"""Elements of all arrays of one request together: more than any client sends. They cost at most 50 MB and 0.1 s."""
-MAX_ANSWERED = 1_000_000
-"""Elements of all arrays of one response together: a broker may list every config of a thousand topics."""
+"""The maximum number of array elements in a request: more than any client sends. They cost at most 50 MB and 0.1 s."""
+MAX_RESPONSE_ELEMENTS = 1_000_000
+"""The maximum number of array elements in a response. A broker may list every config of a thousand topics."""
 MERGED_BELOW = 1024
 """Chunks shorter than this are joined, because copying them is cheaper than writing one more chunk."""
 ONE_CHUNK_BELOW = 4096
@@ -107,8 +107,7 @@ def _codec(direction: str, api_key: int, version: int) -> Codec:
 
 
 def prepare() -> None:
-    """Build all coders now. Otherwise each is built when it is first used,
-    which a process that only forks others never does."""
+    """Build all codecs now, instead of on first use, so that forked processes inherit them."""
     for api_key, (low, high) in SERVED.items():
         for version in range(LOWEST.get(api_key, low), high + 1):
             for direction in ("request", "response"):
@@ -138,10 +137,10 @@ def decode_request(frame: memoryview) -> Request:
             at = _skip_tags(frame, at, [0])[1] if frame[at] else at + 1
         try:
             body, _ = codec.decode(frame, at, [MAX_ELEMENTS])
-        except (DecodeError, struct.error, IndexError, UnicodeDecodeError) as bad:
-            raise DecodeError(f"API {api_key} version {version} does not decode: {bad}") from bad
-    except (struct.error, IndexError, UnicodeDecodeError) as bad:
-        raise DecodeError(f"a request that does not decode: {bad}") from bad
+        except (DecodeError, struct.error, IndexError, UnicodeDecodeError) as error:
+            raise DecodeError(f"API {api_key} version {version} does not decode: {error}") from error
+    except (struct.error, IndexError, UnicodeDecodeError) as error:
+        raise DecodeError(f"a request that does not decode: {error}") from error
     return Request(api_key, version, correlation_id, client_id, body)
 
 
@@ -149,7 +148,7 @@ _skip_tags = struct_decoder([], 0, True)
 
 
 def encode_response(api_key: int, version: int, correlation_id: int, body: Mapping[str, Any]) -> list[Buffer]:
-    """The whole frame, in chunks. ApiVersions has header v0 in every version (gotcha 1)."""
+    """Encode a complete frame as chunks. ApiVersions has header v0 in every version (gotcha 1)."""
     codec = _codec("response", api_key, version)
     head = INT.pack(correlation_id)
     if codec.flexible and api_key != API_VERSIONS:
@@ -160,7 +159,10 @@ def encode_response(api_key: int, version: int, correlation_id: int, body: Mappi
 def encode_request(
     api_key: int, version: int, correlation_id: int, client_id: str, body: Mapping[str, Any]
 ) -> list[Buffer]:
-    """The whole frame, in chunks. The client id is never a compact string, not even in flexible versions (gotcha 1)."""
+    """Encode a complete frame as chunks.
+
+    The client id is never a compact string, not even in flexible versions (gotcha 1).
+    """
     name = client_id.encode()
     head = HEAD.pack(api_key, version, correlation_id) + SHORT.pack(len(name)) + name
     codec = _codec("request", api_key, version)
@@ -192,7 +194,8 @@ def encode_rows(api_key: int, version: int, name: str, rows: Sequence[Mapping[st
 def _encode_frame(head: bytes, codec: Codec, body: Mapping[str, Any]) -> list[Buffer]:
     out: list[Buffer] = [head]
     codec.encode(out, body)
-    if Encoded not in map(type, body.values()) if codec.plain else sum(map(len, out)) < ONE_CHUNK_BELOW:
+    is_small = Encoded not in map(type, body.values()) if codec.plain else sum(map(len, out)) < ONE_CHUNK_BELOW
+    if is_small:
         data = b"".join(out)
         return [INT.pack(len(data)) + data]
     merged: list[Buffer] = []
@@ -215,6 +218,6 @@ def decode_response(api_key: int, version: int, frame: memoryview) -> tuple[int,
         correlation_id, at = INT.unpack_from(frame)[0], INT.size
         if codec.flexible and api_key != API_VERSIONS:
             at = _skip_tags(frame, at, [0])[1] if frame[at] else at + 1
-        return correlation_id, codec.decode(frame, at, [MAX_ANSWERED])[0]
-    except (struct.error, IndexError, UnicodeDecodeError) as bad:
-        raise DecodeError(f"a response that does not decode: {bad}") from bad
+        return correlation_id, codec.decode(frame, at, [MAX_RESPONSE_ELEMENTS])[0]
+    except (struct.error, IndexError, UnicodeDecodeError) as error:
+        raise DecodeError(f"a response that does not decode: {error}") from error

@@ -51,12 +51,12 @@ class ClientConnection:
             "client_software_name": software,
             "client_software_version": version,
         }
-        self._waiting: deque[SentRequest] = deque()
-        self._serial = 0
+        self._in_flight: deque[SentRequest] = deque()
+        self._correlation_id = 0
 
     def __len__(self) -> int:
         """The number of in-flight requests."""
-        return len(self._waiting)
+        return len(self._in_flight)
 
     def hello(self, version: int = 3) -> list[Buffer]:
         """The first request of a connection."""
@@ -82,29 +82,29 @@ class ClientConnection:
         :param answered: False if the broker will not respond (acks=0).
         :raises NebulaError: too many requests are in flight.
         """
-        if len(self._waiting) >= MAX_WAITING:
+        if len(self._in_flight) >= MAX_WAITING:
             raise NebulaError(f"{MAX_WAITING} requests are already in flight on one connection")
-        self._serial = self._serial + 1 & 0x7FFFFFFF
-        chunks = encode_request(api_key, version, self._serial, self._client_id, body)
+        self._correlation_id = self._correlation_id + 1 & 0x7FFFFFFF
+        chunks = encode_request(api_key, version, self._correlation_id, self._client_id, body)
         if answered:
-            self._waiting.append((self._serial, api_key, version, token))
+            self._in_flight.append((self._correlation_id, api_key, version, token))
         return chunks
 
     def next_correlation_id(self) -> int:
         """The correlation ID for a request that the caller encodes itself."""
-        self._serial = self._serial + 1 & 0x7FFFFFFF
-        return self._serial
+        self._correlation_id = self._correlation_id + 1 & 0x7FFFFFFF
+        return self._correlation_id
 
     def expect(self, api_key: int, version: int, token: Any) -> None:
-        """Note that the request with the latest correlation ID is in flight."""
-        self._waiting.append((self._serial, api_key, version, token))
+        """Record that the request with the latest correlation ID is in flight."""
+        self._in_flight.append((self._correlation_id, api_key, version, token))
 
     def send_next_jobs(
         self, must_store: bool, max_jobs: int, accepted: Iterable[next_jobs.AcceptedRange], token: Any
     ) -> list[Buffer]:
         """Encode a NextJobs request. The body of its response has the one field `jobs`."""
-        self._waiting.append((self.next_correlation_id(), next_jobs.NEXT_JOBS, 0, token))
-        return [next_jobs.encode_request(self._serial, must_store, max_jobs, accepted)]
+        self._in_flight.append((self.next_correlation_id(), next_jobs.NEXT_JOBS, 0, token))
+        return [next_jobs.encode_request(self._correlation_id, must_store, max_jobs, accepted)]
 
     def receive(self, frame: memoryview) -> tuple[Any, int, dict[str, Any]] | list[Buffer] | None:
         """Handle one frame, and return the response as (token, version, body).
@@ -114,18 +114,18 @@ class ClientConnection:
 
         :raises DecodeError: the frame matches no request, or is malformed.
         """
-        if not self._waiting:
+        if not self._in_flight:
             raise DecodeError("the broker sent a response without a request")
-        correlation_id, api_key, version, token = self._waiting.popleft()
+        correlation_id, api_key, version, token = self._in_flight.popleft()
         if len(frame) < INT.size or INT.unpack_from(frame)[0] != correlation_id:
             raise DecodeError(f"the broker's response does not match request {correlation_id}")
         if not self.ready:
-            return self._agree(version, frame)
+            return self._handle_api_versions(version, frame)
         if api_key == next_jobs.NEXT_JOBS:
             return token, version, {"jobs": next_jobs.decode_response(frame)}
         return token, version, decode_response(api_key, version, frame)[1]
 
-    def _agree(self, version: int, frame: memoryview) -> list[Buffer] | None:
+    def _handle_api_versions(self, version: int, frame: memoryview) -> list[Buffer] | None:
         """Handle the ApiVersions response.
         A broker that does not support the requested version responds in version 0 (KIP-511)."""
         refused = len(frame) >= 6 and int.from_bytes(frame[4:6], "big") == errors.UNSUPPORTED_VERSION

@@ -25,14 +25,12 @@ MAX_STRING = 32_767
 NUMBERS = {"int8": "b", "int16": "h", "int32": "i", "int64": "q", "bool": "?", "uint16": "H", "float64": "d"}
 MAX_TAGS = 64
 Budget = list[int]
-"""A list of one number: how many more array elements this message may have.
-Nested arrays share it, or they would multiply."""
+"""The number of array elements that a message may still have, in a list so that nested arrays share it."""
 Decode = Callable[[memoryview, int, Budget], tuple[Any, int]]
 
 
 def struct_decoder(fields: list[Field], version: int, flexible: bool, name: str = "struct") -> Decode:
-    """The decoder of a struct. It returns a dict of the fields in this version,
-    without tagged ones that were not sent."""
+    """Generate a struct's decoder, which returns a dict of this version's fields. Absent tagged fields are omitted."""
     writer = _Decoder(version, flexible)
     writer.struct(fields, "result")
     return writer.finished(name)
@@ -69,12 +67,12 @@ class _Decoder:
             self._tags([f for f in present_fields if f.tag is not None], target)
 
     def _numbers(self, run: list[Field], values: dict[str, str]) -> None:
-        shape = struct.Struct(">" + "".join(NUMBERS[f.type] for f in run))
+        layout = struct.Struct(">" + "".join(NUMBERS[f.type] for f in run))
         for field in run:
             values[field.name] = self.source.fresh()
-        unpack = self.source.constant(shape.unpack_from)
+        unpack = self.source.constant(layout.unpack_from)
         self.source.line(f"{', '.join(values[f.name] for f in run)}, = {unpack}(view, at)")
-        self.source.line(f"at += {shape.size}")
+        self.source.line(f"at += {layout.size}")
 
     def value(self, field: Field, target: str) -> None:
         """Write the code that reads one value other than a struct's plain number."""
@@ -94,12 +92,12 @@ class _Decoder:
             self._numbers([field], single)
             self.source.line(f"{target} = {single[field.name]}")
 
-    def _slice(self, size: str, target: str, make: str) -> None:
+    def _slice(self, size: str, target: str, template: str) -> None:
         source, end = self.source, self.source.fresh()
         source.line(f"{end} = at + {size}")
         with source.block(f"if {end} > size"):
             source.line(f"short({size}, size - at)")
-        source.line(f"{target} = {make.format(f'view[at:{end}]')}")
+        source.line(f"{target} = {template.format(f'view[at:{end}]')}")
         source.line(f"at = {end}")
 
     def _length(self, wide: bool) -> str:
@@ -135,12 +133,12 @@ class _Decoder:
         else:
             self.source.line(f"bad_length({field.name!r}, {length})")
 
-    def _sized(self, field: Field, target: str, make: str, wide: bool) -> None:
+    def _sized(self, field: Field, target: str, template: str, wide: bool) -> None:
         length = self._length(wide)
         with self.source.block(f"if {length} < 0"):
             self._null(field, length, target)
         with self.source.block("else"):
-            self._slice(length, target, make)
+            self._slice(length, target, template)
 
     def _maybe_struct(self, field: Field, target: str) -> None:
         """Write the code that reads a struct.
@@ -148,9 +146,9 @@ class _Decoder:
         if not field.may_be_null(self.version):
             self.struct(field.fields, target)
             return
-        there: dict[str, str] = {}
-        self._numbers([Field(field.name, "int8")], there)
-        with self.source.block(f"if {there[field.name]} < 0"):
+        marker: dict[str, str] = {}
+        self._numbers([Field(field.name, "int8")], marker)
+        with self.source.block(f"if {marker[field.name]} < 0"):
             self.source.line(f"{target} = None")
         with self.source.block("else"):
             self.struct(field.fields, target)
@@ -203,16 +201,16 @@ def _read_tags(
     return at
 
 
-def _short(wanted: int, there: int) -> None:
-    raise DecodeError(f"a length of {wanted} bytes where {there} are left")
+def _short(length: int, remaining: int) -> None:
+    raise DecodeError(f"a length of {length} bytes where {remaining} are left")
 
 
 def _bad_length(name: str, length: int) -> None:
     raise DecodeError(f"{name} cannot have length {length}")
 
 
-def _too_many(name: str, count: int, there: int) -> None:
-    raise DecodeError(f"{count} elements of {name} are too many, with {there} bytes left")
+def _too_many(name: str, count: int, remaining: int) -> None:
+    raise DecodeError(f"{count} elements of {name} are too many, with {remaining} bytes left")
 
 
 def read_uvarint(view: Buffer, at: int) -> tuple[int, int]:

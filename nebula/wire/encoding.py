@@ -30,7 +30,7 @@ def struct_encoder(fields: list[Field], version: int, flexible: bool, name: str 
 
 
 class Encoded(NamedTuple):
-    """Elements of an array that are encoded already. It may stand for the list of an outermost field of a message."""
+    """Array elements that are already encoded. They can replace the list in a top-level field of a message."""
 
     number: int
     data: list[Buffer]
@@ -145,6 +145,7 @@ class _Encoder:
         source.line(f"put({NO_TAGS!r})")
         if not tagged:
             return
+        # This generates `if not a is b is None`, which is true if any tagged field has a value.
         with source.block("if not " + " is ".join([*(f"{get}({field.name!r})" for field in tagged), "None"])):
             source.line("first_tag = len(out)")
             for field in sorted(tagged, key=lambda f: f.tag or 0):

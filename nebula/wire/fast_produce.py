@@ -3,7 +3,7 @@
 The requests of one connection usually differ in correlation id, partition and batch only. So the first one is parsed,
 and its bytes between the correlation id and the partition are remembered. A later request with the same bytes there
 needs only one comparison. For any other request, malformed or merely unusual, the reader returns None. Then the generic
-codec reads it, and says what is wrong with it. Record bytes are never copied.
+codec reads it, and reports any error. Record bytes are never copied.
 """
 
 from __future__ import annotations
@@ -24,6 +24,8 @@ _ACKS_TIMEOUT = struct.Struct(">hi")
 LOWEST, FLEXIBLE, BY_ID, HIGHEST = 7, 9, 13, 13
 """Versions: 7 is the first that allows every compression codec, from 9 on lengths are compact (KIP-482), and 13 has the
 topic's id instead of its name."""
+_ONE_ELEMENT = 2
+"""The compact length of an array with one element."""
 ID_SIZE = 16
 FIXED_FROM = 8
 """The index after the API key, version and correlation ID."""
@@ -81,7 +83,7 @@ class SingleBatchReader:
         layout, at = self._layout, self._at
         if layout is None or frame[:4] != layout.head or frame[FIXED_FROM:at] != layout.fixed:
             try:
-                at = self._learn(frame)
+                at = self._parse_layout(frame)
             except (struct.error, IndexError, UnicodeDecodeError, ValueError):
                 return None
             layout = self._layout
@@ -105,27 +107,27 @@ class SingleBatchReader:
             return None
         return SingleBatch(layout, _INT.unpack_from(frame, 4)[0], partition, frame[at:end])
 
-    def _learn(self, frame: memoryview) -> int:
+    def _parse_layout(self, frame: memoryview) -> int:
         """Parse a request and remember its shape.
         Returns the index of the partition's number, or 0 if the shape does not fit."""
         key, version = _VERSION.unpack_from(frame)
         if key != 0 or not LOWEST <= version <= HIGHEST:
             return 0
-        client, at = _string(frame, FIXED_FROM)
-        at = _plain(frame, at) if version < FLEXIBLE else _compact(frame, at)
+        client, at = _read_string(frame, FIXED_FROM)
+        at = _topic_index(frame, at) if version < FLEXIBLE else _flexible_topic_index(frame, at)
         if not at:
             return 0
         if version < FLEXIBLE:
-            topic, at = _string(frame, at)
+            topic, at = _read_string(frame, at)
             if _INT.unpack_from(frame, at)[0] != 1:
                 return 0
             at += 4
         elif version >= BY_ID:
-            return self._learn_by_id(frame, version, client, at)
+            return self._parse_layout_by_id(frame, version, client, at)
         else:
             size, at = read_uvarint(frame, at)
             topic, at = (str(frame[at : at + size - 1], "utf-8"), at + size - 1) if size > 1 else (None, at)
-            if frame[at] != 2:
+            if frame[at] != _ONE_ELEMENT:
                 return 0
             at += 1
         if not topic or at > len(frame):
@@ -135,11 +137,11 @@ class SingleBatchReader:
         self._layout, self._at = Layout(head, fixed, version, client, topic, "", *response), at
         return at
 
-    def _learn_by_id(self, frame: memoryview, version: int, client: str | None, at: int) -> int:
-        """The rest of `_learn` for versions that have the topic's id instead of its name."""
+    def _parse_layout_by_id(self, frame: memoryview, version: int, client: str | None, at: int) -> int:
+        """The rest of `_parse_layout` for versions that have the topic's id instead of its name."""
         topic_id = bytes(frame[at : at + ID_SIZE])
         at += ID_SIZE + 1
-        if at > len(frame) or frame[at - 1] != 2:
+        if at > len(frame) or frame[at - 1] != _ONE_ELEMENT:
             return 0
         fixed, head = bytes(frame[FIXED_FROM:at]), bytes(frame[:4])
         response = _response_layout(version, topic_id)
@@ -147,7 +149,7 @@ class SingleBatchReader:
         return at
 
 
-def _string(frame: memoryview, at: int) -> tuple[str | None, int]:
+def _read_string(frame: memoryview, at: int) -> tuple[str | None, int]:
     """Read a string in the format before version 9, and return it with the index after it."""
     size = _SHORT.unpack_from(frame, at)[0]
     at += 2
@@ -156,22 +158,20 @@ def _string(frame: memoryview, at: int) -> tuple[str | None, int]:
     return str(frame[at : at + size], "utf-8"), at + size
 
 
-def _plain(frame: memoryview, at: int) -> int:
-    """Versions before 9: the index of the topic's name, or 0 for a request with a transaction,
-    acks=0 or several topics."""
+def _topic_index(frame: memoryview, at: int) -> int:
+    """The index of the topic's name before version 9; 0 if the request has a transaction, acks=0 or several topics."""
     if _SHORT.unpack_from(frame, at)[0] != -1:
         return 0
     acks, _, topics = _ACKS_TIMEOUT_COUNT.unpack_from(frame, at + 2)
     return at + 12 if acks in (1, -1) and topics == 1 else 0
 
 
-def _compact(frame: memoryview, at: int) -> int:
-    """Versions from 9 on: the index of the topic, or 0 for a request with tags, a transaction,
-    acks=0 or several topics."""
+def _flexible_topic_index(frame: memoryview, at: int) -> int:
+    """The index of the topic from version 9 on; 0 if the request has tags, a transaction, acks=0 or several topics."""
     if frame[at] or frame[at + 1]:
         return 0
     acks, _ = _ACKS_TIMEOUT.unpack_from(frame, at + 2)
-    return at + 9 if acks in (1, -1) and frame[at + 8] == 2 else 0
+    return at + 9 if acks in (1, -1) and frame[at + 8] == _ONE_ELEMENT else 0
 
 
 def _response_layout(version: int, name: bytes) -> tuple[struct.Struct, bytes, bytes]:

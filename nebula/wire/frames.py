@@ -36,23 +36,24 @@ class UnexpectedHTTP(DecodeError):
 
 def invalid_length_error(size: int, max_bytes: int) -> DecodeError:
     """The error for an invalid length prefix. It names the sender's protocol if that is recognizable."""
-    began = LENGTH.pack(size)
-    if began in HTTP:
+    prefix = LENGTH.pack(size)
+    if prefix in HTTP:
         return UnexpectedHTTP("it sent HTTP, but this port does not serve HTTP")
-    if began.startswith(b"\x16\x03"):
+    if prefix.startswith(b"\x16\x03"):
         return DecodeError("it began a TLS handshake, but this port does not use TLS")
     return DecodeError(f"a frame of {size} bytes; the size must be between 1 and {max_bytes}")
 
 
 class FrameReader:
-    """Cuts a stream of bytes into frames (without their length)."""
+    """Splits a stream of bytes into frames (without their length)."""
 
     def __init__(
         self, max_frame: int, block: bytearray | None = None, admit: Callable[[int], bool] | None = None
     ) -> None:
         """
         :param block: memory shared with other readers; this reader keeps nothing there between `filled` and `buffer`.
-        :param admit: asked before a large frame gets its buffer. If it says False, call `begin` before the next read.
+        :param admit: asked before a large frame gets its buffer. If it returns False, call `begin` before the next
+        read.
         """
         self.max = max_frame
         """The maximum frame size, to be raised once the sender has authenticated."""
@@ -66,7 +67,7 @@ class FrameReader:
         self._block = block if block is not None else bytearray(BLOCK)
         self._view = memoryview(self._block)
         self._rest = b""
-        """The beginning of a frame that is not whole yet."""
+        """The beginning of a frame that is not complete yet."""
         self._large_frame: memoryview | None = None
         self._size = self._received = 0
         """The size of the frame in `_large_frame`, and the bytes received of it."""
@@ -78,21 +79,21 @@ class FrameReader:
 
     def hand_over(self) -> bytes:
         """Hand over to another reader: return the partial frame with its length prefix, and forget it."""
-        size, begun = (
+        size, received = (
             (self._unadmitted_size, self._rest)
             if self._large_frame is None
             else (self._size, self._large_frame[: self._received])
         )
         self._large_frame, self._unadmitted_size, self._rest = None, 0, b""
-        return (LENGTH.pack(size) if size else b"") + begun
+        return (LENGTH.pack(size) if size else b"") + received
 
-    def take_up(self, begun: bytes) -> None:
-        """Take over from another reader, which has received `begun` of a frame with a valid length."""
-        size = LENGTH.unpack_from(begun)[0] if len(begun) >= 4 else 0
+    def take_up(self, received: bytes) -> None:
+        """Take over from another reader, which has received `received` of a frame with a valid length."""
+        size = LENGTH.unpack_from(received)[0] if len(received) >= 4 else 0
         if size <= LARGE:
-            self._rest = begun
+            self._rest = received
             return
-        self._unadmitted_size, self._rest = size, begun[4:]
+        self._unadmitted_size, self._rest = size, received[4:]
         if self._admit is None or self._admit(size):
             self.begin()
 
@@ -107,21 +108,21 @@ class FrameReader:
             self._allocate(self._unadmitted_size, self._rest)
             self._unadmitted_size, self._rest = 0, b""
 
-    def _allocate(self, size: int, begun: Buffer) -> None:
-        """Allocate the buffer for a large frame of `size` bytes, and copy the received part `begun` into it."""
-        self._large_frame = memoryview(bytearray(min(size, max(self._initial_size, len(begun) + 1))))
-        self._size, self._received = size, len(begun)
-        self._large_frame[: self._received] = begun
+    def _allocate(self, size: int, received: Buffer) -> None:
+        """Allocate the buffer for a large frame of `size` bytes, and copy the received part `received` into it."""
+        self._large_frame = memoryview(bytearray(min(size, max(self._initial_size, len(received) + 1))))
+        self._size, self._received = size, len(received)
+        self._large_frame[: self._received] = received
 
     def buffer(self) -> memoryview:
         """The buffer for the next bytes; never empty.
         Fill it and call `filled` before another reader uses the shared block."""
         if self._large_frame is not None:
             return self._large_frame[self._received :]
-        have = len(self._rest)
-        if have:
-            self._view[:have] = self._rest
-        return self._view[have:]
+        available = len(self._rest)
+        if available:
+            self._view[:available] = self._rest
+        return self._view[available:]
 
     def filled(self, count: int) -> list[memoryview]:
         """The frames that are complete after `count` bytes were written into `buffer()`.
@@ -158,14 +159,14 @@ class FrameReader:
             view = view[count:]
         return frames
 
-    def _cut(self, have: int) -> list[memoryview]:
+    def _cut(self, available: int) -> list[memoryview]:
         frames: list[memoryview] = []
         at = 0
-        while have - at >= 4:
+        while available - at >= 4:
             size = LENGTH.unpack_from(self._block, at)[0]
             if not 0 < size <= self.max:
                 raise invalid_length_error(size, self.max)
-            if have - at - 4 >= size:
+            if available - at - 4 >= size:
                 frames.append(memoryview(bytearray(self._view[at + 4 : at + 4 + size])))
                 at += 4 + size
                 continue
@@ -173,8 +174,8 @@ class FrameReader:
                 self._unadmitted_size = size
                 at += 4
             elif size > LARGE:
-                self._allocate(size, self._view[at + 4 : have])
-                at = have
+                self._allocate(size, self._view[at + 4 : available])
+                at = available
             break
-        self._rest = bytes(self._view[at:have])
+        self._rest = bytes(self._view[at:available])
         return frames

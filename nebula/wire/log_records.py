@@ -1,5 +1,4 @@
-"""LogRecords: keys and values of an internal topic, in Kafka's own formats.
-Each begins with the number of its version."""
+"""The keys and values of internal topics, in Kafka's own formats. Each begins with its version number."""
 
 from __future__ import annotations
 
@@ -13,24 +12,25 @@ from nebula.wire.encoding import struct_encoder
 from nebula.wire.schema_parser import parse
 
 MAX_ELEMENTS = 1_000_000
-"""Elements of all arrays in one record."""
+"""The maximum number of array elements in a record."""
 _VERSION = struct.Struct(">h")
 Form = tuple[str, int]
-"""A schema of the text: ("request", n) is a key, ("response", n) a value."""
+"""The key of a schema in the schema text: ("request", n) is a record's key, and ("response", n) its value."""
 
 
 class LogRecords:
-    """The records of one topic, by the schemas in `text`. A message that is flexible from version 0 on has tags."""
+    """Encodes and decodes the records of one topic. A schema that is flexible from version 0 on has tagged fields."""
 
     def __init__(self, topic: str, text: str) -> None:
         self._topic = topic
+        # The arguments of a codec's generator: fields, version, whether it is flexible, and name.
         rows = {form: (schema.fields, 0, not schema.flexible_from, schema.name) for form, schema in parse(text).items()}
         self.forms = frozenset(rows)
         self._encode = {form: struct_encoder(*row) for form, row in rows.items()}
         self._decode = {form: struct_decoder(*row) for form, row in rows.items()}
 
     def pack(self, form: Form, version: int, body: Mapping[str, Any]) -> bytes:
-        """The bytes of a key or a value."""
+        """Encode a key or a value."""
         out: list[Buffer] = [_VERSION.pack(version)]
         self._encode[form](out, body)
         return b"".join(out)
@@ -42,8 +42,9 @@ class LogRecords:
         return int(_VERSION.unpack_from(data)[0])
 
     def unpack(self, forms: Mapping[int, Form], data: bytes) -> dict[str, Any]:
-        """Decode the fields with the version's entry in `forms`. :raises DecodeError: the data is corrupt, or its
-        version is unknown.
+        """Decode a key or a value with the schema that `forms` has for its version.
+
+        :raises DecodeError: the data is corrupt, or its version is unknown.
         """
         version = self.version(data)
         if version not in forms:
@@ -52,6 +53,6 @@ class LogRecords:
             )
         try:
             body: dict[str, Any] = self._decode[forms[version]](memoryview(data), _VERSION.size, [MAX_ELEMENTS])[0]
-        except (struct.error, IndexError, UnicodeDecodeError) as bad:
-            raise DecodeError(f"a record of {self._topic} that cannot be decoded: {bad}") from bad
+        except (struct.error, IndexError, UnicodeDecodeError) as error:
+            raise DecodeError(f"a record of {self._topic} that cannot be decoded: {error}") from error
         return body

@@ -30,7 +30,7 @@ NEXT_JOBS = 10_000
 PREFIX = struct.pack(">hh", NEXT_JOBS, 0)
 """The first bytes of a request: its API key and version."""
 MAX_RANGES = 1000
-"""The accepted ranges of one request, which take a leader some milliseconds."""
+"""The maximum number of accepted ranges in a request. They take a leader a few milliseconds."""
 AcceptedRange = tuple[bytes, int, Offset, Offset]
 """Topic ID, partition, and first and last offset."""
 PartitionJobs = tuple[tuple[bytes, int], Offset, Offset, Offset, Buffer]
@@ -42,7 +42,7 @@ _MAX_JOBS = 0xFFFF
 
 
 def encode_request(correlation_id: int, must_store: bool, max_jobs: int, accepted: Iterable[AcceptedRange]) -> bytes:
-    """The whole frame of a request."""
+    """Encode the complete frame of a request."""
     ranges = b"".join(starmap(_RANGE.pack, accepted))
     return _FRAMED_REQUEST.pack(_REQUEST.size + len(ranges), PREFIX, correlation_id, -1, must_store, max_jobs) + ranges
 
@@ -58,10 +58,10 @@ def decode_request(frame: memoryview) -> tuple[int, bool, int, Iterable[Accepted
 
 
 def encode_response(correlation_id: int, partitions: Iterable[PartitionJobs]) -> bytes:
-    """The whole frame of a response."""
+    """Encode the complete frame of a response."""
     chunks: list[Buffer] = []
-    for (topic_id, number), first, end, earlier_end, batches in partitions:
-        chunks += _JOBS.pack(topic_id, number, first, end, earlier_end, len(batches)), batches
+    for (topic_id, partition), first, end, earlier_end, batches in partitions:
+        chunks += _JOBS.pack(topic_id, partition, first, end, earlier_end, len(batches)), batches
     body = b"".join(chunks)
     return _RESPONSE.pack(4 + len(body), correlation_id) + body
 
@@ -71,11 +71,11 @@ def decode_response(frame: memoryview) -> list[PartitionJobs]:
     found: list[PartitionJobs] = []
     at, size = 4, len(frame)
     while (start := at + _JOBS.size) <= size:
-        topic_id, number, first, end, earlier_end, nbytes = _JOBS.unpack_from(frame, at)
+        topic_id, partition, first, end, earlier_end, nbytes = _JOBS.unpack_from(frame, at)
         if not 0 <= first < end <= first + _MAX_JOBS:
             raise DecodeError(f"a NextJobs response has the invalid offsets {first} to {end}")
         at = start + nbytes
-        found.append(((topic_id, number), first, end, earlier_end, frame[start:at]))
+        found.append(((topic_id, partition), first, end, earlier_end, frame[start:at]))
     if at != size:
         raise DecodeError("a NextJobs response is truncated")
     return found

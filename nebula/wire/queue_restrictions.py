@@ -28,7 +28,7 @@ def pause_changes(until_ms: int | None) -> Mapping[str, str | None]:
 
 
 class QueueRestrictions(NamedTuple):
-    """A queue's pause and limits at one moment."""
+    """A queue's pause and limits at a point in time."""
 
     paused: bool = False
     paused_until_ms: int | None = None
@@ -41,11 +41,12 @@ class QueueRestrictions(NamedTuple):
         """Read a group's configs."""
         is_endless, until_ms = configs.get(PAUSED) == "true", int(configs.get(PAUSED_UNTIL, 0))
         rate, running = float(configs.get(MAX_RATE, -1)), int(configs.get(MAX_RUNNING, -1))
+        is_timed = now_ms < until_ms
         return cls(
-            is_endless or now_ms < until_ms,
-            until_ms if now_ms < until_ms and not is_endless else None,
-            rate if rate > 0 else None,
-            running if running > 0 else None,
+            paused=is_endless or is_timed,
+            paused_until_ms=until_ms if is_timed and not is_endless else None,
+            max_jobs_per_second=rate if rate > 0 else None,
+            max_running_jobs=running if running > 0 else None,
         )
 
     @property

@@ -1,4 +1,4 @@
-"""Reads the schema text into fields."""
+"""Parses the text in `nebula.wire.schemas`, which describes Kafka's messages, into schemas and fields."""
 
 from __future__ import annotations
 
@@ -43,33 +43,33 @@ class Schema:
     """The lowest version that is advertised, if that is below the served ones."""
 
 
-def _range(word: str) -> Range:
+def _parse_range(word: str) -> Range:
     if word.endswith("+"):
         return int(word[:-1]), MAX
     low, _, high = word.partition("-")
     return int(low), int(high or low)
 
 
-def _field(words: list[str]) -> Field:
-    made = Field(words[0], words[1])
-    if made.type not in ("[]", "{}") and made.type.removesuffix("[]") not in FIELD_TYPES:
+def _parse_field(words: list[str]) -> Field:
+    parsed = Field(words[0], words[1])
+    if parsed.type not in ("[]", "{}") and parsed.type.removesuffix("[]") not in FIELD_TYPES:
         raise ValueError(
-            f"the field {made.name} has the unknown type {made.type}. Use one of {', '.join(FIELD_TYPES)}; "
+            f"the field {parsed.name} has the unknown type {parsed.type}. Use one of {', '.join(FIELD_TYPES)}; "
             "append [] for an array"
         )
     rest = words[2:]
     while rest:
         word = rest.pop(0)
         if word == "null":
-            made.nullable = _range(rest.pop(0))
+            parsed.nullable = _parse_range(rest.pop(0))
         elif word == "tag":
-            made.tag = int(rest.pop(0))
+            parsed.tag = int(rest.pop(0))
             rest.pop(0)
         elif word == "=":
-            made.default = int(rest.pop(0))
+            parsed.default = int(rest.pop(0))
         else:
-            made.versions = _range(word)
-    return made
+            parsed.versions = _parse_range(word)
+    return parsed
 
 
 def parse(text: str) -> dict[tuple[str, int], Schema]:
@@ -82,13 +82,13 @@ def parse(text: str) -> dict[tuple[str, int], Schema]:
         if depth == 0:
             schema = Schema(int(words[1]), words[2], int(words[3]))
             options = dict(zip(words[4::2], words[5::2], strict=True))
-            schema.served = _range(options["served"]) if "served" in options else None
+            schema.served = _parse_range(options["served"]) if "served" in options else None
             schema.advertised_from = int(options["advertised-from"]) if "advertised-from" in options else None
             schemas[words[0], schema.key] = schema
             stack = [schema.fields]
         else:
-            made = _field(words)
+            parsed = _parse_field(words)
             del stack[depth:]
-            stack[-1].append(made)
-            stack.append(made.fields)
+            stack[-1].append(parsed)
+            stack.append(parsed.fields)
     return schemas

@@ -1,6 +1,6 @@
 """SCRAM's keys (RFC 5802): the values derived from a password for sending and storage.
 
-A client sends the broker at most the *salted* password.
+A client never sends the broker more than the *salted* password.
 The broker keeps two keys made from that, and neither the password nor the salted password can be computed from them.
 """
 
@@ -23,18 +23,16 @@ MAX_ITERATIONS = 16_384
 
 
 def sasl_prepare(text: str) -> str:
-    """A user's name or password in the one form in which clients send and salt it,
-    whatever form was typed (SASLprep, RFC 4013).
+    """Normalize a user name or password with SASLprep (RFC 4013).
 
-    Other clients of Kafka take all text as it is. So what SASLprep refuses stays as it is, too.
+    Other Kafka clients do not normalize at all, so text that SASLprep rejects is returned unchanged.
     """
     found = _saslprep(text)
     return text if found is None else found
 
 
 def is_refused(text: str) -> bool:
-    """Whether SASLprep rejects the text, as it does characters added to Unicode after 2002 and some
-    right-to-left text."""
+    """Whether SASLprep rejects the text, for example for a character that was added to Unicode after 2002."""
     return _saslprep(text) is None
 
 
@@ -61,7 +59,7 @@ class ScramKeys(NamedTuple):
 
 
 def salt_password(mechanism: str, password: str, salt: bytes, iterations: int) -> bytes:
-    """The salted password: some milliseconds of computing."""
+    """Compute the salted password, which takes a few milliseconds."""
     return hashlib.pbkdf2_hmac(HASHES[mechanism], password.encode(), salt, iterations)
 
 

@@ -45,6 +45,6 @@ class FunctionSource:
         return "\n".join(self._lines)
 
     def compile(self, name: str) -> Any:
-        """The function."""
+        """Compile the source and return the function. `name` appears in tracebacks."""
         exec(compile(self.text(), f"<wire {name}>", "exec"), self.names)
         return self.names["made"]
