@@ -1,5 +1,4 @@
-"""Schemas of records: Avro, JSON Schema and Protobuf,
-and a registry of them that is Confluent's in its API and in its records.
+"""Avro, JSON Schema and Protobuf schemas, and a registry that is compatible with Confluent's API and records.
 
     `store`        the state that the records of the topic `_schemas` describe
     `api`          the response to each request, and the records that it adds
@@ -36,11 +35,11 @@ from nebula.model import NebulaError
 KINDS = {"JSON": "json_schemas", "PROTOBUF": "protobuf_schemas", "AVRO": "avro_schemas"}
 """The module for each schema type, by its name in Confluent's registry."""
 MAX_DEPTH = 200
-"""Objects and arrays within each other. The parsers call themselves for each."""
+"""The maximum nesting depth of JSON objects and arrays. The parsers recurse for each level."""
 
 
 class RegistryRefusal(NebulaError):
-    """A request is refused. `number` is Confluent's code for the reason, and begins with the status of HTTP."""
+    """A request is refused. `number` is Confluent's code for the reason, and begins with the HTTP status."""
 
     code = "NEB-2501"
 
@@ -75,8 +74,10 @@ class ParsedSchema(Hashable, Protocol):
         """The text that a registry keeps."""
 
     def canonical(self, normalize: bool) -> str:
-        """A text that is the same for all spellings of this schema;
-        with `normalize` also for all orders that mean nothing."""
+        """A text that is equal for all spellings of this schema.
+
+        With `normalize`, insignificant order is ignored too.
+        """
 
     def validate(self) -> None:
         """Apply the checks that only a new schema must pass. Stored and imported schemas are exempt.
@@ -88,14 +89,15 @@ class ParsedSchema(Hashable, Protocol):
         """The names of the top-level fields."""
 
     def cannot_read(self, writer: Any) -> list[tuple[str, str]]:
-        """Why a reader with this schema cannot read all that `writer`, of the same kind, allows:
-        Confluent's error types, and sentences."""
+        """The reasons why this schema cannot read all data of `writer`, as pairs of Confluent's error type and a
+        message.
+        """
 
     def type_name(self, payload: bytes) -> str:
-        """The full name of the type that the bytes behind a schema id have; empty if the schema does not name one."""
+        """The full name of the type that the bytes after a schema ID have; empty if the schema does not name one."""
 
     def decode(self, payload: bytes) -> Any:
-        """Decode the bytes behind a schema id to dicts, lists and plain values.
+        """Decode the bytes after a schema ID to dicts, lists and plain values.
         No value is rounded, and no byte is left over.
 
         It raises whatever its library raises.
@@ -121,9 +123,9 @@ def refusing_invalid(kind: str) -> Iterator[None]:
     """Turn any error of a parser into the registry's refusal."""
     try:
         yield
-    except Exception as wrong:  # for some faults the libraries raise whatever their code runs into
-        why = "it is nested too deeply" if isinstance(wrong, RecursionError) else str(wrong) or type(wrong).__name__
-        raise RegistryRefusal(42201, f"Invalid schema of type {kind}: {why[:2000]}") from None
+    except Exception as error:  # the libraries raise arbitrary exception types for some invalid schemas
+        reason = "it is nested too deeply" if isinstance(error, RecursionError) else str(error) or type(error).__name__
+        raise RegistryRefusal(42201, f"Invalid schema of type {kind}: {reason[:2000]}") from None
 
 
 def refuse_duplicates(what: str, names: Iterable[object]) -> None:
@@ -136,27 +138,27 @@ def refuse_duplicates(what: str, names: Iterable[object]) -> None:
 def read_json(text: str | bytes, parse_float: Callable[[str], Any] | None = None) -> Any:
     """Parse untrusted JSON. :raises ValueError: it is not JSON, or deeper than MAX_DEPTH."""
 
-    def no_number(word: str) -> None:
+    def reject_constant(word: str) -> None:
         raise ValueError(f"{word} is not JSON")
 
     try:
-        found = json.loads(text, parse_constant=no_number, parse_float=parse_float)
+        found = json.loads(text, parse_constant=reject_constant, parse_float=parse_float)
     except RecursionError:
         raise ValueError("it is nested too deeply") from None
     level = [found]
     for _ in range(MAX_DEPTH):
-        level = [part for each in level if isinstance(each, dict | list) for part in _parts(each)]
+        level = [part for each in level if isinstance(each, dict | list) for part in _children(each)]
         if not any(isinstance(each, dict | list) for each in level):
             return found
     raise ValueError("it is nested too deeply")
 
 
-def _parts(whole: dict[str, Any] | list[Any]) -> Any:
-    return whole.values() if isinstance(whole, dict) else whole
+def _children(container: dict[str, Any] | list[Any]) -> Any:
+    return container.values() if isinstance(container, dict) else container
 
 
 def compact_json(value: object, sort: bool = False) -> str:
-    """JSON without blanks, as Confluent's registry writes it. :raises ValueError: a number is endless."""
+    """JSON without whitespace, as Confluent's registry writes it. :raises ValueError: a number is not finite."""
     return json.dumps(value, ensure_ascii=False, separators=(",", ":"), sort_keys=sort, allow_nan=False)
 
 

@@ -1,5 +1,4 @@
-"""SchemaComparison: compares the types of a writer's and a reader's schema pair by pair,
-although types may contain themselves."""
+"""Compares the types of a writer's and a reader's schema pair by pair, including recursive types."""
 
 from __future__ import annotations
 
@@ -10,11 +9,11 @@ Part = TypeVar("Part")
 Incompatibility = tuple[str, str]
 """Confluent's error type, and the path at which it applies."""
 MAX_REPORTED = 20
-"""Incompatibilities that are kept for one pair."""
+"""The maximum number of incompatibilities that are kept for one pair."""
 
 
 class SchemaComparison(Generic[Part]):
-    """A subclass implements `differences`, and calls `compare` for the parts of a pair.
+    """The base of schema comparisons. A subclass implements `differences`, and calls `compare` for the parts of a pair.
 
     A pair that is reached again while it is being compared is assumed to be compatible. If it then proves incompatible,
     every pair that was found compatible in the meantime is forgotten, because that result may rest on the assumption.
@@ -29,13 +28,13 @@ class SchemaComparison(Generic[Part]):
         """Why `reader` cannot read all values of `writer`; empty if it can."""
         pair = writer, reader
         if pair not in self._compatible and pair not in self._incompatible:
-            earlier = len(self._compatible)
+            known_count = len(self._compatible)
             self._compatible[pair] = None
             if found := list(dict.fromkeys(self.differences(writer, reader))):
                 self._incompatible[pair] = found[:MAX_REPORTED]
-                while len(self._compatible) > earlier:
+                while len(self._compatible) > known_count:
                     self._compatible.popitem()
-        return [(kind, path + below) for kind, below in self._incompatible.get(pair, ())]
+        return [(kind, path + subpath) for kind, subpath in self._incompatible.get(pair, ())]
 
     def differences(self, writer: Part, reader: Part) -> Iterable[Incompatibility]:
         """The incompatibilities of one pair, with paths relative to it."""

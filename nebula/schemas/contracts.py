@@ -21,25 +21,25 @@ RULE_DEFAULTS = {"kind": "TRANSFORM", "mode": "WRITEREAD", "disabled": False}
 
 
 def normal_metadata(source: Any) -> dict[str, Any]:
-    """:raises ValueError: it is not of the right form."""
-    source = _object(source, "metadata")
+    """Normalize a schema's metadata. :raises ValueError: it is malformed."""
+    source = _as_object(source, "metadata")
     found = {
-        "tags": {path: _names(each, "tags") for path, each in sorted(_object(source.get("tags"), "tags").items())},
-        "properties": _strings(source.get("properties"), "properties"),
+        "tags": {path: _names(each, "tags") for path, each in sorted(_as_object(source.get("tags"), "tags").items())},
+        "properties": _as_string_map(source.get("properties"), "properties"),
         "sensitive": _names(source.get("sensitive"), "sensitive"),
     }
     return {name: each for name, each in found.items() if each}
 
 
 def normal_rules(source: Any) -> dict[str, Any]:
-    """:raises ValueError: it is not of the right form."""
-    found = {name: each for name, each in _object(source, "ruleSet").items() if each}
+    """Normalize a schema's rule set. :raises ValueError: it is malformed."""
+    found = {name: each for name, each in _as_object(source, "ruleSet").items() if each}
     if not found.keys() <= {*RULE_LISTS, "enableAt"}:
         raise ValueError(f"`ruleSet` may have {', '.join(RULE_LISTS)} and enableAt")
     for name in found.keys() & RULE_LISTS:
         if not isinstance(found[name], list):
             raise ValueError(f"`{name}` must be a list of rules")
-        found[name] = [_normal_rule(_object(each, "a rule")) for each in found[name]]
+        found[name] = [_normal_rule(_as_object(each, "a rule")) for each in found[name]]
     return found
 
 
@@ -47,21 +47,24 @@ NORMAL_FORMS = {"metadata": normal_metadata, "ruleSet": normal_rules}
 
 
 def _normal_rule(source: dict[str, Any]) -> dict[str, Any]:
-    rule = source | {"tags": _names(source.get("tags"), "tags"), "params": _strings(source.get("params"), "params")}
+    rule = source | {
+        "tags": _names(source.get("tags"), "tags"),
+        "params": _as_string_map(source.get("params"), "params"),
+    }
     rule = {name: each for name, each in rule.items() if each}
     if not all(isinstance(rule.get(name, ""), str) for name in RULE_ATTRIBUTES if name not in ("tags", "params")):
         raise ValueError("the attributes of a rule must be strings")
     return rule | {name: each for name, each in RULE_DEFAULTS.items() if name not in rule}
 
 
-def _object(source: Any, name: str) -> dict[str, Any]:
+def _as_object(source: Any, name: str) -> dict[str, Any]:
     if source is not None and not isinstance(source, dict):
         raise ValueError(f"`{name}` must be an object")
     return source or {}
 
 
-def _strings(source: Any, name: str) -> dict[str, str]:
-    pairs = sorted(_object(source, name).items())
+def _as_string_map(source: Any, name: str) -> dict[str, str]:
+    pairs = sorted(_as_object(source, name).items())
     return {key: each if isinstance(each, str) else json.dumps(each) for key, each in pairs if each is not None}
 
 
@@ -74,7 +77,7 @@ def _names(source: Any, name: str) -> list[str]:
 def hashed_texts(part: str, source: Any) -> Iterator[str]:
     """The texts of `metadata` or `ruleSet` that enter a schema's GUID, in Confluent's order."""
     yield "\1"
-    normal = _normal(part, source)
+    normal = _normal_form(part, source)
     if isinstance(normal, str):
         yield normal
         return
@@ -103,7 +106,7 @@ def reserved_names(content: dict[str, Any]) -> set[str]:
 
 
 def with_version(content: dict[str, Any], version: int | None) -> dict[str, Any]:
-    """A schema whose metadata names this version, or names none."""
+    """A copy of a schema whose metadata has this version; None removes the version."""
     metadata = content.get("metadata", {})
     properties = (metadata.get("properties") or {}) | {VERSION: None if version is None else str(version)}
     metadata = metadata | {"properties": {name: each for name, each in sorted(properties.items()) if each is not None}}
@@ -117,11 +120,13 @@ def has_contract_of(stored: dict[str, Any], wanted: dict[str, Any]) -> bool:
     if property_of(wanted, VERSION) is None:
         stored = with_version(stored, None)
     return all(
-        _normal(part, stored.get(part)) == _normal(part, wanted[part]) for part in NORMAL_FORMS if part in wanted
+        _normal_form(part, stored.get(part)) == _normal_form(part, wanted[part])
+        for part in NORMAL_FORMS
+        if part in wanted
     )
 
 
-def _normal(part: str, source: Any) -> Any:
+def _normal_form(part: str, source: Any) -> Any:
     try:
         return NORMAL_FORMS[part](source)
     except ValueError:  # release 0.2.0 stored any object
@@ -129,7 +134,7 @@ def _normal(part: str, source: Any) -> Any:
 
 
 def configured(content: dict[str, Any], config: dict[str, Any]) -> dict[str, Any]:
-    """A schema with a subject's default metadata and rules below its own, and the overriding ones above them."""
+    """Merge a subject's default metadata and rules, the schema's own, and the overrides, in rising precedence."""
     found = dict(content)
     for part, normal in NORMAL_FORMS.items():
         name = part[0].upper() + part[1:]
@@ -142,7 +147,7 @@ def configured(content: dict[str, Any], config: dict[str, Any]) -> dict[str, Any
 
 
 def _merge(lower: Any, upper: Any) -> Any:
-    """Two maps, two lists of names, or two lists of rules. A rule replaces one of the same name."""
+    """Merge two maps, two lists of names, or two lists of rules. A rule replaces one of the same name."""
     if isinstance(lower, dict) and isinstance(upper, dict):
         return lower | upper
     if not isinstance(lower, list) or not isinstance(upper, list):

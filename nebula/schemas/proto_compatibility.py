@@ -24,7 +24,7 @@ INTERCHANGEABLE_TYPES = (
     {F.TYPE_SINT32, F.TYPE_SINT64}, {F.TYPE_STRING, F.TYPE_BYTES}, {F.TYPE_FIXED32, F.TYPE_SFIXED32},
     {F.TYPE_FIXED64, F.TYPE_SFIXED64},
 )  # fmt: skip
-"""Types that read each other's bytes."""
+"""The sets of scalar types that have compatible encodings."""
 
 
 class ProtoComparison:
@@ -43,7 +43,11 @@ class ProtoComparison:
         for name in (each.name for each in messages if not each.options.map_entry):
             reader = self._read.get(f"{new_scope}.{name}")
             writer = self._written[f"{old_scope}.{name}"]
-            if reader is None or reader.kind != "message" or (writer.file.name == OWN_FILE != reader.file.name):
+            if (
+                reader is None
+                or reader.kind != "message"
+                or (writer.file.name == OWN_FILE and reader.file.name != OWN_FILE)
+            ):
                 yield "MESSAGE_REMOVED", f"{path}/{name}"
             else:
                 yield from self._compare_messages(writer, reader, f"{path}/{name}")
@@ -86,7 +90,8 @@ class ProtoComparison:
             yield "FIELD_NAMED_TYPE_CHANGED", path
         elif not old.file.name == new.file.name == OWN_FILE:
             yield from self._compare_messages(old, new, path)
-        if reader.label == F.LABEL_REQUIRED != writer.label and (kind != "scalar" or writer.type in NOT_PACKABLE):
+        is_newly_required = reader.label == F.LABEL_REQUIRED and writer.label != F.LABEL_REQUIRED
+        if is_newly_required and (kind != "scalar" or writer.type in NOT_PACKABLE):
             yield "REQUIRED_FIELD_ADDED", path
 
 
@@ -111,19 +116,21 @@ def _label_matters(writer: Any, file: Any, new: str) -> bool:
 
 def _compare_oneofs(writer: Any, reader: Any, path: str) -> Iterator[Incompatibility]:
     """No reader may lose a value of a oneof, or keep only one of two fields that could be set together."""
-    before = {each.number: oneof_index(each) for each in writer.field}
+    writer_oneofs = {each.number: oneof_index(each) for each in writer.field}
     for index, numbers in _oneof_members(reader).items():
         oneof = reader.oneof_decl[index]
-        origins = [before[number] for number in numbers if number in before]
+        origins = [writer_oneofs[number] for number in numbers if number in writer_oneofs]
         if origins.count(None) > 1:
             yield "MULTIPLE_FIELDS_MOVED_TO_ONEOF", f"{path}/{oneof.name}"
         elif len(set(origins)) > 1:
             yield "FIELD_MOVED_TO_EXISTING_ONEOF", f"{path}/{oneof.name}"
-    kept = {each.number for each in reader.field}
+    reader_numbers = {each.number for each in reader.field}
     for index, members in _oneof_members(writer).items():
         oneof = writer.oneof_decl[index]
-        if members & kept or any(each.name == oneof.name for each in reader.oneof_decl):
-            yield from (("ONEOF_FIELD_REMOVED", f"{path}/{oneof.name}/{number}") for number in sorted(members - kept))
+        if members & reader_numbers or any(each.name == oneof.name for each in reader.oneof_decl):
+            yield from (
+                ("ONEOF_FIELD_REMOVED", f"{path}/{oneof.name}/{number}") for number in sorted(members - reader_numbers)
+            )
 
 
 def _oneof_members(message: Any) -> dict[int, set[int]]:

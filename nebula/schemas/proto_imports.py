@@ -53,7 +53,7 @@ class ProtoFiles:
         self._add_built_in(DESCRIPTORS)
 
     def add(self, name: str, text: str) -> tuple[ProtoFile, DescriptorBuilder]:
-        """Add a file behind its references. :raises ValueError: it cannot be parsed."""
+        """Add a file, after its references have been added. :raises ValueError: it cannot be parsed."""
         if re.fullmatch(r"[A-Za-z0-9+/]+=*", text):
             text = self._text_of(name, FileDescriptorProto.FromString(base64.b64decode(text)))
         source = ProtoParser(text).file()
@@ -81,7 +81,7 @@ class ProtoFiles:
         return source, builder
 
     def resolve(self, name: str, scope: str, kinds: tuple[str, ...]) -> ProtoSymbol | None:
-        """The symbol that a name means. The innermost scope that has the whole name decides."""
+        """The symbol that a name means. The search goes from the innermost scope outwards."""
         while True:
             found = self.symbols.get(name if name.startswith(".") else f"{scope}.{name}")
             if found is not None and found.kind in kinds:
@@ -90,9 +90,9 @@ class ProtoFiles:
                 return None
             scope = scope.rpartition(".")[0]
 
-    def load(self, *more: Any) -> ProtoPool:
+    def load(self, *extra_files: Any) -> ProtoPool:
         pool = ProtoPool()
-        for each in (*self.by_name.values(), *more):
+        for each in (*self.by_name.values(), *extra_files):
             pool.add(each)
         return pool
 

@@ -41,12 +41,16 @@ from nebula.schemas.values import FREE_FORM, exact_time, is_repeated
 WRAPPERS = "google/protobuf/wrappers.proto"
 """The file whose messages each wrap one optional value."""
 MAP_KEYS = {F.TYPE_STRING}.union(*INTERCHANGEABLE_TYPES) - {F.TYPE_BYTES, F.TYPE_ENUM}
+RESERVED_NUMBERS = range(19000, 20000)
+"""The field numbers that Protobuf reserves for its implementation."""
 FIRST_TAG = 8
 """The lowest byte with which a message can begin."""
 EPOCH = datetime.fromtimestamp(0, UTC)
 
 
 class ProtobufSchema:
+    """A parsed Protobuf schema. It implements `ParsedSchema`."""
+
     kind = "PROTOBUF"
     as_declared = False
     """Whether the messages in FREE_FORM are decoded like any others; see `values.declared_form`."""
@@ -150,23 +154,23 @@ class ProtobufSchema:
         return any(field.type_name.removeprefix(".") in FREE_FORM for message in messages for field in message.field)
 
     def decode(self, payload: bytes) -> Any:
-        kind, at = self.message_type(payload)
-        return self._decode_message(parsed_fully(kind, payload[at:]))
+        descriptor, at = self.message_type(payload)
+        return self._decode_message(parsed_fully(descriptor, payload[at:]))
 
     def _decode_message(self, message: Any) -> Any:
         """Convert a message to a dict, in which an absent optional field is None, or to a well-known type's value."""
-        kind = message.DESCRIPTOR
-        if kind.full_name.startswith(("google.protobuf.", "confluent.type.")):
+        descriptor = message.DESCRIPTOR
+        if descriptor.full_name.startswith(("google.protobuf.", "confluent.type.")):
             with suppress(KeyError, ValueError, OverflowError, DecodeError):  # then its fields are shown
                 return self._decode_well_known(message)
         found: dict[str, Any] = {}
-        for field in kind.fields:
+        for field in descriptor.fields:
             absent = field.has_presence and not message.HasField(field.name)
-            name = self._loaded.original_names.get((kind.full_name, field.name), field.name)
+            name = self._loaded.original_names.get((descriptor.full_name, field.name), field.name)
             found[field.name if name in found else name] = (
                 None if absent else self._decode_field(field, getattr(message, field.name))
             )
-        if kind.extension_ranges:
+        if descriptor.extension_ranges:
             found |= {
                 f"[{each.full_name}]": self._decode_field(each, value)
                 for each, value in message.ListFields()
@@ -198,20 +202,18 @@ class ProtobufSchema:
                 (self._decode_field(*each) for each in message.ListFields() if each[0].name != "null_value"), None
             )
         if name == "google.protobuf.Any":
-            kind = self._loaded.pool.FindMessageTypeByName(message.type_url.rpartition("/")[2])
-            value = self._decode_message(parsed_fully(kind, message.value))
-            is_object = isinstance(value, dict) and not kind.full_name.startswith("google.protobuf.")
+            descriptor = self._loaded.pool.FindMessageTypeByName(message.type_url.rpartition("/")[2])
+            value = self._decode_message(parsed_fully(descriptor, message.value))
+            is_object = isinstance(value, dict) and not descriptor.full_name.startswith("google.protobuf.")
             return {"@type": message.type_url} | (value if is_object else {"value": value})
         raise KeyError(name)
 
     def _decode_field(self, field: Any, value: Any) -> Any:
         if isinstance(value, Mapping) and is_repeated(field):
             return {key: self._decode_value(field.message_type.fields[1], value[key]) for key in sorted(value)}
-        return (
-            [self._decode_value(field, each) for each in value]
-            if is_repeated(field)
-            else self._decode_value(field, value)
-        )
+        if is_repeated(field):
+            return [self._decode_value(field, each) for each in value]
+        return self._decode_value(field, value)
 
     def _decode_value(self, field: Any, value: Any) -> Any:
         if field.enum_type is None:
@@ -225,16 +227,16 @@ class ProtobufSchema:
 parse = ProtobufSchema
 
 
-def parsed_fully(kind: Any, data: bytes) -> Any:
+def parsed_fully(descriptor: Any, data: bytes) -> Any:
     """Parse a message.
 
     :raises ValueError: the data has fields that the type lacks, and that would be dropped without notice.
     """
-    message = message_factory.GetMessageClass(kind).FromString(data)
+    message = message_factory.GetMessageClass(descriptor).FromString(data)
     size = len(message.SerializePartialToString())
     message.DiscardUnknownFields()
     if unknown := size - len(message.SerializePartialToString()):
-        raise ValueError(f"{unknown} bytes belong to no field of {kind.full_name}")
+        raise ValueError(f"{unknown} bytes belong to no field of {descriptor.full_name}")
     return message
 
 
@@ -242,7 +244,7 @@ def _check_fields(message: Any) -> None:
     refuse_duplicates(f"{message.name} has the field", (each.name for each in message.field))
     refuse_duplicates(f"{message.name} has the field number", (each.number for each in message.field))
     for field in message.field:
-        if not 0 < field.number <= MAX_FIELD_NUMBER or 19000 <= field.number < 20000:
+        if not 0 < field.number <= MAX_FIELD_NUMBER or field.number in RESERVED_NUMBERS:
             raise ValueError(f"the number of {field.name} must be from 1 to {MAX_FIELD_NUMBER}, except 19000 to 19999")
         if field.name in message.reserved_name or any(
             each.start <= field.number < each.end for each in message.reserved_range

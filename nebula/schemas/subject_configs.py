@@ -10,7 +10,10 @@ from nebula.schemas.contracts import (
     NORMAL_FORMS,
 )
 
-LEVELS = ("NONE", *(f"{way}{reach}" for way in ("BACKWARD", "FORWARD", "FULL") for reach in ("", "_TRANSITIVE")))
+LEVELS = (
+    "NONE",
+    *(f"{direction}{scope}" for direction in ("BACKWARD", "FORWARD", "FULL") for scope in ("", "_TRANSITIVE")),
+)
 MODES = ("READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT")
 CONFIGS = {
     "compatibility": str, "compatibilityGroup": str, "compatibilityPolicy": str, "alias": str, "aliasForDeks": str,
@@ -22,12 +25,13 @@ CHOICES = {"compatibility": LEVELS, "compatibilityPolicy": ("STRICT", "LENIENT")
 RECORD_KEYS = ("subject", "ts", "offset")
 """The fields of a config or mode record that are not part of the setting."""
 MAX_CONFIG_LENGTH = 20_000
-"""Characters of one subject's config as JSON."""
+"""The maximum length of one subject's config as JSON, in characters."""
 USUAL: Mapping[str, dict[str, Any]] = {"CONFIG": {"compatibilityLevel": "BACKWARD"}, "MODE": {"mode": "READWRITE"}}
+"""The default config and mode."""
 
 
 def without_record_keys(config: dict[str, Any]) -> dict[str, Any]:
-    """A config or a mode without what only its record needs."""
+    """A config or a mode without `RECORD_KEYS` and without null values."""
     return {name: each for name, each in config.items() if each is not None and name not in RECORD_KEYS}
 
 
@@ -45,6 +49,6 @@ def checked_config_value(name: str, value: Any) -> Any:
             raise ValueError(f"it must be {JSON_TYPES[CONFIGS[name]]}")
         if isinstance(value, dict):
             return NORMAL_FORMS["metadata" if name.endswith("Metadata") else "ruleSet"](value)
-    except ValueError as wrong:
-        raise RegistryRefusal(42203, f"Invalid config {name}: {wrong}") from None
+    except ValueError as error:
+        raise RegistryRefusal(42203, f"Invalid config {name}: {error}") from None
     return str(value).upper() if name in CHOICES else value

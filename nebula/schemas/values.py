@@ -1,10 +1,10 @@
 """Keys and values of records, decoded by the schemas that they name.
 
 Confluent's serializers name a schema in one of two ways. The bytes begin with a 0 and the id in four bytes; or the
-record has a header `__value_schema_id` or `__key_schema_id`, with a 1 and the guid in sixteen. A message of Protobuf
-has its place in the file behind that.
+record has a header `__value_schema_id` or `__key_schema_id`, with a 1 and the guid in sixteen. For Protobuf, the index
+of the message type follows.
 
-Other data can look like an id: a long of Java's LongSerializer does from 2**24 on. So an id is believed only if the
+Other data can look like an id: a long of Java's LongSerializer does from 2**24 on. So an id is accepted only if the
 schema consumes all bytes. In data of a long's size, one of the id's subjects must also be able to belong to the topic
 (`may_describe`).
 """
@@ -32,10 +32,12 @@ UNSEEN = (
     f"the topic {SCHEMAS_TOPIC} does not exist or is not visible to this user. "
     f"To allow access, run: nebula acl add {{user}} read topic {SCHEMAS_TOPIC}"
 )
-"""Why a user's value that seems to name a schema is not decoded.
-A cluster does not say whether it has a topic that it hides."""
+"""The reason why a value that seems to name a schema is not decoded. A cluster does not reveal hidden topics."""
 MAX_REQUESTED_IDS = 1000
-"""Ids for which the topic is read. Values of other kinds may begin with a 0 too, and each seems to name another."""
+"""The maximum number of unknown IDs for which `_schemas` is read again.
+
+Other values may begin with a 0 too, and each would seem to name a different schema.
+"""
 FREE_FORM = {f"google.protobuf.{name}" for name in ("Any", "Struct", "Value", "ListValue")}
 """Messages that hold values of any type. They are decoded to plain JSON."""
 RESHAPED = (
@@ -49,10 +51,10 @@ MAX_PLAIN_EXPONENT = 1000
 
 
 class NanosecondTime(datetime):
-    """A time that is no whole number of microseconds. Only `nanosecond` and `isoformat` know the rest."""
+    """A datetime with nanosecond precision. Only `nanosecond` and `isoformat` show the extra digits."""
 
     nanosecond = 0
-    """Beyond its microseconds: up to 999."""
+    """The nanoseconds beyond the microseconds, from 0 to 999."""
 
     def isoformat(self, sep: str = "T", timespec: str = "auto") -> str:
         if timespec != "auto":
@@ -134,17 +136,13 @@ def declared_form(schema: ParsedSchema) -> ParsedSchema:
 
 
 class SchemaDecoder:
-    """Decodes in a client, which reads the topic `_schemas` for that."""
+    """Decodes keys and values in a client, with the schemas that it reads from the topic `_schemas`."""
 
     def __init__(self, read: Callable[[int], Iterable[Any]]) -> None:
-        """:param read: gives the records of that topic from an offset up to its end, each with `offset`,
-            `key` and `value`.
-
-        It is asked once for each schema that is not known.
-        """
+        """`read` returns the records of `_schemas` from an offset to the end. It is called once per unknown schema."""
         self._read = read
         self._store = SchemaStore()
-        self._next = 0
+        self._next_offset = 0
         self._known: dict[tuple[int | str, str], ParsedSchema | None] = {}
 
     def schema(self, name: int | str, subject: str = "") -> ParsedSchema | None:
@@ -156,15 +154,15 @@ class SchemaDecoder:
         key = name, subject
         if key in self._known:
             return self._known[key]
-        curious = len(self._known) < MAX_REQUESTED_IDS
-        if curious and not self._store.named(name, subject):
-            self._read_on()
+        may_read = len(self._known) < MAX_REQUESTED_IDS
+        if may_read and not self._store.named(name, subject):
+            self._read_new_records()
         topic, _, part = context_of(subject)[1].rpartition("-")
         found = self._store.named(name, subject)
         if topic and part in ("key", "value") and isinstance(name, int):
             found = [each for each in found if may_describe(each.subject, topic, part)]
         schema = parsed(self._store.text(found[0].subject, found[0].content)) if found else None
-        if curious or schema is not None:
+        if may_read or schema is not None:
             self._known[key] = schema
         return schema
 
@@ -175,14 +173,14 @@ class SchemaDecoder:
 
     def latest(self, subject: str) -> ParsedSchema | None:
         """The newest schema of a subject; None if it has none. :raises RegistryRefusal: see `schema`."""
-        self._read_on()
+        self._read_new_records()
         versions = self._store.versions(subject)
         return self.schema(versions[-1].id, subject) if versions else None
 
-    def _read_on(self) -> None:
-        for record in self._read(self._next):
+    def _read_new_records(self) -> None:
+        for record in self._read(self._next_offset):
             self._store.apply(record.key, record.value)
-            self._next = record.offset + 1
+            self._next_offset = record.offset + 1
 
     def decode(
         self, data: bytes | None, topic: str = "", part: str = "value", headers: Sequence[tuple[str, bytes | None]] = ()
@@ -214,13 +212,12 @@ def decode_value(schema: ParsedSchema, payload: bytes) -> Any:
     """:raises UndecodableValue: the bytes do not fit the schema."""
     try:
         return schema.decode(payload)
-    except Exception as wrong:  # each library raises its own errors as well as Python's
-        raise UndecodableValue(f"the bytes do not match their schema: {wrong!r}") from None
+    except Exception as error:  # each library raises its own errors as well as Python's
+        raise UndecodableValue(f"the bytes do not match their schema: {error!r}") from None
 
 
 def jsonable(value: Any) -> Any:
-    """A decoded value as JSON can hold it: bytes in base64, times as in ISO 8601,
-    decimals and infinite numbers as strings."""
+    """Convert a decoded value for JSON: bytes to base64, times to ISO 8601, decimals and infinities to strings."""
     if isinstance(value, dict):
         return {str(name): jsonable(each) for name, each in value.items()}
     if isinstance(value, list | tuple):

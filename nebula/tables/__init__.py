@@ -1,12 +1,13 @@
-"""Topics as tables of Apache Arrow. This lies below client and broker: both bring the batches, and it knows no network.
+"""Topics as Apache Arrow tables. Both the client and the broker use this package, which does no network I/O.
 
-- `batches`: record batches become columns of bytes.
-- `shapes`: these get their types, and values become a column for each field.
-- `column_types`: finds and widens these types.
-- `json_reading`: values as JSON. `conversion`: decoded values as cells of a given type.
-- `writing`: tables as Arrow's stream, Parquet, CSV or lines of JSON.
+- `batches` converts record batches to columns of bytes.
+- `shapes` gives those columns their types, and splits values into a column for each field.
+- `column_types` infers and widens the types.
+- `json_reading` parses values as JSON.
+- `conversion` converts decoded values to cells of a given type.
+- `writing` writes tables as an Arrow stream, Parquet, CSV or JSON lines.
 
-These modules need the extra `tables`. `need` says so before they are imported.
+These modules require the extra `tables`. Call `need` before importing them.
 """
 
 from __future__ import annotations

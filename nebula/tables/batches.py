@@ -31,60 +31,57 @@ RAW = pa.schema([
 def raw_rows(
     data: Buffer, tp: TopicPartition, first: Offset, end: Offset, hidden: Hidden | None = None
 ) -> Iterator[tuple[pa.RecordBatch, Offset]]:
-    """The records from `first` to before `end`, as tables of the schema `RAW`, each with the offset behind the batches
-    read so far.
+    """Yield the records from `first` to before `end` as tables of the schema `RAW`, each with the next offset to read.
 
-    A table may be empty. The last batch may be cut off; without a whole one nothing comes.
+    A table may be empty. A truncated last batch is ignored, so nothing is yielded without a complete one.
 
     :raises CorruptRecords: a batch is corrupt.
     """
     found = native.columns(data, first, end, True) if native.columns and hidden is None else None
     if found is not None:
-        if found[0] >= 0:
-            yield _of_buffers(tp.partition, found[1]), found[0]
+        next_offset, buffers = found
+        if next_offset >= 0:
+            yield _from_buffers(tp.partition, buffers), next_offset
         return
-    view, at, behind, plain = memoryview(data), 0, -1, bytearray()
+    view, at, next_offset, uncompressed = memoryview(data), 0, -1, bytearray()
     try:
         while len(view) - at >= HEADER_SIZE and (header := read_header(view, at)).size <= len(view) - at:
             if not crc_ok(view, at):
                 raise InvalidBatch("its checksum is wrong")
             wanted = not (hidden is not None and hidden(view, at, header)) and not header.is_control
             if wanted and header.base_offset < end and header.end_offset > first:
-                plain += decompress_batch(view[at : at + header.size], header)
-            at, behind = at + header.size, header.end_offset
-            if len(plain) >= PIECE:
-                yield _of_plain(plain, tp, first, end), behind
-                plain = bytearray()
-    except InvalidBatch as corrupt:
-        raise CorruptRecords(f"the batch at offset {max(first, behind)} of {tp}: {corrupt}") from corrupt
-    if behind >= 0:
-        yield _of_plain(plain, tp, first, end), behind
+                uncompressed += decompress_batch(view[at : at + header.size], header)
+            at, next_offset = at + header.size, header.end_offset
+            if len(uncompressed) >= PIECE:
+                yield _from_uncompressed(uncompressed, tp, first, end), next_offset
+                uncompressed = bytearray()
+    except InvalidBatch as error:
+        raise CorruptRecords(f"the batch at offset {max(first, next_offset)} of {tp}: {error}") from error
+    if next_offset >= 0:
+        yield _from_uncompressed(uncompressed, tp, first, end), next_offset
 
 
-def _of_plain(plain: bytearray, tp: TopicPartition, first: Offset, end: Offset) -> pa.RecordBatch:
+def _from_uncompressed(uncompressed: bytearray, tp: TopicPartition, first: Offset, end: Offset) -> pa.RecordBatch:
     """The records of uncompressed batches.
     Python parses them if the C extension is missing, or to identify a corrupt one."""
-    found = native.columns(plain, first, end, False) if native.columns else None
+    found = native.columns(uncompressed, first, end, False) if native.columns else None
     if found is not None:
-        return _of_buffers(tp.partition, found[1])
+        return _from_buffers(tp.partition, found[1])
     rows: list[Any] = []
-    for at, header in walk(plain):
+    for at, header in walk(uncompressed):
         try:
-            some = [record for record in read_records(plain, at) if first <= record.offset < end]
-            if any(not -(1 << 63) <= record.timestamp < 1 << 63 for record in some):
+            records = [record for record in read_records(uncompressed, at) if first <= record.offset < end]
+            if any(not -(1 << 63) <= record.timestamp < 1 << 63 for record in records):
                 raise InvalidBatch("a timestamp that exceeds 64 bits")
-        except InvalidBatch as corrupt:
-            raise CorruptRecords(
-                f"offsets {header.base_offset} to {header.end_offset - 1} of {tp}: {corrupt}"
-            ) from corrupt
-        rows += some
+        except InvalidBatch as error:
+            raise CorruptRecords(f"offsets {header.base_offset} to {header.end_offset - 1} of {tp}: {error}") from error
+        rows += records
     return pa.record_batch([[tp.partition] * len(rows), *(zip(*rows, strict=True) if rows else [[]] * 5)], schema=RAW)
 
 
-def _of_buffers(partition: int, made: list[bytes]) -> pa.RecordBatch:
-    """Build a table from the C extension's buffers: offsets, timestamps, the end of each record's headers,
-    and four binary columns."""
-    offsets, times, ends, *cells = map(pa.py_buffer, made)
+def _from_buffers(partition: int, buffers: list[bytes]) -> pa.RecordBatch:
+    """Build a table from the C extension's buffers: offsets, timestamps, header ends, and four binary columns."""
+    offsets, times, ends, *cells = map(pa.py_buffer, buffers)
     count = offsets.size // 8
     keys, values, names, contents = (
         pa.Array.from_buffers(pa.binary(), cells[at + 1].size // 4 - 1, cells[at : at + 3]) for at in range(0, 12, 3)
@@ -98,12 +95,11 @@ def _of_buffers(partition: int, made: list[bytes]) -> pa.RecordBatch:
 
 
 def json_lines(values: pa.Array) -> tuple[bytes, int, int]:
-    """Values as lines for a reader of JSON, how many of them are not between braces (those are `{}`),
-    and the size of the longest.
+    """Join values into JSON lines. Return the lines, the number of non-objects, and the longest line's size.
 
-    A brace that closes and one that opens can follow each other only outside of all objects. So no object can reach
-    over two of these lines, and a reader that finds as many objects as there are lines has found one in each. Line ends
-    within a value become tabs, which JSON allows in the same places.
+    A value that is not enclosed in braces is replaced by `{}`. A closing and an opening brace can be adjacent only
+    outside of all objects. So no object can span two lines, and a parser that finds as many objects as lines has found
+    one in each. Line breaks within a value become tabs, which JSON allows in the same places.
     """
     if native.json_lines:
         _bits, ends, data = values.buffers()

@@ -1,4 +1,8 @@
-"""The types of columns: those that a program states, that values have, and that a schema declares."""
+"""The types of columns: those that a program states, that values have, and that a schema declares.
+
+During inference a type is a *kind*: None if only nulls were seen, an Arrow type, a `NumberKind`, a list with the kind
+of its items, a map's pair of kinds, or a dict with the kind of each field.
+"""
 
 from __future__ import annotations
 
@@ -24,33 +28,35 @@ from nebula.schemas.values import (
 from nebula.tables.conversion import MAX_EXACT_INT, TimeCount
 from nebula.tables.writing import NANOSECONDS
 
-TEXT, BYTES, WHOLE, REAL, TRUTH, TIME = (
-    pa.string(),
-    pa.binary(),
-    pa.int64(),
-    pa.float64(),
-    pa.bool_(),
-    pa.timestamp("ms", "UTC"),
-)
+TEXT = pa.string()
+BYTES = pa.binary()
+INT64 = pa.int64()
+FLOAT64 = pa.float64()
+BOOLEAN = pa.bool_()
+TIME = pa.timestamp("ms", "UTC")
 FOUND = {
-    str: TEXT, bytes: BYTES, int: WHOLE, float: REAL, bool: TRUTH, datetime: pa.timestamp("us", "UTC"),
+    str: TEXT, bytes: BYTES, int: INT64, float: FLOAT64, bool: BOOLEAN, datetime: pa.timestamp("us", "UTC"),
     date: pa.date32(), time: pa.time64("us"), timedelta: pa.duration("us"), NanosecondTime: pa.timestamp("ns", "UTC"),
 }  # fmt: skip
-"""The type of a column that has such values. That of all others is text."""
-NAMED = {"text": TEXT, "bytes": BYTES, "int": WHOLE, "float": REAL, "timestamp": TIME, "date": pa.date32()}
+"""The column type for each Python type. All other values become text."""
+NAMED = {"text": TEXT, "bytes": BYTES, "int": INT64, "float": FLOAT64, "timestamp": TIME, "date": pa.date32()}
 """Names of types beside Arrow's own."""
 MAX_FIELDS, MAX_DEPTH = 200, 16
-"""An object within a value that has more names in all records together, or lies deeper, is text:
-it would take rows times names."""
+"""The limits on a nested object's distinct field names, and on its depth.
+
+Beyond them it becomes text, because a struct column needs memory for each name in each row.
+"""
 MAX_DECLARED_TYPES = 20_000
-"""Types that are taken from one schema; the rest is text.
-A short schema that uses each of its types twice spells out millions."""
+"""The maximum number of types that are taken from one schema; the rest become text.
+
+A short schema that uses each of its types twice expands to millions.
+"""
 AVRO = {
-    "boolean": TRUTH,
+    "boolean": BOOLEAN,
     "int": pa.int32(),
-    "long": WHOLE,
+    "long": INT64,
     "float": pa.float32(),
-    "double": REAL,
+    "double": FLOAT64,
     "bytes": BYTES,
     "fixed": BYTES,
     "fixed duration": TEXT,
@@ -64,8 +70,8 @@ AVRO = {
 }
 """The Arrow type for each Avro type, or pair of type and logical type. Others become text."""
 PROTOBUF = {
-    1: REAL, 2: pa.float32(), 3: WHOLE, 4: pa.uint64(), 5: pa.int32(), 6: pa.uint64(), 7: pa.uint32(), 8: TRUTH,
-    12: BYTES, 13: pa.uint32(), 15: pa.int32(), 16: WHOLE, 17: pa.int32(), 18: WHOLE,
+    1: FLOAT64, 2: pa.float32(), 3: INT64, 4: pa.uint64(), 5: pa.int32(), 6: pa.uint64(), 7: pa.uint32(), 8: BOOLEAN,
+    12: BYTES, 13: pa.uint32(), 15: pa.int32(), 16: INT64, 17: pa.int32(), 18: INT64,
 }  # fmt: skip
 """The Arrow type for each number of `FieldDescriptorProto.Type`. Others become text."""
 NANOSECOND_YEARS = range(1678, 2262)
@@ -75,13 +81,13 @@ NANOSECOND_YEARS = range(1678, 2262)
 class NumberKind(Enum):
     """Kinds of numbers that a float64 would round."""
 
-    LARGE_INT = WHOLE
+    LARGE_INT = INT64
     LONG = TEXT
     """No number type holds all their digits."""
 
 
 def stated_types(argument: str, given: Any) -> dict[str, pa.DataType]:
-    """The types that a caller states. :raises InvalidArgument: they are none."""
+    """Convert the types that a caller states to Arrow types. :raises InvalidArgument: one is not a type."""
     if isinstance(given, pa.Schema):
         return dict(zip(given.names, given.types, strict=True))
     if given is not None and not (isinstance(given, Mapping) and all(isinstance(name, str) for name in given)):
@@ -125,16 +131,16 @@ def merge_kind(kind: Any, value: Any, depth: int) -> Any:
         for each in value:
             item = merge_kind(item, each, depth - 1)
         return [item]
-    own = FOUND.get(type(value), TEXT)
-    if own is WHOLE and abs(value) > MAX_EXACT_INT:
-        own = NumberKind.LARGE_INT if -(1 << 63) <= value < 1 << 63 else NumberKind.LONG
+    value_kind = FOUND.get(type(value), TEXT)
+    if value_kind is INT64 and abs(value) > MAX_EXACT_INT:
+        value_kind = NumberKind.LARGE_INT if -(1 << 63) <= value < 1 << 63 else NumberKind.LONG
     elif isinstance(value, JsonNumber):
-        own = REAL if fits_double(value.text) else NumberKind.LONG
+        value_kind = FLOAT64 if fits_double(value.text) else NumberKind.LONG
     if isinstance(value, Decimal) and value.is_finite():
         scale = max(-int(value.as_tuple().exponent), getattr(kind, "scale", 0))
         fits = (kind is None or hasattr(kind, "scale")) and scale + max(value.adjusted(), 0) < 38
         return pa.decimal128(38, scale) if fits else TEXT
-    return own if kind is None or kind is own else wider_kind(kind, own)
+    return value_kind if kind is None or kind is value_kind else wider_kind(kind, value_kind)
 
 
 def wider_kind(one: Any, other: Any) -> Any:
@@ -157,15 +163,16 @@ def wider_kind(one: Any, other: Any) -> Any:
     def both(*tests: Callable[[Any], bool]) -> bool:
         return all(any(test(each) for test in tests) for each in (one, other))
 
-    is_ = pa.types
-    if both(is_.is_integer):
-        return pa.uint64() if both(is_.is_unsigned_integer) else TEXT if pa.uint64() in (one, other) else WHOLE
-    if both(is_.is_decimal):
+    if both(pa.types.is_integer):
+        if both(pa.types.is_unsigned_integer):
+            return pa.uint64()
+        return TEXT if pa.uint64() in (one, other) else INT64
+    if both(pa.types.is_decimal):
         scale = max(one.scale, other.scale)
         return _decimal(max(each.precision - each.scale for each in (one, other)) + scale, scale)
-    if both(is_.is_time) or (both(is_.is_timestamp) and one.tz == other.tz):
+    if both(pa.types.is_time) or (both(pa.types.is_timestamp) and one.tz == other.tz):
         return max(one, other, key=lambda each: ("ms", "us", "ns").index(each.unit))
-    return REAL if both(is_.is_integer, is_.is_floating) else TEXT
+    return FLOAT64 if both(pa.types.is_integer, pa.types.is_floating) else TEXT
 
 
 def _wider_number(one: NumberKind, other: Any) -> Any:
@@ -173,7 +180,7 @@ def _wider_number(one: NumberKind, other: Any) -> Any:
         return one if one is other else NumberKind.LONG
     if isinstance(other, pa.DataType) and pa.types.is_integer(other) and other != pa.uint64():
         return one
-    return NumberKind.LONG if other in (REAL, pa.float32(), pa.uint64()) else TEXT
+    return NumberKind.LONG if other in (FLOAT64, pa.float32(), pa.uint64()) else TEXT
 
 
 def with_large_ints(kind: Any, columns: Iterator[pa.ChunkedArray]) -> Any:
@@ -184,7 +191,7 @@ def with_large_ints(kind: Any, columns: Iterator[pa.ChunkedArray]) -> Any:
     if isinstance(kind, dict) and kind:
         return {name: with_large_ints(each, columns) for name, each in kind.items()}
     column = next(columns)
-    if kind is WHOLE and any(abs(each or 0) > MAX_EXACT_INT for each in pc.min_max(column).as_py().values()):
+    if kind is INT64 and any(abs(each or 0) > MAX_EXACT_INT for each in pc.min_max(column).as_py().values()):
         return NumberKind.LARGE_INT
     return kind
 
@@ -222,11 +229,11 @@ def _decimal(digits: Any, scale: Any) -> pa.DataType:
 
 
 class DeclaredKinds:
-    """The kinds that one schema states. A type within itself is text there."""
+    """Derives the kinds that one schema declares. A recursive use of a type becomes text."""
 
     def __init__(self, as_declared: bool | None = None) -> None:
         self._as_declared = as_declared
-        self._left = MAX_DECLARED_TYPES
+        self._remaining_types = MAX_DECLARED_TYPES
         self._named: dict[str, Any] = {}
         self._decimals = 0
         """The number of Protobuf decimals seen.
@@ -235,11 +242,13 @@ class DeclaredKinds:
     def fields(self, avro: Any, message: Any) -> dict[str, Any]:
         """The columns of an Avro definition, or of a message's descriptor. None: infer it from the values."""
         kind = self._avro(avro, ()) if message is None else self._message(message, ())
-        return kind if isinstance(kind, dict) else {} if kind is None or isinstance(kind, tuple) else {"value": kind}
+        if isinstance(kind, dict):
+            return kind
+        return {} if kind is None or isinstance(kind, tuple) else {"value": kind}
 
-    def _beyond(self, name: str, within: tuple[str, ...]) -> bool:
-        self._left -= 1
-        return self._left < 0 or len(within) > MAX_DEPTH or (bool(name) and name in within)
+    def _exceeds_limits(self, name: str, within: tuple[str, ...]) -> bool:
+        self._remaining_types -= 1
+        return self._remaining_types < 0 or len(within) > MAX_DEPTH or (bool(name) and name in within)
 
     def _avro(self, avro_type: Any, within: tuple[str, ...]) -> Any:
         if isinstance(avro_type, list):
@@ -254,7 +263,7 @@ class DeclaredKinds:
             space = "." not in avro_type["name"] and avro_type.get("namespace")
             name = f"{space}.{avro_type['name']}" if space else avro_type["name"]
             self._named[name] = avro_type
-        if self._beyond(name, within):
+        if self._exceeds_limits(name, within):
             return TEXT
         if kind in ("record", "error"):
             return {each["name"]: self._avro(each["type"], (*within, name)) for each in avro_type["fields"]}
@@ -274,14 +283,16 @@ class DeclaredKinds:
             return None
         if message.file.name == "google/protobuf/wrappers.proto":
             return PROTOBUF.get(message.fields[0].type, TEXT)
-        if self._beyond(message.full_name, within) or (message.full_name in FREE_FORM and not self._as_declared):
+        if self._exceeds_limits(message.full_name, within) or (
+            message.full_name in FREE_FORM and not self._as_declared
+        ):
             return TEXT
         found: dict[str, Any] = {}
         extensions = message.file.pool.FindAllExtensions(message) if message.extension_ranges else ()
         for field in (*message.fields, *sorted(extensions, key=lambda each: each.number)):
             name = f"[{field.full_name}]" if field.is_extension else field.name
             inner, before = field.message_type, self._decimals
-            self._left -= 1
+            self._remaining_types -= 1
             kind = (
                 PROTOBUF.get(field.type, TEXT) if inner is None else self._message(inner, (*within, message.full_name))
             )

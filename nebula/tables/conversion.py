@@ -18,7 +18,7 @@ from typing import Any
 import pyarrow as pa
 
 from nebula.records.json_text import JsonNumber, fits_double
-from nebula.tables.writing import NANOSECONDS, json_text, plain
+from nebula.tables.writing import DAYS_IN_400_YEARS, NANOSECONDS, json_text, plain
 
 Converter = Callable[[Any], Any]
 MAX_COLUMNS = 1000
@@ -59,10 +59,10 @@ def row_converter(fields: pa.Schema, stated: Container[str], ignore_unknown: boo
     :param stated: the fields whose types the user has stated. Unknown names inside them are ignored.
     """
     converters = {each.name: _checking_converter(each.type, each.name, each.name in stated) for each in fields}
-    return partial(_object, converters, "", ignore_unknown)
+    return partial(_convert_object, converters, "", ignore_unknown)
 
 
-def _object(converters: dict[str, Converter], prefix: str, ignore_unknown: bool, value: Any) -> dict[str, Any]:
+def _convert_object(converters: dict[str, Converter], prefix: str, ignore_unknown: bool, value: Any) -> dict[str, Any]:
     if not isinstance(value, dict):
         raise TypeError
     if not ignore_unknown and not value.keys() <= converters.keys():
@@ -102,34 +102,33 @@ def _mismatch(path: str, value: Any, kind: pa.DataType) -> Mismatch:
 
 def _converter(kind: pa.DataType, path: str, stated: bool) -> Converter:
     """A converter for values other than None."""
-    is_ = pa.types
-    if is_.is_struct(kind):
+    if pa.types.is_struct(kind):
         converters = {each.name: _checking_converter(each.type, f"{path}.{each.name}", stated) for each in kind}
-        return partial(_object, converters, f"{path}.", stated)
-    if is_.is_map(kind):
+        return partial(_convert_object, converters, f"{path}.", stated)
+    if pa.types.is_map(kind):
         item = _checking_converter(kind.item_type, path, stated)
-        return lambda value: [(name, item(each)) for name, each in _of(dict, value).items()]
-    if is_.is_list(kind) or is_.is_large_list(kind):
+        return lambda value: [(name, item(each)) for name, each in _require_type(dict, value).items()]
+    if pa.types.is_list(kind) or pa.types.is_large_list(kind):
         item = _checking_converter(kind.value_type, path, stated)
-        return lambda value: [item(each) for each in _of(list | tuple, value)]
-    if is_.is_string(kind) or is_.is_large_string(kind):
+        return lambda value: [item(each) for each in _require_type(list | tuple, value)]
+    if pa.types.is_string(kind) or pa.types.is_large_string(kind):
         return as_cell_text
-    if is_.is_integer(kind):
+    if pa.types.is_integer(kind):
         return _integer
-    if is_.is_floating(kind):
+    if pa.types.is_floating(kind):
         return partial(_round_to_float, {16: "<e", 32: "<f", 64: "<d"}[kind.bit_width]) if stated else _double
-    if is_.is_boolean(kind):
+    if pa.types.is_boolean(kind):
         return _boolean
-    if is_.is_decimal(kind):
+    if pa.types.is_decimal(kind):
         return partial(_decimal, kind.precision, kind.scale)
-    if is_.is_timestamp(kind):
+    if pa.types.is_timestamp(kind):
         return partial(_timestamp, NANOSECONDS[kind.unit], stated)
-    if is_.is_date(kind):
-        return lambda value: date.fromisoformat(value) if isinstance(value, str) else _of(int | date, value)
+    if pa.types.is_date(kind):
+        return lambda value: date.fromisoformat(value) if isinstance(value, str) else _require_type(int | date, value)
     return _unchanged
 
 
-def _of(kind: Any, value: Any) -> Any:
+def _require_type(kind: Any, value: Any) -> Any:
     if not isinstance(value, kind) or isinstance(value, bool):
         raise TypeError
     return value
@@ -141,11 +140,13 @@ def _unchanged(value: Any) -> Any:
     return value
 
 
-def _exact(value: Any) -> Decimal:
+def _exact_decimal(value: Any) -> Decimal:
     """A number, or the text of one, with all its digits."""
     if isinstance(value, str) and not NUMBER.fullmatch(value):
         raise ValueError
-    return Decimal(value.text if isinstance(value, JsonNumber) else str(_of(str | int | float | Decimal, value)))
+    return Decimal(
+        value.text if isinstance(value, JsonNumber) else str(_require_type(str | int | float | Decimal, value))
+    )
 
 
 def _integer(value: Any) -> int:
@@ -153,7 +154,7 @@ def _integer(value: Any) -> int:
 
 
 def _decimal(precision: int, scale: int, value: Any) -> Decimal:
-    number = _exact(value).quantize(Decimal(f"1e{-scale}"), context=EXACTLY)
+    number = _exact_decimal(value).quantize(Decimal(f"1e{-scale}"), context=EXACTLY)
     if not number.is_finite() or len(number.as_tuple().digits) > precision:
         raise ValueError
     return number
@@ -165,14 +166,14 @@ def _double(value: Any) -> float:
         raise ValueError
     if type(value) is int and abs(value) > MAX_EXACT_INT:
         raise ValueError
-    return float(_of(int | float | Decimal, value))
+    return float(_require_type(int | float | Decimal, value))
 
 
 def _round_to_float(layout: str, value: Any) -> float:
     """A value in a column that is stated as float. It is rounded, but never to infinity."""
     if (type(value) is float and not math.isfinite(value)) or (isinstance(value, str) and NOT_FINITE.fullmatch(value)):
         return float(value)
-    number = float(value if isinstance(value, float) else _exact(value))
+    number = float(value if isinstance(value, float) else _exact_decimal(value))
     if math.isinf(number):
         raise ValueError
     struct.pack(layout, number)  # raises OverflowError if the type is too narrow
@@ -214,10 +215,9 @@ def nanoseconds(value: Any) -> int:
         if digits := FRACTION.search(value):
             fraction = int(_decimal(9, 9, f"0.{digits[1]}").scaleb(9))
             value = value[: digits.start()] + value[digits.end() :]
-        if value.startswith(
-            "0000-"
-        ):  # ISO 8601 has a year 0, and Python does not. The calendar repeats every 400 years.
-            fraction -= 146_097 * 86_400 * 10**9
+        # ISO 8601 has a year 0, and Python does not. The calendar repeats every 400 years.
+        if value.startswith("0000-"):
+            fraction -= DAYS_IN_400_YEARS * 86_400 * 10**9
             value = "0400" + value[4:]
         value = datetime.fromisoformat(value)
     if not isinstance(value, datetime):

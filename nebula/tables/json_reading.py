@@ -1,8 +1,7 @@
 """Reads record values as JSON.
 
-`read_object` followed by `conversion.row_converter` defines what a value means. `read_batch` is a shortcut that never
-decides anything: it returns the same rows, made by Arrow's parser without Python code per record, or None where it
-cannot be sure of that.
+`read_object` followed by `conversion.row_converter` defines what a value means. `read_batch` is a fast path that uses
+Arrow's parser, without Python code per record. It returns the same rows, or None where it cannot guarantee that.
 """
 
 from __future__ import annotations
@@ -57,14 +56,16 @@ def read_batch(
     values: pa.Array, fields: pa.Schema, stated: Container[str], ignore_unknown: bool, threads: bool
 ) -> pa.Table | None:
     """The fields of these values, or None if they must be read one by one."""
-    lines, others, longest = json_lines(values)
-    if others > values.null_count or not fields:
+    lines, non_objects, longest = json_lines(values)
+    if non_objects > values.null_count or not fields:
         return None
     parsed_as = pa.schema({each.name: _parsed_as(each.type) for each in fields})
-    reading = pyarrow.json.ReadOptions(use_threads=threads, block_size=(1 << 20) + 2 * longest)
-    parsing = pyarrow.json.ParseOptions(parsed_as, unexpected_field_behavior="ignore" if ignore_unknown else "error")
+    read_options = pyarrow.json.ReadOptions(use_threads=threads, block_size=(1 << 20) + 2 * longest)
+    parse_options = pyarrow.json.ParseOptions(
+        parsed_as, unexpected_field_behavior="ignore" if ignore_unknown else "error"
+    )
     try:
-        table = pyarrow.json.read_json(pa.BufferReader(lines), reading, parsing)
+        table = pyarrow.json.read_json(pa.BufferReader(lines), read_options, parse_options)
         table.validate(full=True)  # the parser accepts invalid UTF-8
         if ignore_unknown:
             values.cast(pa.string())
@@ -78,17 +79,23 @@ def read_batch(
 def _parsed_as(kind: pa.DataType) -> pa.DataType:
     """The type to give Arrow's parser.
     For a type that it reads differently from `conversion`, it gets one that accepts only null."""
-    is_ = pa.types
-    if is_.is_struct(kind):
+    if pa.types.is_struct(kind):
         return pa.struct({each.name: _parsed_as(each.type) for each in kind})
-    if is_.is_list(kind):
+    if pa.types.is_list(kind):
         return pa.list_(_parsed_as(kind.value_type))
-    if is_.is_floating(kind):
+    if pa.types.is_floating(kind):
         return pa.float64()
-    if is_.is_decimal128(kind):  # the parser wraps around on overflow, which the cast from a wider type detects
+    if pa.types.is_decimal128(kind):  # the parser wraps around on overflow, which the cast from a wider type detects
         return pa.decimal256(76, kind.scale)
-    same = (is_.is_integer, is_.is_boolean, is_.is_string, is_.is_large_string, is_.is_binary, is_.is_timestamp)
-    return kind if any(test(kind) for test in same) else pa.null()
+    compatible_types = (
+        pa.types.is_integer,
+        pa.types.is_boolean,
+        pa.types.is_string,
+        pa.types.is_large_string,
+        pa.types.is_binary,
+        pa.types.is_timestamp,
+    )
+    return kind if any(test(kind) for test in compatible_types) else pa.null()
 
 
 def leaves(column: pa.ChunkedArray) -> Iterator[pa.ChunkedArray]:

@@ -1,4 +1,4 @@
-"""Columns of bytes get their types, and values become a column for each field.
+"""Gives the columns of raw records their types, and splits values into a column for each field.
 
 JSON is read a batch at a time (`json_reading`). A batch that cannot be read that way is split until the parts are
 small, and those are read record by record, which finds wider types or identifies the invalid record. Values with a
@@ -30,13 +30,13 @@ from nebula.schemas.values import (
 )
 from nebula.tables.column_types import (
     BYTES,
+    FLOAT64,
     FOUND,
+    INT64,
     MAX_DEPTH,
     NANOSECOND_YEARS,
-    REAL,
     TEXT,
     TIME,
-    WHOLE,
     DeclaredKinds,
     arrow_type_of,
     has_long_numbers,
@@ -56,8 +56,8 @@ Registered = Callable[[int | str | None, str, bool], ParsedSchema | None]
 It also gets the subject, and whether another topic's schema will do."""
 VALUES, INVALID_POLICIES = ("auto", "json", "schema", "text", "bytes"), ("error", "skip", "keep")
 OWN = ("_partition", "_offset", "_time", "_key", "_headers", "_value", "_error")
-FEW, PARTS = 128, 16
-"""Rows that Python reads, and into how many parts more of them are cut."""
+FEW, SPLIT_PARTS = 128, 16
+"""The maximum number of rows that Python reads one by one, and the number of parts into which more are split."""
 UNREADABLE = (ValueError, TypeError, ArithmeticError, RecursionError, pa.ArrowException)
 
 
@@ -81,7 +81,7 @@ class Shape:
         """`NebulaClient.table` explains the arguments.
 
         :param threads: JSON is read on all cores.
-        :raises InvalidArgument: one is wrong.
+        :raises InvalidArgument: an argument is invalid.
         """
         for name, chosen, known in (
             ("values", "auto" if callable(values) else values, VALUES),
@@ -103,11 +103,11 @@ class Shape:
         if self._stated and values in ("text", "bytes"):
             raise InvalidArgument(f"with values={values!r} there are no fields: omit their types")
         self._topic, self._on_invalid, self.registered, self._threads = topic, on_invalid, registered, threads
-        self._asked, self._values = values, values
+        self._requested_format, self._values = values, values
         self._round_fractions = round_fractions
         self._as_declared = as_declared
-        self._met_reshaped = False
-        self._finds = columns is None
+        self._has_reshaped_schema = False
+        self._infers_types = columns is None
         self._found: dict[str, Any] = {}
         """The fields that were seen: None, a type, a list with the kind of its items, a map's pair of kinds,
         or a dict like this one."""
@@ -124,14 +124,14 @@ class Shape:
         """The paths of the fields that had a time outside NANOSECOND_YEARS."""
         self.skipped = 0
         """The number of invalid records that were skipped."""
-        self._settle()
+        self._build_schema()
 
-    # ── finding ──
+    # ── inference ──
 
     def may_name_schemas(self, sample: Sequence[pa.RecordBatch]) -> bool:
         """Whether records like these need `registered`."""
         return (
-            self._asked == "schema"
+            self._requested_format == "schema"
             or self._needs_latest(sample)
             or any(
                 (data[:1] == b"\0" and len(data) > 4) or any(name.endswith("_schema_id") for name, _value in headers)
@@ -143,26 +143,26 @@ class Shape:
 
     def _needs_latest(self, sample: Sequence[pa.RecordBatch]) -> bool:
         """Whether the sample has no values, so that only the topic's newest schema can determine the columns."""
-        wanted = self._finds and self._asked in ("auto", "schema")
+        wanted = self._infers_types and self._requested_format in ("auto", "schema")
         return wanted and all(raw["value"].null_count == len(raw) for raw in sample)
 
     def find(self, sample: Iterable[pa.RecordBatch]) -> None:
         """Infer the format of the values, and their types, from a sample."""
-        every = list(sample)
-        if self._asked == "auto":
+        batches = list(sample)
+        if self._requested_format == "auto":
             kinds = Counter(
-                self._kind(value, "value", headers) for raw in every for value, headers in _cells(raw, "value")
+                self._kind(value, "value", headers) for raw in batches for value, headers in _cells(raw, "value")
             )
-            fielded = self._stated or 2 * (kinds["json"] + kinds["schema"]) >= max(1, kinds.total())
-            self._values = "text" if not fielded else "schema" if kinds["schema"] else "json"
-        if self.registered and self._needs_latest(every) and (latest := self._schema(None, f"{self._topic}-value")):
+            has_fields = self._stated or 2 * (kinds["json"] + kinds["schema"]) >= max(1, kinds.total())
+            self._values = "text" if not has_fields else "schema" if kinds["schema"] else "json"
+        if self.registered and self._needs_latest(batches) and (latest := self._schema(None, f"{self._topic}-value")):
             self._values = "schema"
             with suppress(*UNREADABLE):  # a file of Protobuf may have no message
                 self._declare(latest, b"\0")
-        keys = (self._kind(key, "key", headers) for raw in every for key, headers in _cells(raw, "key"))
+        keys = (self._kind(key, "key", headers) for raw in batches for key, headers in _cells(raw, "key"))
         self._keys_have_schemas = next(keys, "") == "schema" and all(kind == "schema" for kind in keys)
-        self._settle()
-        for raw in every:
+        self._build_schema()
+        for raw in batches:
             self.widened(raw)
 
     def _kind(self, data: bytes, part: str, headers: Sequence[tuple[str, bytes | None]]) -> str:
@@ -180,8 +180,10 @@ class Shape:
     def _by_schema(
         self, data: bytes, part: str, headers: Sequence[tuple[str, bytes | None]], widen: bool = False
     ) -> tuple[Any, Container[str]]:
-        """A key or value as its schema decodes it.
-        With `widen` also the fields whose types that states, which are noted."""
+        """Decode a key or value with its schema.
+
+        With `widen`, also record and return the fields whose types it declares.
+        """
         framed = parse_framing(data, headers, part)
         if framed is None or self.registered is None:
             raise ValueError(f"its {part} {data[:20]!r} is not JSON, and does not refer to a known schema")
@@ -207,7 +209,7 @@ class Shape:
         schema = self.registered(name, subject, of_any_topic) if self.registered else None
         if schema is None or not is_reshaped(schema):
             return schema
-        self._met_reshaped = True
+        self._has_reshaped_schema = True
         return declared_form(schema) if self._as_declared else schema
 
     def _avro_times(self, schema: Any) -> dict[str, Any]:
@@ -232,8 +234,8 @@ class Shape:
         return self._evolutions[schema]
 
     def _declare(self, schema: Any, payload: bytes) -> set[str]:
-        """Note the types that a schema states, once, and return their fields.
-        JSON Schema leaves too much open to state any."""
+        """Record the types that a schema declares, once, and return their fields.
+        A JSON Schema is too permissive to declare any."""
         message = schema.message_type(payload)[0] if hasattr(schema, "message_type") else None
         if (message or schema) not in self._declared:
             kinds = DeclaredKinds(self._as_declared).fields(
@@ -250,33 +252,33 @@ class Shape:
             for name, kind in kinds.items():
                 self._found[name] = None if name in self._stated else wider_kind(self._found.get(name), kind)
             # A union of long and double is float64 only as long as that rounds no value.
-            self._declared[message or schema] = {name for name, kind in kinds.items() if kind not in (None, REAL)}
+            self._declared[message or schema] = {name for name, kind in kinds.items() if kind not in (None, FLOAT64)}
         return self._declared[message or schema]
 
-    def _settle(self) -> None:
+    def _build_schema(self) -> None:
         """Build the schema from the types found so far."""
-        self._fielded = self._values not in ("auto", "text", "bytes")
+        self._has_fields = self._values not in ("auto", "text", "bytes")
         found = {name: arrow_type_of(kind, self._max_decimal_digits) for name, kind in self._found.items()}
-        self._fields = pa.schema({**found, **self._stated} if self._fielded else {})
+        self._fields = pa.schema({**found, **self._stated} if self._has_fields else {})
         pair = pa.struct([("name", TEXT), ("value", self._plain["header"])])
-        own = dict(zip(OWN, (pa.int32(), WHOLE, TIME, self._plain["key"], pa.list_(pair)), strict=False))
+        column_types = dict(zip(OWN, (pa.int32(), INT64, TIME, self._plain["key"], pa.list_(pair)), strict=False))
         taken = {*OWN, *self._fields.names}
         for field in self._fields:
             name = field.name
             while field.name in OWN and name in taken:
                 name += "_"
             taken.add(name)
-            own[name] = field.type
-        if not self._fielded:
-            own["_value"] = self._plain["value"]
+            column_types[name] = field.type
+        if not self._has_fields:
+            column_types["_value"] = self._plain["value"]
         if self._on_invalid == "keep":
-            own |= {"_value": own.get("_value", BYTES), "_error": TEXT}
-        self.schema = pa.schema(own)
+            column_types |= {"_value": column_types.get("_value", BYTES), "_error": TEXT}
+        self.schema = pa.schema(column_types)
 
     def limit_decimals(self, digits: int) -> None:
         """Give no inferred decimal more digits than this. A record whose value needs more is then invalid."""
         self._max_decimal_digits = digits
-        self._settle()
+        self._build_schema()
 
     def miscased(self) -> dict[str, str]:
         """The stated names that no record has, each with a field of the records that differs from it only by case."""
@@ -287,12 +289,13 @@ class Shape:
 
     def notices(self) -> list[str]:
         """Notices for the user about the columns."""
-        if not self._fielded:
+        if not self._has_fields:
             return []
         notices = [
-            f"no record has the field {name!r}; did you mean {near!r}?" for name, near in self.miscased().items()
+            f"no record has the field {name!r}; did you mean {suggestion!r}?"
+            for name, suggestion in self.miscased().items()
         ]
-        if self._met_reshaped and self._as_declared is None:
+        if self._has_reshaped_schema and self._as_declared is None:
             notices.append(RESHAPED.format(option="the option as_declared (--as-declared)"))
         for (name, kind), column in zip(self._found.items(), self.schema.names[5:], strict=False):
             if name != column:
@@ -316,15 +319,14 @@ class Shape:
         """
         before = self.schema
         pairs = raw["headers"].flatten()
+        is_value_fixed = self._has_fields or self._requested_format != "auto"
+        is_fixed = {"key": self._keys_have_schemas, "header": False, "value": is_value_fixed}
         for part, column in (("key", raw["key"]), ("header", pairs.field("value")), ("value", raw["value"])):
-            fixed = {"key": self._keys_have_schemas, "header": False, "value": self._fielded or self._asked != "auto"}[
-                part
-            ]
-            if not fixed and self._plain[part] == TEXT and _as_text(column) is None:
+            if not is_fixed[part] and self._plain[part] == TEXT and _as_text(column) is None:
                 self._plain[part] = BYTES
-                self._settle()
+                self._build_schema()
         invalid: dict[int, str] = {}
-        parts = self._parts(raw, 0, invalid, True) if self._fielded else []
+        parts = self._decode_parts(raw, 0, invalid, True) if self._has_fields else []
         if self.schema != before:
             return None
         try:
@@ -340,23 +342,25 @@ class Shape:
         :raises RecordSchemaMismatch: one does not fit, and should neither be skipped nor kept.
         """
         invalid: dict[int, str] = {}
-        return self._join_columns(raw, self._parts(raw, 0, invalid, False) if self._fielded else [], invalid)
+        return self._join_columns(raw, self._decode_parts(raw, 0, invalid, False) if self._has_fields else [], invalid)
 
-    def _parts(self, raw: pa.RecordBatch, at: int, invalid: dict[int, str], widen: bool) -> list[pa.Table]:
+    def _decode_parts(self, raw: pa.RecordBatch, at: int, invalid: dict[int, str], widen: bool) -> list[pa.Table]:
         """Decode the fields of the records starting at row `at`. `invalid` collects the reason for each invalid row."""
         if not len(raw):
             return []
         if self._values == "json":
-            table = read_batch(raw["value"], self._fields, self._stated, not self._finds, self._threads)
+            table = read_batch(raw["value"], self._fields, self._stated, not self._infers_types, self._threads)
             if table is not None:
-                if widen and self._finds:
+                if widen and self._infers_types:
                     self._note_large_ints(table)
                 return [table]
             if len(raw) > FEW:
-                step = max(FEW, -(-len(raw) // PARTS))
+                step = max(FEW, -(-len(raw) // SPLIT_PARTS))
                 starts = range(0, len(raw), step)
                 return [
-                    part for start in starts for part in self._parts(raw.slice(start, step), at + start, invalid, widen)
+                    part
+                    for start in starts
+                    for part in self._decode_parts(raw.slice(start, step), at + start, invalid, widen)
                 ]
         return [self._read_by_python(raw, at, invalid, widen)]
 
@@ -371,24 +375,24 @@ class Shape:
             for found in objects:
                 with suppress(*UNREADABLE):
                     unit = self._stated[name].unit
-                    if name in found and (moment := nanoseconds(found[name])) % NANOSECONDS[unit]:
-                        self._stated[name] = pa.timestamp("ns" if moment % NANOSECONDS["us"] else "us", "UTC")
+                    if name in found and (time_ns := nanoseconds(found[name])) % NANOSECONDS[unit]:
+                        self._stated[name] = pa.timestamp("ns" if time_ns % NANOSECONDS["us"] else "us", "UTC")
 
     def _read_by_python(self, raw: pa.RecordBatch, at: int, invalid: dict[int, str], widen: bool) -> pa.Table:
         objects: list[dict[str, Any]] = []
         for row, (value, headers) in enumerate(zip(raw["value"].to_pylist(), _headers(raw), strict=True), at):
             try:
-                found = {} if value is None else self._decode_value(value, headers, widen and self._finds)
+                found = {} if value is None else self._decode_value(value, headers, widen and self._infers_types)
             except UNREADABLE as error:
                 found, invalid[row] = {}, _describe_error(error)
             objects.append(found)
         if widen:
             self._refine_time_units(objects)
-            self._settle()
-        fit = row_converter(self._fields, self._stated, ignore_unknown=not self._finds)
+            self._build_schema()
+        convert_row = row_converter(self._fields, self._stated, ignore_unknown=not self._infers_types)
         for row, found in enumerate(objects):
             try:
-                objects[row] = fit(found)
+                objects[row] = convert_row(found)
             except UNREADABLE as error:
                 objects[row], invalid[at + row] = {}, _describe_error(error)
         return pa.Table.from_struct_array(_array(objects, pa.struct(self._fields), at, invalid))
@@ -412,7 +416,9 @@ class Shape:
         if widen:
             for name in self._protobuf_times & fields.keys():
                 self._found[name] = self._with_times(self._found.get(name), fields[name], name)
-            self._learn({name: each for name, each in fields.items() if name not in declared} if declared else fields)
+            self._infer_fields(
+                {name: each for name, each in fields.items() if name not in declared} if declared else fields
+            )
         return fields
 
     def _with_times(self, kind: Any, value: Any, path: str) -> Any:
@@ -440,7 +446,7 @@ class Shape:
                 "specify the columns that you need"
             )
 
-    def _learn(self, found: dict[str, Any]) -> None:
+    def _infer_fields(self, found: dict[str, Any]) -> None:
         self._check_column_count(found)
         for name, value in found.items():
             if name not in self._found:
@@ -452,17 +458,17 @@ class Shape:
         times = raw["time"]
         if len(raw) and pc.min(times).as_py() < 0:
             times = pc.if_else(pc.equal(times, -1), None, times)
-        made = [
+        columns = [
             raw["partition"],
             raw["offset"],
             times.view(TIME),
             self._keys(raw, invalid),
             self._header_lists(raw, invalid),
         ]
-        if self._fielded:
-            made += pa.concat_tables(parts).columns if parts else self._fields.empty_table().columns
+        if self._has_fields:
+            columns += pa.concat_tables(parts).columns if parts else self._fields.empty_table().columns
         else:
-            made.append(self._plain_column(raw["value"], "value", invalid))
+            columns.append(self._plain_column(raw["value"], "value", invalid))
         if invalid and self._on_invalid == "error":
             row = min(invalid)
             raise RecordSchemaMismatch(
@@ -470,8 +476,10 @@ class Shape:
             )
         errors = pa.array([invalid.get(row) for row in range(len(raw))], TEXT) if invalid else pa.nulls(len(raw), TEXT)
         if self._on_invalid == "keep":
-            made += [pc.if_else(errors.is_valid(), raw["value"], None), errors][not self._fielded :]
-        table = pa.Table.from_arrays(made, schema=self.schema)
+            if self._has_fields:
+                columns.append(pc.if_else(errors.is_valid(), raw["value"], None))
+            columns.append(errors)
+        table = pa.Table.from_arrays(columns, schema=self.schema)
         if invalid and self._on_invalid == "skip":
             self.skipped += len(invalid)
             return table.filter(errors.is_null())

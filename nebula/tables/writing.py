@@ -1,5 +1,4 @@
-"""Writes tables incrementally as an Arrow stream, Parquet, CSV or JSON lines,
-so a file or response can be larger than memory."""
+"""Writes tables incrementally as an Arrow stream, Parquet, CSV or JSON lines, so output can be larger than memory."""
 
 from __future__ import annotations
 
@@ -24,7 +23,7 @@ from nebula.tables import FORMATS
 from nebula.text_files import FORMULA_START, PLAIN_NUMBER, escape_formula
 
 ROW_GROUP = 32 << 20
-"""Bytes of small tables that are gathered for Parquet, whose readers are slow with many small groups of rows."""
+"""The size in bytes to which tables are buffered for Parquet, whose readers are slow with many small row groups."""
 NANOSECONDS = {"s": 10**9, "ms": 10**6, "us": 1000, "ns": 1}
 """The length of each of Arrow's time units."""
 CALENDAR_S = range(-62_135_596_800, 253_402_300_800)
@@ -33,8 +32,7 @@ DAYS_IN_400_YEARS = 146_097
 
 
 def plain(value: Any) -> Any:
-    """A scalar as JSON can hold it.
-    Bytes are `base64:…`, times are ISO 8601, and decimals and non-finite floats are text."""
+    """Convert a scalar for JSON. Bytes become `base64:…`, times ISO 8601, and decimals and non-finite floats text."""
     if value is None or isinstance(value, str | int) or (isinstance(value, float) and math.isfinite(value)):
         return value
     if isinstance(value, bytes):
@@ -53,22 +51,21 @@ def plain_cells(column: pa.Array | pa.ChunkedArray) -> list[Any]:
     """The cells of a column as JSON can hold them.
     Times are formatted from their counts, because Python's types hold less than Arrow's."""
     kind = column.type
-    is_ = pa.types
     if isinstance(column, pa.ChunkedArray):
         return [cell for chunk in column.chunks for cell in plain_cells(chunk)]
-    if is_.is_integer(kind) or is_.is_string(kind) or is_.is_boolean(kind):
+    if pa.types.is_integer(kind) or pa.types.is_string(kind) or pa.types.is_boolean(kind):
         return list(column.to_pylist())
-    if is_.is_nested(kind):
+    if pa.types.is_nested(kind):
         return _nested_cells(column)
-    if is_.is_dictionary(kind):
+    if pa.types.is_dictionary(kind):
         return plain_cells(column.dictionary_decode())
-    if is_.is_temporal(kind) and not is_.is_interval(kind):
+    if pa.types.is_temporal(kind) and not pa.types.is_interval(kind):
         counts = column.view(pa.int32() if kind.bit_width == 32 else pa.int64()).to_pylist()
         format_count = _time_format(kind)
         return [None if each is None else format_count(each) for each in counts]
-    if is_.is_float32(kind):  # as a double, 0.1 would gain spurious digits
+    if pa.types.is_float32(kind):  # as a double, 0.1 would gain spurious digits
         column = column.cast(pa.string()).cast(pa.float64())
-    convert = int if is_.is_decimal(kind) and kind.scale == 0 else plain
+    convert = int if pa.types.is_decimal(kind) and kind.scale == 0 else plain
     return [None if each is None else convert(each) for each in column.to_pylist()]
 
 
@@ -90,23 +87,25 @@ def _nested_cells(column: pa.Array) -> list[Any]:
 def _time_format(kind: pa.DataType) -> Callable[[int], str]:
     """A function that formats a count of this type's units."""
     if pa.types.is_date(kind):
-        return _date if pa.types.is_date32(kind) else lambda count: _date(count // 86_400_000)
+        return _format_date if pa.types.is_date32(kind) else lambda count: _format_date(count // 86_400_000)
     unit_ns = NANOSECONDS[kind.unit]
     if pa.types.is_timestamp(kind):
-        return partial(_timestamp, unit_ns, "+00:00" if kind.tz else "")
-    return lambda count: _clock(count * unit_ns)
+        return partial(_format_timestamp, unit_ns, "+00:00" if kind.tz else "")
+    return lambda count: _format_time_of_day(count * unit_ns)
 
 
-def _fraction(ns: int) -> str:
-    return f".{ns:09}" if ns % 1000 else f".{ns // 1000:06}" if ns else ""
+def _format_fraction(ns: int) -> str:
+    if ns % 1000:
+        return f".{ns:09}"
+    return f".{ns // 1000:06}" if ns else ""
 
 
-def _clock(ns: int) -> str:
+def _format_time_of_day(ns: int) -> str:
     seconds, rest = divmod(abs(ns), 10**9)
-    return f"{'-' * (ns < 0)}{seconds // 3600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}{_fraction(rest)}"
+    return f"{'-' * (ns < 0)}{seconds // 3600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}{_format_fraction(rest)}"
 
 
-def _date(days: int) -> str:
+def _format_date(days: int) -> str:
     if abs(days) == (1 << 31) - 1:  # DuckDB's representation
         return "infinity" if days > 0 else "-infinity"
     cycles, rest = divmod(days, DAYS_IN_400_YEARS)
@@ -115,12 +114,12 @@ def _date(days: int) -> str:
     return f"{year:04}-{day:%m-%d}" if 0 <= year <= 9999 else f"{year:+07}-{day:%m-%d}"
 
 
-def _timestamp(unit_ns: int, zone: str, count: int) -> str:
+def _format_timestamp(unit_ns: int, zone: str, count: int) -> str:
     """ISO 8601 in UTC. A time outside the years 1 to 9999 is written as milliseconds since 1970,
     which a stated type reads back."""
     seconds, rest = divmod(count * unit_ns, 10**9)
     if seconds in CALENDAR_S:
-        return (datetime(1970, 1, 1) + timedelta(seconds=seconds)).isoformat() + _fraction(rest) + zone
+        return (datetime(1970, 1, 1) + timedelta(seconds=seconds)).isoformat() + _format_fraction(rest) + zone
     if abs(count) == (1 << 63) - 1 and unit_ns == NANOSECONDS["us"]:  # DuckDB's representation
         return "infinity" if count > 0 else "-infinity"
     return f"{Decimal(f'{count * unit_ns}e-6'):f}".rstrip("0").rstrip(".")
@@ -145,8 +144,8 @@ def unique_names(names: Sequence[str], renamed: Callable[[str, int], bool] = lam
     return result
 
 
-class _Gathered(io.RawIOBase):
-    """A file whose bytes are taken away as they come."""
+class _OutputBuffer(io.RawIOBase):
+    """A file that collects the written bytes in memory, until `TableWriter` takes them."""
 
     def __init__(self) -> None:
         self.pieces: list[bytes] = []
@@ -160,8 +159,7 @@ class _Gathered(io.RawIOBase):
 
 
 class TableWriter:
-    """Encodes tables of one schema as one file, whose bytes are the results of each `write` followed by
-    that of `close`."""
+    """Encodes tables of one schema as one file: the results of each `write`, followed by the result of `close`."""
 
     def __init__(self, form: str, schema: pa.Schema, *, seekable: bool = False, escape_formulas: bool = True) -> None:
         """:param seekable: use Arrow's file format instead of its stream format.
@@ -170,12 +168,12 @@ class TableWriter:
         """
         if form not in FORMATS:
             raise InvalidArgument(f"the format is {form!r}; it should be one of {', '.join(FORMATS)}")
-        self._form, self._file = form, _Gathered()
+        self._form, self._file = form, _OutputBuffer()
         self._escape_formulas = escape_formulas
         self.escaped = 0
         """Cells and column names that were escaped."""
-        self._held: list[pa.Table] = []
-        self._held_bytes = 0
+        self._buffered: list[pa.Table] = []
+        self._buffered_bytes = 0
         self._writer: Any = None
         if form == "arrow":
             self._writer = (pa.ipc.new_file if seekable else pa.ipc.new_stream)(self._file, schema)
@@ -189,26 +187,26 @@ class TableWriter:
             self._write_csv(pa.table([pa.nulls(0)] * len(names), names), header=True)
 
     def write(self, table: pa.Table) -> bytes:
-        """The next bytes. Some may come later."""
+        """Add a table, and return the file's next bytes. Some of the table may be buffered for a later call."""
         if self._form == "ndjson":
             rows = zip(*map(plain_cells, table.columns), strict=True)
             encode, names = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode, table.column_names
             return "".join(encode(dict(zip(names, row, strict=True))) + "\n" for row in rows).encode()
         if self._form == "csv":
             self._write_csv(pa.table(list(map(self._csv_column, table.columns)), table.column_names), header=False)
-            return self._taken()
-        self._held.append(table)
-        self._held_bytes += table.nbytes
-        if self._form != "parquet" or self._held_bytes >= ROW_GROUP:
-            self._pass_on()
-        return self._taken()
+            return self._take_output()
+        self._buffered.append(table)
+        self._buffered_bytes += table.nbytes
+        if self._form != "parquet" or self._buffered_bytes >= ROW_GROUP:
+            self._flush()
+        return self._take_output()
 
     def close(self) -> bytes:
-        """The last bytes."""
+        """End the file, and return its last bytes."""
         if self._writer is not None:
-            self._pass_on()
+            self._flush()
             self._writer.close()
-        return self._taken()
+        return self._take_output()
 
     def _write_csv(self, table: pa.Table, header: bool) -> None:
         from pyarrow import csv
@@ -219,7 +217,7 @@ class TableWriter:
 
     def _csv_column(self, column: pa.ChunkedArray) -> pa.Array | pa.ChunkedArray:
         """Lists and objects as JSON, and other cells that Arrow's writer cannot format as text."""
-        if _arrow_formats(column):
+        if _can_arrow_format(column):
             return column
         if pa.types.is_list(column.type) and not column.null_count and not len(pc.list_flatten(column)):
             return pa.repeat("[]", len(column))  # most records have no headers
@@ -235,28 +233,28 @@ class TableWriter:
             return pc.if_else(formulas, pc.binary_join_element_wise("'", column, ""), column)
         return column
 
-    def _pass_on(self) -> None:
-        if any(map(len, self._held)):
-            self._writer.write_table(pa.concat_tables(self._held))
-        self._held, self._held_bytes = [], 0
+    def _flush(self) -> None:
+        if any(map(len, self._buffered)):
+            self._writer.write_table(pa.concat_tables(self._buffered))
+        self._buffered, self._buffered_bytes = [], 0
 
-    def _taken(self) -> bytes:
+    def _take_output(self) -> bytes:
         pieces, self._file.pieces = self._file.pieces, []
         return b"".join(pieces)
 
 
-def _arrow_formats(column: pa.ChunkedArray) -> bool:
+def _can_arrow_format(column: pa.ChunkedArray) -> bool:
     """Whether Arrow's CSV writer formats all cells of a column correctly, and none can be a formula."""
     kind = column.type
-    is_ = pa.types
-    if is_.is_decimal(kind):
+    if pa.types.is_decimal(kind):
         return bool(kind.scale <= 6)  # beyond that it writes 0E-10
-    if not is_.is_temporal(kind):
-        return bool(is_.is_primitive(kind))
-    if is_.is_interval(kind):
+    if not pa.types.is_temporal(kind):
+        return bool(pa.types.is_primitive(kind))
+    if pa.types.is_interval(kind):
         return False
-    if is_.is_duration(kind) or column.null_count == len(column):
+    if pa.types.is_duration(kind) or column.null_count == len(column):
         return True
-    unit_ns = 86_400 * 10**9 if is_.is_date32(kind) else NANOSECONDS[getattr(kind, "unit", "ms")]
+    unit_ns = 86_400 * 10**9 if pa.types.is_date32(kind) else NANOSECONDS[getattr(kind, "unit", "ms")]
     extremes = pc.min_max(column.cast(pa.int32() if kind.bit_width == 32 else pa.int64())).as_py().values()
-    return all(each * unit_ns // 10**9 in (range(86_400) if is_.is_time(kind) else CALENDAR_S) for each in extremes)
+    valid_seconds = range(86_400) if pa.types.is_time(kind) else CALENDAR_S
+    return all(each * unit_ns // 10**9 in valid_seconds for each in extremes)

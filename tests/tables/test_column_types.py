@@ -14,7 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.errors import InvalidArgument, RecordSchemaMismatch
 from nebula.records.branches import BRANCH_KEY
 from nebula.tables import column_types, conversion, shapes
-from nebula.tables.column_types import REAL, TEXT, WHOLE, NumberKind, arrow_type_of, wider_kind
+from nebula.tables.column_types import FLOAT64, INT64, TEXT, NumberKind, arrow_type_of, wider_kind
 from nebula.tables.shapes import Shape
 from nebula.tables.writing import TableWriter, unique_names
 from tests.schemas.test_kinds import ID, message, record, schema
@@ -28,13 +28,13 @@ class InferenceTests(SynchronousTestCase):
     def test_the_common_type_holds_both(self):
         """If this failed, a column with values of two types would round or truncate one of them."""
         for first, other, expected in (
-            (pa.int32(), pa.uint32(), WHOLE),
+            (pa.int32(), pa.uint32(), INT64),
             (pa.uint32(), pa.uint64(), pa.uint64()),
-            (WHOLE, pa.uint64(), TEXT),
-            (WHOLE, pa.float32(), REAL),
-            (WHOLE, pa.bool_(), TEXT),
-            (NumberKind.LARGE_INT, WHOLE, WHOLE),
-            (NumberKind.LARGE_INT, REAL, TEXT),
+            (INT64, pa.uint64(), TEXT),
+            (INT64, pa.float32(), FLOAT64),
+            (INT64, pa.bool_(), TEXT),
+            (NumberKind.LARGE_INT, INT64, INT64),
+            (NumberKind.LARGE_INT, FLOAT64, TEXT),
             (NumberKind.LARGE_INT, pa.uint64(), TEXT),
             (NumberKind.LARGE_INT, NumberKind.LONG, TEXT),
             (pa.decimal128(5, 4), pa.decimal128(35, 1), pa.decimal128(38, 4)),
@@ -42,11 +42,11 @@ class InferenceTests(SynchronousTestCase):
             (pa.decimal256(76, 0), pa.decimal128(1, 1), TEXT),
             (pa.timestamp("ms"), pa.timestamp("ns"), pa.timestamp("ns")),
             (pa.timestamp("ms"), pa.timestamp("ms", "UTC"), TEXT),
-            ([WHOLE], [REAL], pa.list_(REAL)),
-            ([WHOLE], WHOLE, TEXT),
-            ((TEXT, WHOLE), (TEXT, REAL), pa.map_(TEXT, REAL)),
-            ((TEXT, WHOLE), (WHOLE, WHOLE), TEXT),
-            ({"a": WHOLE}, {"a": REAL, "b": WHOLE}, pa.struct({"a": REAL, "b": WHOLE})),
+            ([INT64], [FLOAT64], pa.list_(FLOAT64)),
+            ([INT64], INT64, TEXT),
+            ((TEXT, INT64), (TEXT, FLOAT64), pa.map_(TEXT, FLOAT64)),
+            ((TEXT, INT64), (INT64, INT64), TEXT),
+            ({"a": INT64}, {"a": FLOAT64, "b": INT64}, pa.struct({"a": FLOAT64, "b": INT64})),
         ):
             for pair in (first, other), (other, first):
                 self.assertEqual(arrow_type_of(wider_kind(*pair), 76), expected, pair)
@@ -77,12 +77,12 @@ class InferenceTests(SynchronousTestCase):
         self.patch(column_types, "MAX_FIELDS", 2)
         self.patch(shapes, "MAX_DEPTH", 2)
         for *values, expected in (
-            (-(1 << 63), (1 << 63) - 1, WHOLE),
+            (-(1 << 63), (1 << 63) - 1, INT64),
             (1 << 63, TEXT),
             (1, [1], TEXT),
-            (1, None, WHOLE),
+            (1, None, INT64),
             ([[[1]]], pa.list_(pa.list_(TEXT))),
-            ({"a": 1}, {"b": 1}, {"a": 1}, pa.struct({"a": WHOLE, "b": WHOLE})),
+            ({"a": 1}, {"b": 1}, {"a": 1}, pa.struct({"a": INT64, "b": INT64})),
             ({"a": 1}, {"b": 1, "c": 1}, TEXT),
             (Decimal("0.125"), Decimal("1.5"), pa.decimal128(38, 3)),
             (Decimal(10**38), TEXT),
@@ -175,8 +175,8 @@ class InvalidRecordTests(SynchronousTestCase):
             ("date", "1", date(1970, 1, 2), "1.5", "true"),
             ("time64[us]", "null", None, "1.5"),
             (pa.list_(TEXT), "[1]", ["1"], '"ab"'),
-            (pa.map_(TEXT, WHOLE), '{"k": 1}', [("k", 1)], "[]"),
-            (pa.struct({"x": WHOLE}), '{"x": 1, "y": 2}', {"x": 1}, "1"),
+            (pa.map_(TEXT, INT64), '{"k": 1}', [("k", 1)], "[]"),
+            (pa.struct({"x": INT64}), '{"x": 1, "y": 2}', {"x": 1}, "1"),
         ):
             self.assertEqual(column(kind, valid).to_pylist(), [expected], kind)
             for value in invalid:
@@ -224,7 +224,7 @@ class SchemaTests(SynchronousTestCase):
         for kind, value, expected in (
             (["null", "int"], None, pa.int32()),
             ({"type": "array", "items": "float"}, [0.5], pa.list_(pa.float32())),
-            ({"type": "map", "values": "long"}, {"k": 1}, pa.map_(TEXT, WHOLE)),
+            ({"type": "map", "values": "long"}, {"k": 1}, pa.map_(TEXT, INT64)),
             (["null", "Order"], None, TEXT),
             (
                 {"type": "bytes", "logicalType": "decimal", "precision": 5, "scale": 2},
@@ -272,8 +272,8 @@ class SchemaTests(SynchronousTestCase):
             ("google.protobuf.Timestamp", None, pa.timestamp("us", "UTC")),
             ("uint64", 1 << 63, pa.uint64()),
             ("repeated sint32", [-1], pa.list_(pa.int32())),
-            ("map<int64, double>", {1: 0.5}, pa.map_(WHOLE, REAL)),
-            ("google.protobuf.Int64Value", {"value": 1}, WHOLE),
+            ("map<int64, double>", {1: 0.5}, pa.map_(INT64, FLOAT64)),
+            ("google.protobuf.Int64Value", {"value": 1}, INT64),
             ("google.protobuf.Value", {"bool_value": True}, TEXT),
             ("repeated confluent.type.Decimal", [{"value": b"\1", "scale": 2}], pa.list_(pa.decimal128(38, 2))),
             ("google.protobuf.Timestamp", {"nanos": 1000}, pa.timestamp("us", "UTC")),
