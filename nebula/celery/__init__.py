@@ -39,8 +39,8 @@ def _enable_mingle(**_signal: object) -> None:
     Mingle.compatible_transports.add("nebula")
 
 
-def _note_pool(sender: Any, **_signal: object) -> None:
-    """Only the prefork pool runs its tasks in other processes. The pool is a name or a class."""
+def _detect_pool(sender: Any, **_signal: object) -> None:
+    """Record whether tasks run in the worker's own process, as they do in every pool but prefork."""
     from nebula.celery.task_queues import PrefetchSlots
 
     name = sender.pool_cls if isinstance(sender.pool_cls, str) else sender.pool_cls.__module__
@@ -49,5 +49,5 @@ def _note_pool(sender: Any, **_signal: object) -> None:
 
 TRANSPORT_ALIASES["nebula"] = "nebula.celery.transport:KombuTransport"
 worker_init.connect(_enable_mingle)
-worker_init.connect(_note_pool)
+worker_init.connect(_detect_pool)
 task_received.connect(watch_request)

@@ -17,13 +17,13 @@ from nebula.errors.client import ClientError
 from nebula.model import TopicPartition
 
 MAX_AGE_S = 1.0
-"""How long a sender routes by the bindings that it has read. A message without a route always has them read again."""
+"""How long a sender uses its cached bindings. A message without a route always causes a refresh."""
 PRIVATE_QUEUES = ""
 """The queue name that stands for all private queues of an exchange. They select their messages themselves."""
 
 
 class QueueBinding(NamedTuple):
-    """One binding."""
+    """A route from an exchange to a queue."""
 
     exchange: str
     kind: str
@@ -57,7 +57,7 @@ class BindingTable:
         self._lock = threading.Lock()
         self._bindings: frozenset[QueueBinding] = frozenset()
         self._refreshing = threading.Lock()
-        self._end: int | None = None
+        self._end_offset: int | None = None
         self._read_at = self._checked_at = float("-inf")
 
     def add(self, binding: QueueBinding) -> None:
@@ -66,11 +66,11 @@ class BindingTable:
 
     def remove(self, queue: str, exchange: str | None = None, routing_key: str = "") -> None:
         """Remove one binding of a queue or, without an exchange, all of them."""
-        for each in self._read(0):
-            if each.queue == queue and (
-                exchange is None or (each.exchange, each.routing_key) == (exchange, routing_key)
+        for binding in self._read(0):
+            if binding.queue == queue and (
+                exchange is None or (binding.exchange, binding.routing_key) == (exchange, routing_key)
             ):
-                self._write(each, None)
+                self._write(binding, None)
 
     def matching(self, exchange: str, routing_key: str) -> list[QueueBinding]:
         """The bindings that a message matches."""
@@ -80,23 +80,25 @@ class BindingTable:
         return self._select(exchange, routing_key)
 
     def known(self, exchange: str, routing_key: str) -> list[QueueBinding]:
-        """Like `matching`, but only the first call waits for the cluster.
-        Later ones have the bindings read in the background."""
-        if self._end is None:
+        """Like `matching`, but only the first call waits for the cluster. Later calls refresh in the background."""
+        if self._end_offset is None:
             self._read(0)
         elif (now := time.monotonic()) - self._checked_at >= MAX_AGE_S and self._refreshing.acquire(blocking=False):
             self._checked_at = now
-            self._client._host.schedule(self._client._core.loop.background, self._check())
+            self._client._host.schedule(self._client._core.loop.background, self._refresh_if_changed())
         return self._select(exchange, routing_key)
 
     def _select(self, exchange: str, routing_key: str) -> list[QueueBinding]:
         return [each for each in self._bindings if each.exchange == exchange and each.matches(routing_key)]
 
-    async def _check(self) -> None:
+    async def _refresh_if_changed(self) -> None:
         """Refresh the bindings unless their topic is unchanged. Each heartbeat of a worker causes this request."""
-        core, tp, is_current = self._client._core, TopicPartition(self._topics.bindings_name, 0), False
+        core, tp = self._client._core, TopicPartition(self._topics.bindings_name, 0)
+        is_current = False
         with suppress(ClientError):
-            is_current = (await list_offsets(core.cluster, {tp: LATEST}, core.deadline(None)))[tp][0] == self._end
+            is_current = (await list_offsets(core.cluster, {tp: LATEST}, core.deadline(None)))[tp][
+                0
+            ] == self._end_offset
         if is_current:
             self._refreshing.release()
         else:
@@ -120,7 +122,7 @@ class BindingTable:
             now = time.monotonic()
             if now - self._read_at >= max_age_s:
                 topic = self._topics.bindings()
-                if (end := end_offset(self._client, topic)) != self._end:
+                if (end := end_offset(self._client, topic)) != self._end_offset:
                     self._bindings = frozenset(QueueBinding(*json.loads(key)) for key in live_keys(self._client, topic))
-                self._end, self._read_at = end, now
+                self._end_offset, self._read_at = end, now
             return self._bindings

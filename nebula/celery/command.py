@@ -1,5 +1,6 @@
-"""The entry point for Celery's commands. kombu has none for transports, but the `celery` command imports this package
-through it.
+"""The `celery.commands` entry point, which makes the `celery` command import this package.
+
+kombu has no entry point for transports.
 """
 
 from __future__ import annotations

@@ -19,9 +19,12 @@ from nebula.celery.options import log
 from nebula.client import Message, NebulaClient
 
 PART_BYTES = 1_040_000
-"""The size of the parts of a larger message for private queues. One fits the default of `max.message.bytes`."""
+"""The size of the parts into which a large message for private queues is split.
+
+A part fits the default `max.message.bytes`.
+"""
 PART_HEADER = "part"
-"""The header of such a part: the message's ID and its number of parts, with a space between them."""
+"""The header that marks a part of a split message: the message's ID and its number of parts, separated by a space."""
 
 
 def is_task(envelope: dict[str, Any]) -> bool:
@@ -29,14 +32,13 @@ def is_task(envelope: dict[str, Any]) -> bool:
 
 
 def is_event(envelope: dict[str, Any], exchange_type: str) -> bool:
-    """Whether a message is a monitoring event.
-    The name of their exchange is configurable, so it cannot identify them."""
+    """Whether a message is a monitoring event. The exchange's name cannot show that, because it is configurable."""
     transient = envelope["properties"].get("delivery_mode") == TRANSIENT_DELIVERY_MODE
     return transient and exchange_type == "topic" and not is_task(envelope)
 
 
 def revoked_ids(envelope: dict[str, Any]) -> list[str]:
-    """The task IDs of a control command that is a `revoke`. Its body must not be in Base64 yet."""
+    """The task IDs that a control command revokes, if any. Call this before the body is encoded in Base64."""
     content_type = envelope["content-type"]
     command = loads(envelope["body"], content_type, envelope["content-encoding"], accept={content_type})
     ids = command["arguments"].get("task_id") if command.get("method") == "revoke" else None
@@ -48,7 +50,8 @@ def publish(client: NebulaClient, topic: str, key: str | None, envelope: dict[st
 
     `key` is the routing key for private queues, which read only the first partition.
     """
-    headers, value, partition = envelope["headers"], json.dumps(envelope).encode(), None if key is None else 0
+    headers, value = envelope["headers"], json.dumps(envelope).encode()
+    partition = None if key is None else 0
     due = maybe_make_aware(maybe_iso8601(headers["eta"])) if is_task(envelope) and headers.get("eta") else None
     if due is not None and due > datetime.now(UTC):
         client.publish(topic, key, value, partition=partition, timeout=timeout, at=due, schedule_id=str(headers["id"]))
@@ -62,12 +65,12 @@ def publish(client: NebulaClient, topic: str, key: str | None, envelope: dict[st
 
 
 def has_expired(record: Message, message: virtual.Message, max_age_ms: float | None) -> bool:
-    """Whether a message is older than its `expiration` or its queue's limit. Celery itself reports a task that has
-    expired.
+    """Whether a message is older than its `expiration` or its queue's limit.
+
+    Celery itself handles a task's `expires`.
     """
-    limit = (
-        None if message.headers.get("expires") and "task" in message.headers else message.properties.get("expiration")
-    )
+    is_expired_by_celery = message.headers.get("expires") and "task" in message.headers
+    limit = None if is_expired_by_celery else message.properties.get("expiration")
     limits = [float(str(each)) for each in (limit, max_age_ms) if str(each).replace(".", "", 1).isdecimal()]
     return bool(limits) and time.time() * 1000 - record.timestamp > min(limits)
 

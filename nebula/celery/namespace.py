@@ -1,5 +1,4 @@
-"""The state that all connections of a process to one broker URL share:
-the client, the bindings and the private queues."""
+"""The state that a process's connections to one broker URL share: the client, bindings and private queues."""
 
 from __future__ import annotations
 
@@ -56,7 +55,7 @@ class CeleryNamespace:
     def publish(self, envelope: dict[str, Any], exchange: str, routing_key: str, timeout: float | None) -> bool:
         """Store a message for each of its queues, and return whether it has any.
 
-        :raises InvalidArgument: it is a task, and has no queue.
+        :raises InvalidArgument: the message is a task, and has no queue.
         """
         is_task = messages.is_task(envelope)
         queues = self._route(exchange, routing_key, is_task)
@@ -81,15 +80,18 @@ class CeleryNamespace:
         return self.order.step_of(priority)
 
     def cancel_revoked(self, envelope: dict[str, Any]) -> None:
-        """Cancel the schedules of the tasks that a control command revokes. Workers would forget it before they are
-        due.
+        """Cancel the schedules of the tasks that a control command revokes.
+
+        Workers could forget the revocation before the tasks are due.
         """
         if ids := messages.revoked_ids(envelope):
             revoke_schedules(self.client, self.topics.prefix, ids)
 
     def publish_event(self, envelope: dict[str, Any], exchange: str, routing_key: str) -> None:
-        """Publish without waiting. A worker sends events from its event loop,
-        where Celery would retry them throughout an outage."""
+        """Publish a monitoring event without waiting.
+
+        A worker sends events from its event loop, where Celery would retry them throughout an outage.
+        """
         for queue in {each.queue for each in self.bindings.known(exchange, routing_key)}:
             topic = (
                 self.topics.exchange(exchange, False) if queue == PRIVATE_QUEUES else self.topics.queue(queue, 0, False)
@@ -97,7 +99,10 @@ class CeleryNamespace:
             self.client.publish_later(topic, routing_key, json.dumps(envelope), partition=0)
 
     def _route(self, exchange: str, routing_key: str, is_task: bool) -> set[str]:
-        """Private queues get a task only if it is a broadcast, because each of their consumers would run it."""
+        """The queues for a message.
+
+        Private queues get a task only if it is a broadcast, because each of their consumers would run it.
+        """
         if exchange:
             found = self.bindings.matching(exchange, routing_key)
             return {

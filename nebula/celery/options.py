@@ -1,6 +1,4 @@
-"""The transport options, and the warnings about settings that have no effect. docs/celery-settings.md lists them
-all.
-"""
+"""The transport options, and warnings about settings that have no effect. docs/celery-settings.md lists both."""
 
 from __future__ import annotations
 
@@ -35,7 +33,7 @@ class QueueOrder(NamedTuple):
         return self.steps[bisect(self.steps, max(0, priority)) - 1]
 
     def rank(self, step: int, queue: str, position: int) -> Rank:
-        """`position` counts the consumers that the channel had before."""
+        """The rank of a queue's topic. `position` is the number of consumers that the channel had before this one."""
         return step, position if self.strategy == "priority" else 0, queue if self.strategy == "sorted" else ""
 
 
@@ -56,9 +54,10 @@ def queue_order(options: Mapping[str, Any]) -> QueueOrder:
 
 
 def warn_ignored(what: str, names: Iterable[str], advice: str = "") -> None:
-    """Warn once in each process, if there are any names."""
+    """Warn, once per process, that the settings in `names` have no effect. Do nothing if there are none."""
     if found := sorted(names):
-        _warn(f"Nebula ignores the {what} {found}{advice and '. '}{advice}")
+        suffix = f". {advice}" if advice else ""
+        _warn(f"Nebula ignores the {what} {found}{suffix}")
 
 
 @lru_cache(maxsize=1000)

@@ -1,5 +1,4 @@
-"""Private queues: those that only the declaring process reads, for control commands, replies, events,
-broadcasts and results.
+"""Private queues, which only the declaring process reads. They carry control commands, replies, events and results.
 
 The cluster keeps nothing for such a queue, so a killed process leaves nothing behind. The queue is an offset in its
 exchange's topic, and selects records by their keys, which are the routing keys. It outlives connections, because Celery
@@ -23,7 +22,7 @@ from nebula.errors.client import CancelledByCaller, ClientClosed, OffsetOutOfRan
 
 MAX_BUFFERED = 500
 """Reading pauses while this many records wait in memory."""
-PAUSE_S = 0.05
+FULL_BUFFER_POLL_S = 0.05
 MAX_PART_AGE_MS = 600_000
 """The time after which the rest of a large message is no longer expected."""
 
@@ -72,8 +71,8 @@ class PrivateQueue:
         while True:
             try:
                 return await self._read(until_end)
-            except OffsetOutOfRange as moved:  # the records have expired, or the topic was restored
-                self._offset = min(max(self._offset, moved.low), moved.high)
+            except OffsetOutOfRange as error:  # the records have expired, or the topic was restored
+                self._offset = min(max(self._offset, error.low), error.high)
 
     async def _read(self, until_end: bool) -> None:
         core = self.client._core
@@ -82,7 +81,7 @@ class PrivateQueue:
         try:
             while not (until_end and (consumer.at_end or self.records)):
                 if len(self.records) >= MAX_BUFFERED:
-                    await core.loop.sleep(PAUSE_S)
+                    await core.loop.sleep(FULL_BUFFER_POLL_S)
                 else:
                     self._add(await consumer.records(MAX_BUFFERED, None, True))
         finally:
@@ -94,11 +93,11 @@ class PrivateQueue:
                 self._offset = record.offset + 1
                 routing_key = (record.key or b"").decode(errors="replace")
                 if any(binding.matches(routing_key) for binding in self.bindings):
-                    self._join(record)
+                    self._reassemble(record)
         if self.records:
             self._notify()
 
-    def _join(self, record: Message) -> None:
+    def _reassemble(self, record: Message) -> None:
         """Buffer a record. The parts of a large message become one record when the last has arrived."""
         if (label := dict(record.headers).get(PART_HEADER)) is None:
             self.records.append(record)
@@ -114,7 +113,7 @@ class PrivateReader:
     """A consumer of a private queue, with the interface of `TaskReader`."""
 
     rank: Rank = 0, 0, ""
-    """Equal to the most urgent task queue."""
+    """Private queues have the rank of the most urgent task queue."""
 
     def __init__(self, queue: PrivateQueue, wake: Callable[[], None]) -> None:
         self._queue = queue

@@ -23,7 +23,7 @@ def queue_length(client: NebulaClient, topic: str) -> int:
 
 
 def schedule_topics(client: NebulaClient, topics: Sequence[str]) -> list[str]:
-    """The schedule topics that these topics have."""
+    """The existing schedule topics of `topics`."""
     names = [schedule_topic(each) for each in topics]
     missing = client._call(lambda deadline: client._core.cluster.missing_topics(names, deadline), None)
     return [each for each in names if each not in missing]

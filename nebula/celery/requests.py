@@ -37,8 +37,9 @@ def watch_request(sender: Any, request: Any, **_signal: object) -> None:
 def _start(
     reference: weakref.ref[Any], step: str, may_start: Callable[[], bool], error: type[Exception], *arguments: Any
 ) -> Any:
-    """Raise the error with which the pool skips a task silently, if the task is no longer this worker's or the worker
-    stops.
+    """Run the wrapped `step` of a request, unless the task's lock is lost or the worker is stopping.
+
+    In those cases, raise `error`, with which the pool skips a task silently.
     """
     request: Any = reference()
     state = import_module("celery.worker.state")
@@ -50,7 +51,7 @@ def _start(
 
 
 def _cancel(reference: weakref.ref[Any], *arguments: Any, **options: Any) -> None:
-    """Tell the channel first, because the acknowledgement can come before `cancel` returns."""
+    """Cancel a request. The channel is notified first, because the acknowledgement can come before `cancel` returns."""
     request: Any = reference()
     request.message.channel.interrupt(request.message.delivery_tag)
     type(request).cancel(request, *arguments, **options)

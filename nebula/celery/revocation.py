@@ -23,8 +23,8 @@ from nebula.errors.client import NoSuchTopic, NotAuthorised, OffsetOutOfRange
 from nebula.model import TopicPartition
 from nebula.records.schedules import AT, MAX_ID_BYTES, target_of
 
-IDS_AT_ONCE = 50
-"""The IDs in one request. In hexadecimal, they must fit into a string of Kafka's protocol."""
+MAX_IDS_PER_REQUEST = 50
+"""The maximum number of task IDs in a request. In hexadecimal, they must fit into a string of Kafka's protocol."""
 EXPIRED = "2000-01-01T00:00:00+00:00"
 """A time that has passed by the clock of any worker."""
 
@@ -36,12 +36,12 @@ def revoke_schedules(client: NebulaClient, prefix: str, task_ids: Sequence[str])
     for schedules in schedule_topics(client, [each for each in client.topics() if each.startswith(prefix)]):
         pending: dict[bytes, Message] = {}
         with suppress(NotAuthorised, NoSuchTopic):
-            for at in range(0, len(ids), IDS_AT_ONCE):
-                pending |= pending_schedules(client, schedules, ids[at : at + IDS_AT_ONCE])
+            for start in range(0, len(ids), MAX_IDS_PER_REQUEST):
+                pending |= pending_schedules(client, schedules, ids[start : start + MAX_IDS_PER_REQUEST])
         try:
             client.publish_many(schedules, [_replacement(each, pending.get(each)) for each in ids])
-        except NotAuthorised as refused:
-            log.warning("revoked tasks may stay scheduled in %s: %s", schedules, refused)
+        except NotAuthorised as error:
+            log.warning("revoked tasks may stay scheduled in %s: %s", schedules, error)
 
 
 def pending_schedules(client: NebulaClient, schedules: str, ids: Sequence[bytes]) -> dict[bytes, Message]:
@@ -53,7 +53,9 @@ def pending_schedules(client: NebulaClient, schedules: str, ids: Sequence[bytes]
         path = f"scheduled/offsets/{target}/{','.join(each.hex() for each in ids)}"
         offsets = await core.admin.report(path, deadline, core.cluster.metadata.leader(tp), target)
         found: dict[bytes, Message] = {}
-        for offset in (each for each in offsets if each is not None) if isinstance(offsets, list) else ():
+        if not isinstance(offsets, list):
+            return found
+        for offset in (each for each in offsets if each is not None):
             with suppress(OffsetOutOfRange):
                 data = (await fetch_batches(core.cluster, tp, offset, 1, deadline)).data
                 records = read(data[: measure_whole_batches(data)[0]], offset, tp)

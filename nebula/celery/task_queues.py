@@ -45,7 +45,7 @@ class PrefetchSlots(JobSlots):
         return 0 if self.is_stalled else self.capacity() - sum(each.receiver.ready for each in fetchers)
 
     def start_fetches(self, fetchers: Sequence[ScheduledFetcher], now: float, last_tries: int) -> None:
-        """Divide the free slots among the sessions. `had_jobs` is None for a session whose queue may have tasks."""
+        """Divide the free slots among the sessions. A session's `had_jobs` is None if its queue may have tasks."""
         wanted = self.free(fetchers)
         sessions = [each for fetcher in fetchers for each in fetcher.readable]
         free = wanted - sum(each.requested for each in sessions if not each.is_watching)
@@ -90,7 +90,7 @@ class TaskReader:
 
     @property
     def has_records(self) -> bool:
-        """Whether `take` has something to do."""
+        """Whether to call `take`: a task is ready, or fetching has stalled."""
         return self._slots.is_stalled or bool(self._source.ready)
 
     def take(self) -> FetchedJob[Any] | None:

@@ -29,15 +29,18 @@ MAX_NAME_LENGTH = 150
 
 @lru_cache(1024)
 def escaped(name: str) -> str:
-    """A name as part of a topic's name. A hash keeps changed names distinct.
-    A leading underscore is reserved for the transport."""
+    """Make a name valid as part of a topic's name, with a hash that keeps changed names distinct.
+
+    A leading underscore is reserved for the transport.
+    """
     legal = re.sub(r"^_|[^A-Za-z0-9._-]", "-", name)[:MAX_NAME_LENGTH]
     return name if legal == name else f"{legal}-{sha256(name.encode()).hexdigest()[:8]}"
 
 
 class NamespaceTopics:
-    """The topics of one namespace. The methods return the name of a topic that exists, unless their own name ends in
-    `_name`.
+    """The topics of one namespace.
+
+    `queue`, `exchange` and `bindings` create their topic if necessary, and return its name.
     """
 
     def __init__(self, client: NebulaClient, namespace: str) -> None:
@@ -86,7 +89,7 @@ class NamespaceTopics:
         return topic
 
     async def _create(self, topic: str, configs: Mapping[str, object], deadline: float) -> None:
-        """The check comes first, so that an existing topic needs no permission to create it."""
+        """Create a topic. The check comes first, so that an existing topic needs no permission to create it."""
         core = self._client._core
         if await core.cluster.missing_topics([topic], deadline):
             with suppress(TopicExists):
@@ -117,8 +120,9 @@ def known_offsets(client: NebulaClient, topic: str) -> dict[int, tuple[int, int]
 
 
 def end_offset(client: NebulaClient, topic: str) -> int:
-    """The end of a topic with one partition."""
-    return known_offsets(client, topic)[0][1]
+    """The end offset of a topic with one partition."""
+    _start, end = known_offsets(client, topic)[0]
+    return end
 
 
 def live_keys(client: NebulaClient, topic: str) -> list[bytes]:

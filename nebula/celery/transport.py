@@ -58,9 +58,9 @@ def reporting_outages(method: Callable[P, T]) -> Callable[P, T]:
     """Raise an outage as a `ConnectionError`, which Celery retries. Other errors of the client pass unchanged."""
 
     @wraps(method)
-    def call(*args: P.args, **more: P.kwargs) -> T:
+    def call(*args: P.args, **kwargs: P.kwargs) -> T:
         try:
-            return method(*args, **more)
+            return method(*args, **kwargs)
         except ClientError as error:
             if is_transient(error) or isinstance(error, ConnectError):
                 raise ConnectionError(str(error)) from error
@@ -87,11 +87,11 @@ class KombuChannel(virtual.Channel):  # type: ignore[misc]
         self._pid = os.getpid()
         self._prefetch_count = 0
         self._slots = PrefetchSlots(self._capacity, connection.wake)
-        self._turns: dict[ChannelConsumer, None] = {}
+        self._consumers: dict[ChannelConsumer, None] = {}
         """The consumers. Those of equal rank are served in this order."""
         self._getters: dict[str, list[TaskReader]] = {}
         """The readers of each task queue that `basic_get` has read."""
-        self._getting = ""
+        self._awaited_queue = ""
         """The queue for which `basic_get` waits."""
         self._task_readers: list[TaskReader] = []
         """The group members that `close` waits for, including cancelled ones."""
@@ -128,16 +128,16 @@ class KombuChannel(virtual.Channel):  # type: ignore[misc]
             return queue_declare_ok_t(queue, self._size(queue), 0)
         arguments = dict(options.get("arguments") or {})
         is_monitor = queue.startswith(EVENT_QUEUE_PREFIX) and "x-expires" in arguments
-        is_celerys = is_monitor or queue.endswith(CONTROL_SUFFIX)  # these are private, whatever their flags
-        if not (is_celerys or options.get("auto_delete") or options.get("exclusive")):
+        is_celery_internal = is_monitor or queue.endswith(CONTROL_SUFFIX)  # these are private, whatever their flags
+        if not (is_celery_internal or options.get("auto_delete") or options.get("exclusive")):
             namespace.topics.queue(queue)
         elif RESULT_QUEUE.fullmatch(queue):
             namespace.bind_private(QueueBinding("", "direct", queue, queue))
         else:
-            self._temporary[queue] = not is_celerys and options.get("durable", False)
+            self._temporary[queue] = not is_celery_internal and options.get("durable", False)
         if queue.endswith(CONTROL_SUFFIX):
             self._max_ages_ms[queue] = arguments.get("x-message-ttl")
-        if is_celerys or RESULT_QUEUE.fullmatch(queue):
+        if is_celery_internal or RESULT_QUEUE.fullmatch(queue):
             arguments = {name: value for name, value in arguments.items() if name not in ("x-expires", "x-message-ttl")}
         warn_ignored("queue arguments", arguments)
         return queue_declare_ok_t(queue, 0, 0)
@@ -212,14 +212,12 @@ class KombuChannel(virtual.Channel):  # type: ignore[misc]
     ) -> None:
         warn_ignored("consumer arguments", options.get("arguments") or ())
         private, wake = self._namespace.private_queues.get(queue), self._transport.wake
-        readers = [PrivateReader(private, wake)] if private else self._join(queue, self._slots)
-        self._turns.update(dict.fromkeys(ChannelConsumer(consumer_tag, each, no_ack, callback) for each in readers))
+        readers = [PrivateReader(private, wake)] if private else self._join_groups(queue, self._slots)
+        self._consumers.update(dict.fromkeys(ChannelConsumer(consumer_tag, each, no_ack, callback) for each in readers))
         wake()
 
-    def _join(self, queue: str, slots: PrefetchSlots) -> list[Any]:
-        """Read the topics of a queue. Those of senders with other priority steps are included, so that their tasks
-        run.
-        """
+    def _join_groups(self, queue: str, slots: PrefetchSlots) -> list[Any]:
+        """Start a reader for each topic of a queue, including those of priority steps that only senders use."""
         namespace, readers = self._namespace, []
         for step in sorted({*namespace.order.steps, *namespace.topics.existing_steps(queue)}):
             rank = namespace.order.rank(step, queue, len(self._task_readers))
@@ -230,8 +228,8 @@ class KombuChannel(virtual.Channel):  # type: ignore[misc]
         return readers
 
     def basic_cancel(self, consumer_tag: str) -> None:
-        for consumer in [each for each in list(self._turns) if each.tag == consumer_tag]:
-            self._turns.pop(consumer, None)
+        for consumer in [each for each in list(self._consumers) if each.tag == consumer_tag]:
+            self._consumers.pop(consumer, None)
             consumer.reader.cancel()
 
     @reporting_outages
@@ -247,8 +245,10 @@ class KombuChannel(virtual.Channel):  # type: ignore[misc]
     def _get_task(self, queue: str) -> tuple[TaskReader, FetchedJob[Any]] | tuple[None, None]:
         """Acquire one message of a task queue, unless this channel has all of them already."""
         if queue not in self._getters:
-            self._getters[queue] = self._join(queue, PrefetchSlots(lambda: self._getting == queue, int, PROBE_S))
-        readers, deadline, self._getting = self._getters[queue], time.monotonic() + MAX_GET_S, queue
+            slots = PrefetchSlots(lambda: self._awaited_queue == queue, wake=lambda: None, max_wait_s=PROBE_S)
+            self._getters[queue] = self._join_groups(queue, slots)
+        readers, deadline = self._getters[queue], time.monotonic() + MAX_GET_S
+        self._awaited_queue = queue
         try:
             while time.monotonic() < deadline:
                 for _ in range(GET_POLLS):
@@ -259,7 +259,7 @@ class KombuChannel(virtual.Channel):  # type: ignore[misc]
                     break
             return None, None
         finally:
-            self._getting = ""
+            self._awaited_queue = ""
 
     def basic_qos(self, prefetch_size: int = 0, prefetch_count: int = 0, apply_global: bool = False) -> None:
         self._prefetch_count = prefetch_count
@@ -269,14 +269,12 @@ class KombuChannel(virtual.Channel):  # type: ignore[misc]
         return self._prefetch_count - len(self._unacknowledged) if self._prefetch_count else MAX_RECORDS_AT_ONCE
 
     def deliver_one(self) -> bool:
-        """Pass one fetched message to its consumer, and return whether there was one. Consumers of equal rank take
-        turns.
-        """
-        for consumer in sorted(self._turns.copy(), key=lambda each: each.reader.rank):
+        """Pass one fetched message to its consumer, and return whether there was one. Equal ranks take turns."""
+        for consumer in sorted(self._consumers.copy(), key=lambda each: each.reader.rank):
             while job := consumer.reader.take():
                 if message := self._receive(consumer.reader, job, consumer.no_ack):
                     with suppress(KeyError):  # the finalizer of a Celery result can cancel its consumer at any time
-                        self._turns[consumer] = self._turns.pop(consumer)
+                        self._consumers[consumer] = self._consumers.pop(consumer)
                     consumer.callback(message)
                     return True
         return False
@@ -296,7 +294,7 @@ class KombuChannel(virtual.Channel):  # type: ignore[misc]
         return message
 
     def defer_start(self, delivery_tag: str, acknowledge: bool) -> Callable[[], bool] | None:
-        """Note that a message's task is only prefetched. Returns the function to call at its start, if it has a lock.
+        """Record that a message's task is only prefetched. Returns the function to call at its start, if it has a lock.
 
         :param acknowledge: whether that function acknowledges the message.
         """
@@ -330,7 +328,7 @@ class KombuChannel(virtual.Channel):  # type: ignore[misc]
             self._settle(tag, JobOutcome.RETURNED)
 
     def interrupt(self, delivery_tag: str) -> None:
-        """Note that a message's task will not finish. However Celery settles the message, it returns to its queue."""
+        """Record that a message's task will not finish. However Celery settles the message, it returns to its queue."""
         if delivery_tag in self._unacknowledged:
             self._interrupted.add(delivery_tag)
 
@@ -341,20 +339,20 @@ class KombuChannel(virtual.Channel):  # type: ignore[misc]
                 outcome = JobOutcome.RETURNED
             source, job = delivery
             source.settle(job, outcome)
-            if any(consumer.reader.has_records for consumer in list(self._turns)):
+            if any(consumer.reader.has_records for consumer in list(self._consumers)):
                 self._transport.wake()
 
     def close(self) -> None:
         """Return the unacknowledged messages, and leave the groups. After a fork, both are left to the parent."""
         if self._pid == os.getpid():
-            for reader in {*(each.reader for each in list(self._turns)), *self._task_readers}:
+            for reader in {*(each.reader for each in list(self._consumers)), *self._task_readers}:
                 reader.cancel()
-            self._turns.clear()
+            self._consumers.clear()
             self.basic_recover()
             deadline = time.monotonic() + CLOSE_TIMEOUT_S
-            while self._task_readers and (left := deadline - time.monotonic()) > 0:
+            while self._task_readers and (remaining := deadline - time.monotonic()) > 0:
                 with suppress(ClientClosed, TimedOut):
-                    self._namespace.client._call(self._task_readers.pop().ended, left)
+                    self._namespace.client._call(self._task_readers.pop().ended, remaining)
         super().close()
 
 
@@ -369,7 +367,7 @@ class KombuTransport(virtual.Transport):  # type: ignore[misc]
 
     def __init__(self, client: Connection, **options: Any) -> None:
         super().__init__(client, **options)
-        self._by_process: dict[int, CeleryNamespace] = {}
+        self._namespaces_by_pid: dict[int, CeleryNamespace] = {}
         self._hub: Any = None
 
     @property
@@ -381,35 +379,35 @@ class KombuTransport(virtual.Transport):  # type: ignore[misc]
 
     @property
     def namespace(self) -> CeleryNamespace:
-        if (pid := os.getpid()) not in self._by_process:
-            self._by_process[pid] = namespace_of(self.client)
-        return self._by_process[pid]
+        if (pid := os.getpid()) not in self._namespaces_by_pid:
+            self._namespaces_by_pid[pid] = namespace_of(self.client)
+        return self._namespaces_by_pid[pid]
 
     @reporting_outages
     def establish_connection(self) -> Any:
         self.namespace.client.nodes(timeout=self.client.connect_timeout)
         self._pid = os.getpid()
-        self._awake, self._waker = socket.socketpair()
-        self._waker.setblocking(False)
+        self._wakeup_reader, self._wakeup_writer = socket.socketpair()
+        self._wakeup_writer.setblocking(False)
         return super().establish_connection()
 
     def close_connection(self, connection: Any) -> None:
         super().close_connection(connection)
         if self._hub is not None and self._pid == os.getpid():  # a forked child shares its parent's epoll instance
-            self._hub.remove(self._awake)
+            self._hub.remove(self._wakeup_reader)
         self._hub = None
-        self._awake.close()
-        self._waker.close()
+        self._wakeup_reader.close()
+        self._wakeup_writer.close()
 
     def wake(self) -> None:
         """Have the channels checked for messages. Any thread may call this."""
         with suppress(OSError):  # the socket is full, which wakes the reader too, or the connection is closed
-            self._waker.send(b"\0")
+            self._wakeup_writer.send(b"\0")
 
     def _wait(self, timeout: float | None) -> None:
-        self._awake.settimeout(timeout)
+        self._wakeup_reader.settimeout(timeout)
         with suppress(BlockingIOError, TimeoutError):
-            self._awake.recv(4096)
+            self._wakeup_reader.recv(4096)
 
     def _deliver_round(self) -> int:
         return sum(channel.deliver_one() for channel in list(self.channels))
@@ -417,18 +415,18 @@ class KombuTransport(virtual.Transport):  # type: ignore[misc]
     @reporting_outages
     def drain_events(self, connection: Any, timeout: float | None = None) -> None:
         """Deliver a message. :raises TimeoutError: none has arrived within `timeout` seconds."""
-        began = time.monotonic()
+        start = time.monotonic()
         while not self._deliver_round():
-            left = None if timeout is None else began + timeout - time.monotonic()
-            if left is not None and left <= 0:
+            remaining = None if timeout is None else start + timeout - time.monotonic()
+            if remaining is not None and remaining <= 0:
                 raise TimeoutError
-            self._wait(left)
+            self._wait(remaining)
         if self._hub is not None:
             self.wake()  # the event loop delivers the rest
 
     def register_with_event_loop(self, connection: Any, loop: Any) -> None:
         self._hub = loop
-        loop.add_reader(self._awake, self._on_woken)
+        loop.add_reader(self._wakeup_reader, self._on_woken)
         self.wake()
 
     @reporting_outages

@@ -64,8 +64,8 @@ class Administration:
 
         :raises nebula.errors.TimedOut: some are still pending.
         """
-        patience = MAX_TIMEOUT_S if timeout is None else timeout  # by then `delivery_timeout` has ended each of them
-        return await self._ask(lambda deadline: self._core.publisher.flush(deadline), patience)
+        timeout_s = MAX_TIMEOUT_S if timeout is None else timeout  # by then `delivery_timeout` has ended each of them
+        return await self._ask(lambda deadline: self._core.publisher.flush(deadline), timeout_s)
 
     @call
     async def room(self, timeout: float | None = None) -> None:

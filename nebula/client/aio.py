@@ -33,7 +33,7 @@ FutureOutcome = tuple[asyncio.Future[Any], Callable[[Any], None], Any]
 """The arguments of `_settle`."""
 
 
-def _from_core(future: asyncio.Future[Any], call: Callable[..., object], *args: Any) -> None:
+def _call_in_event_loop(future: asyncio.Future[Any], call: Callable[..., object], *args: Any) -> None:
     try:
         future.get_loop().call_soon_threadsafe(call, *args)
     except RuntimeError:  # the event loop has ended, so no task is waiting
@@ -82,14 +82,14 @@ class AsyncioSession(ClientSession):
     publish_one = ClientHost.publish_one  # type: ignore[assignment]
     published = ClientHost.published  # type: ignore[assignment]
 
-    async def ask(self, begin: Callable[[], Promise[T]], patience: float, unwanted: Callable[[T], object]) -> T:
+    async def ask(self, begin: Callable[[], Promise[T]], timeout_s: float, unwanted: Callable[[T], object]) -> T:
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         promises: list[Promise[T]] = []
 
         def start() -> None:
             if not future.cancelled():
                 self.thread.start_call(
-                    begin, promises, lambda: _from_core(future, _settle, future, future.set_result, None)
+                    begin, promises, lambda: _call_in_event_loop(future, _settle, future, future.set_result, None)
                 )
 
         def stop() -> None:
@@ -111,31 +111,31 @@ class AsyncioSession(ClientSession):
         return AsyncioRecord(self, topic)
 
     @cached_property
-    def _due(self) -> dict[asyncio.AbstractEventLoop, list[FutureOutcome]]:
+    def _pending_outcomes(self) -> dict[asyncio.AbstractEventLoop, list[FutureOutcome]]:
         return {}
 
     def settle_soon(self, future: asyncio.Future[Any], settle: Callable[[Any], None], outcome: Any) -> None:
         """Settle a record's future from the core. Its event loop is woken once for all records of a response."""
-        if not self._due:
-            self.core.loop.soon(self._send_due)
-        self._due.setdefault(future.get_loop(), []).append((future, settle, outcome))
+        if not self._pending_outcomes:
+            self.core.loop.soon(self._send_outcomes)
+        self._pending_outcomes.setdefault(future.get_loop(), []).append((future, settle, outcome))
 
-    def _send_due(self) -> None:
-        while self._due:
-            outcomes = self._due.popitem()[1]
-            _from_core(outcomes[0][0], _settle_all, outcomes)
+    def _send_outcomes(self) -> None:
+        while self._pending_outcomes:
+            outcomes = self._pending_outcomes.popitem()[1]
+            _call_in_event_loop(outcomes[0][0], _settle_all, outcomes)
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
     def wakeup(self) -> tuple[Callable[[], object], Callable[[], asyncio.Future[None]]]:
-        future, thread = asyncio.get_running_loop().create_future(), threading.get_ident()
+        future, loop_thread = asyncio.get_running_loop().create_future(), threading.get_ident()
 
         def wake() -> None:
-            if threading.get_ident() == thread and not future.get_loop().is_closed():
+            if threading.get_ident() == loop_thread and not future.get_loop().is_closed():
                 _settle(future, future.set_result, None)
             else:
-                _from_core(future, _settle, future, future.set_result, None)
+                _call_in_event_loop(future, _settle, future, future.set_result, None)
 
         return wake, lambda: future
 

@@ -1,4 +1,4 @@
-"""Looks at a program's annotations without evaluating those that cannot be evaluated.
+"""Reads a program's annotations, and tolerates those that cannot be evaluated.
 
 From Python 3.14 on, annotations are evaluated when they are first read (PEP 649). So they can name a class that is
 imported only for type checkers, and reading them in the usual way then raises NameError.

@@ -46,13 +46,13 @@ class BaseRecords:
         self._tracer: ClientTracer | None = None
 
     def __del__(self) -> None:
-        _drop(self._consumer)
+        _mark_dropped(self._consumer)
 
     async def _opened(self, timeout: float | None = None) -> Consumer:
         if self._consumer is None:
             if self._closed:
                 raise ClientClosed("the consumer was closed")
-            self._consumer = consumer = await self._host.run(self._begin, timeout, _drop)
+            self._consumer = consumer = await self._host.run(self._begin, timeout, _mark_dropped)
             self._tracer = self._host.tracer(
                 consumer.coordinator.group if isinstance(consumer, GroupConsumer) else None
             )
@@ -71,7 +71,8 @@ class BaseRecords:
             consumer = await self._opened()
             found = [] if consumer.at_end else await self._read(DEFAULT_MAX_RECORDS, self._timeout, mark=False)
         except ClientClosed:
-            if self._closed if self._consumer is None else self._host.ends_loop(self._consumer):
+            has_ended = self._closed if self._consumer is None else self._host.ends_loop(self._consumer)
+            if has_ended:
                 return False
             raise
         if not found and consumer.outage.error is not None and not consumer.at_end:
@@ -107,15 +108,15 @@ class BaseRecords:
 
         :raises nebula.errors.NotAssigned: the partition is not assigned to this consumer.
         """
-        return self._reading().position(TopicPartition(topic, partition)).handed
+        return self._require_consumer().position(TopicPartition(topic, partition)).handed
 
     @checked_call
     def lag(self, topic: str, partition: int) -> int:
         """How many records lie between the position and the partition's end, as of the last fetch;
         -1 until both are known."""
-        return self._reading().position(TopicPartition(topic, partition)).lag
+        return self._require_consumer().position(TopicPartition(topic, partition)).lag
 
-    def _reading(self) -> Consumer:
+    def _require_consumer(self) -> Consumer:
         if self._consumer is None:
             raise NotAssigned("this consumer has not started reading")
         return self._consumer
@@ -160,7 +161,7 @@ class BaseRecords:
 
         :raises nebula.errors.CommitFailed: this member no longer holds the record.
         """
-        queue = await self._queue(record)
+        queue = await self._share_consumer_for(record)
         with self._settling("release", record):
             await self._host.run(lambda _deadline: queue.release(record, delay), None)
 
@@ -170,11 +171,11 @@ class BaseRecords:
 
         :raises nebula.errors.CommitFailed: this member no longer holds the record.
         """
-        queue = await self._queue(record)
+        queue = await self._share_consumer_for(record)
         with self._settling("reject", record):
             await self._host.run(lambda _deadline: queue.reject(record), None)
 
-    async def _queue(self, record: Message) -> ShareGroupConsumer:
+    async def _share_consumer_for(self, record: Message) -> ShareGroupConsumer:
         consumer = await self._opened()
         if not isinstance(record, Message):
             raise invalid_argument("record", record, "a record that this consumer returned")
@@ -204,24 +205,29 @@ class BaseRecords:
         self._closed, consumer = True, self._consumer
         if consumer is None or consumer.closed is not None:
             return
-        patience = self._host.core.settings.timeout if timeout is None else timeout
+        leave_timeout = self._host.core.settings.timeout if timeout is None else timeout
         with suppress(ClientClosed, MadeBeforeFork):
             if isinstance(consumer, GroupConsumer):
                 await end_normally(self._host, [consumer], failed or handled)
-                await self._host.run(lambda _deadline: consumer.leave(patience), patience)
+                await self._host.run(lambda _deadline: consumer.leave(leave_timeout), leave_timeout)
             else:
                 await self._host.do(consumer.close)
 
 
 async def end_normally(host: ClientHost, members: list[GroupConsumer], failed: BaseException | None) -> None:
-    """Tell consumers that they are being closed without an exception, unless there is one."""
-    for member in members if failed is None else ():
+    """Tell the members that the program is closing them normally.
+
+    Do nothing if it is handling an exception, `failed`.
+    """
+    if failed is not None:
+        return
+    for member in members:
         with suppress(ClientError):
-            may_run = member.reader not in (None, threading.current_thread()) and member.reader.is_alive()
-            await host.do(partial(member.end_normally, may_run))
+            is_read_elsewhere = member.reader not in (None, threading.current_thread()) and member.reader.is_alive()
+            await host.do(partial(member.end_normally, is_read_elsewhere))
 
 
-def _drop(consumer: Consumer | None) -> None:
+def _mark_dropped(consumer: Consumer | None) -> None:
     if consumer is not None:
         consumer.dropped = True
 

@@ -1,5 +1,4 @@
-"""Turns errors of the operating system and of TLS into the client's own: one class for each cause.
-All clients use it."""
+"""Maps errors of the operating system and of TLS to the client's exceptions, for all three clients."""
 
 from __future__ import annotations
 
@@ -28,23 +27,23 @@ UNREACHABLE_ERRNOS = {
 
 
 def cause(error: BaseException, address: Address, handshake: bool = False) -> ClientError:
-    """The client's error for a failed or broken connection; `handshake` is true while TLS was being agreed on."""
+    """The client's error for a failed or broken connection; `handshake` is true during the TLS handshake."""
     if isinstance(error, ClientError):
         return error
-    kinds = {kind.__name__ for kind in type(error).__mro__}
-    number = getattr(error, "errno", None)
-    if "gaierror" in kinds:
+    class_names = {kind.__name__ for kind in type(error).__mro__}
+    error_number = getattr(error, "errno", None)
+    if "gaierror" in class_names:
         return NameNotResolved(f"{address.host!r} could not be resolved")
-    if "SSLCertVerificationError" in kinds or "VerificationError" in kinds:
+    if "SSLCertVerificationError" in class_names or "VerificationError" in class_names:
         return CertificateRefused(f"{address}: {getattr(error, 'verify_message', '') or error}")
     if "certificate" in str(error).lower():
         return CertificateRefused(f"{address}: {error}")
     if handshake:
         return PlainTextExpected(f"{address} did not complete the TLS handshake ({error or type(error).__name__})")
-    if number == errno.ECONNREFUSED:
+    if error_number == errno.ECONNREFUSED:
         return ConnectionRefused(f"nothing is listening on {address}")
-    if number == errno.ETIMEDOUT or "TimeoutError" in kinds:
+    if error_number == errno.ETIMEDOUT or "TimeoutError" in class_names:
         return ConnectTimeout(f"{address} did not respond")
-    if number in UNREACHABLE_ERRNOS:
+    if error_number in UNREACHABLE_ERRNOS:
         return Unreachable(f"{address}: {error}")
     return ConnectionLost(f"the connection to {address} was lost ({error or type(error).__name__})")

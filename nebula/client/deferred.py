@@ -270,7 +270,7 @@ class ReactorHost(ClientHost):
     async def do(self, act: Callable[[], object]) -> None:
         self.schedule(act)
 
-    def ask(self, begin: Callable[[], Promise[T]], patience: float, unwanted: Callable[[T], object]) -> Deferred[T]:
+    def ask(self, begin: Callable[[], Promise[T]], timeout_s: float, unwanted: Callable[[T], object]) -> Deferred[T]:
         self.update_clock()
         promise = begin()
         deferred: Deferred[T] = Deferred(lambda _deferred: self.schedule(promise.abandon, unwanted))
@@ -307,9 +307,9 @@ class ReactorHost(ClientHost):
         return self._ending and consumer.endless
 
     async def shut(self, timeout: float | None) -> None:
-        patience = self.core.settings.delivery_timeout + self.core.stop_timeout if timeout is None else timeout
+        timeout_s = self.core.settings.delivery_timeout + self.core.stop_timeout if timeout is None else timeout
         try:
-            await self.run(self.core.shut, patience)
+            await self.run(self.core.shut, timeout_s)
         finally:
             self._stop()
 
@@ -317,8 +317,8 @@ class ReactorHost(ClientHost):
         """Finish the work in progress. The client stays open, because twistd stops its services at the same time."""
 
         async def finish() -> None:
-            patience = STOPPED_S + self.core.stop_timeout
-            self._preparing = _started(self.run(self.core.prepare_for_exit, patience))
+            timeout_s = STOPPED_S + self.core.stop_timeout
+            self._preparing = _started(self.run(self.core.prepare_for_exit, timeout_s))
             with suppress(CancelledError):
                 await self._preparing
             for _turn in range(2):  # the reactor sends what callbacks have written, such as a web server's responses

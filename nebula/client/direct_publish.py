@@ -29,7 +29,7 @@ from nebula.records.record import build_batch
 from nebula.wire.encoding import COMPACT
 
 LONE_PUBLISHES = 3
-"""The publishes in a row that must have had the producer to themselves before a lease is granted."""
+"""The number of consecutive publishes, each without concurrent ones, after which a lease is granted."""
 MAX_WAIT_MS = 20
 """How long a caller waits on its socket. The records of other threads wait behind it meanwhile."""
 MAX_RECORD_BYTES = 64 << 10
@@ -44,7 +44,7 @@ CorePublish = Callable[[float | None], Publication]
 
 
 class DirectPublisher:
-    """The single publishes of one blocking client."""
+    """Sends a blocking client's single records from the caller's thread if possible, or else through the core."""
 
     def __init__(self, core: Core, thread: IOThread) -> None:
         settings = core.settings
@@ -99,8 +99,8 @@ class DirectPublisher:
             producer_epoch=route.epoch,
             base_sequence=sequence,
         )
-        rest = b"".join((route.before_batch, COMPACT[len(batch)], batch, REQUEST_END))
-        request = REQUEST_HEADER.pack(len(rest) + 8, PRODUCE, route.version, correlation_id) + rest
+        body = b"".join((route.before_batch, COMPACT[len(batch)], batch, REQUEST_END))
+        request = REQUEST_HEADER.pack(len(body) + 8, PRODUCE, route.version, correlation_id) + body
         attempt.sequence = sequence
         attempt.response = response = route.socket.exchange(request, MAX_WAIT_MS)
         if len(response) != route.response.size:
@@ -124,13 +124,13 @@ class DirectPublisher:
         is_alone = self._is_enabled and not core.producer.held and row[1] <= MAX_RECORD_BYTES
         promise = core.publisher.one(topic, row)
         if is_alone:
-            promise.then(partial(self._count, core.loop.now))
+            promise.then(partial(self._count_publish, core.loop.now))
         else:
             self._lone_publishes = 0
         return promise
 
-    def _count(self, began: float, promise: Promise[Published]) -> None:
-        """Count a publish that has ended, and grant a lease after enough lone and prompt ones."""
+    def _count_publish(self, began: float, promise: Promise[Published]) -> None:
+        """Count a publish that has ended, and grant a lease after enough fast ones without concurrency."""
         core = self._core
         is_prompt = promise.error is None and core.loop.now - began < MAX_WAIT_MS / 1000
         self._lone_publishes = self._lone_publishes + 1 if is_prompt and not core.producer.held else 0

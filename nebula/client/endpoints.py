@@ -1,8 +1,8 @@
 """Twisted endpoints, and their descriptions, as the `brokers` of the Twisted client.
 
-A client learns the addresses of the nodes from the first that it reaches, and then connects to those. So a description
-of the kinds `tcp`, `tls` and `ssl` is a template: its options apply to every node. A `unix` description and an
-endpoint object lead only to the first node. Both `tls` and `ssl` verify each node's certificate and name.
+A client learns the addresses of the nodes from the first node that it reaches, and then connects to those. So a
+description of the kinds `tcp`, `tls` and `ssl` is a template: its options apply to every node. A `unix` description and
+an endpoint object lead only to the first node. Both `tls` and `ssl` verify each node's certificate and name.
 """
 
 from __future__ import annotations
@@ -113,7 +113,7 @@ class BrokerEndpoints:
 
 def _describe(kind: str, address: Address, options: list[str]) -> str:
     """The description of one node. Twisted's `ssl` verifies no name without `hostname`, so it becomes `tls`."""
-    named = dict(each.partition("=")[::2] for each in options)
+    named = {name: text for name, _equals, text in (each.partition("=") for each in options)}
     if kind == "ssl" and "hostname" not in named:
         tcp = _describe("tcp", address, [f"{name}={text}" for name, text in named.items() if name not in SSL_AS_TLS])
         options = [f"{SSL_AS_TLS[name]}={text}" for name, text in named.items() if name in SSL_AS_TLS]

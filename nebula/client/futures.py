@@ -28,11 +28,11 @@ class PublishFuture(Future[Published]):
     _has_fields = False
     """Whether the fields of `Future` hold the state."""
     _is_watched = False
-    """Whether it has those fields or `_callbacks`."""
+    """Whether the future has the fields of `Future`, or `_callbacks`."""
     _callbacks: list[DoneCallback] | None = None
-    """The callbacks that were added before it had the fields."""
-    _heard = False
-    _unheard: Callable[[BaseException], object]
+    """The callbacks that were added before the fields of `Future` were created."""
+    _was_read = False
+    _on_unread_error: Callable[[BaseException], object]
 
     if not TYPE_CHECKING:
         __init__ = object.__init__
@@ -58,13 +58,15 @@ class PublishFuture(Future[Published]):
             except Exception:
                 log.exception("exception calling callback for %r", self)
 
-    def reject(self, error: ClientError, unheard: Callable[[BaseException], object]) -> None:
-        """Fail. If the program drops the future without reading it, `unheard` gets the error."""
-        self._unheard, self.__class__ = unheard, FailedPublishFuture
+    def reject(self, error: ClientError, on_unread_error: Callable[[BaseException], object]) -> None:
+        """Fail the future. If the program drops it without reading it, `on_unread_error` gets the error."""
+        self._on_unread_error, self.__class__ = on_unread_error, FailedPublishFuture
         self._settle(self.set_exception, error)
 
     def _settle(self, settle: Callable[[Any], None], outcome: object) -> None:
-        """The first outcome counts: a thread that is ending may still run a call that it has refused."""
+        """Set the outcome unless there is one already: a thread that is ending may still run a call that it has
+        refused.
+        """
         try:
             settle(outcome)
         except InvalidStateError:
@@ -80,17 +82,17 @@ class PublishFuture(Future[Published]):
     def result(self, timeout: float | None = None) -> Published:
         if self._offset is not None and not self._has_fields:
             return {"partition": self._partition, "offset": self._offset}
-        self._heard = True
+        self._was_read = True
         return super().result(timeout)
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
         if self._offset is not None and not self._has_fields:
             return None
-        self._heard = True
+        self._was_read = True
         return super().exception(timeout)
 
     def add_done_callback(self, fn: DoneCallback) -> None:
-        self._heard = True
+        self._was_read = True
         if self._has_fields:
             return super().add_done_callback(fn)
         self.__dict__.setdefault("_callbacks", []).append(fn)
@@ -103,8 +105,8 @@ class FailedPublishFuture(PublishFuture):
     """The class of a future from its failure on. A finalizer would slow down the others."""
 
     def __del__(self) -> None:
-        if not self._heard and self.done() and not self.cancelled() and (error := self.exception()) is not None:
-            self._unheard(error)
+        if not self._was_read and self.done() and not self.cancelled() and (error := self.exception()) is not None:
+            self._on_unread_error(error)
 
 
 class LazyField:
@@ -136,7 +138,7 @@ class FutureOutcomes(BatchTarget):
         unheard: Callable[[BaseException], object],
         claim: Callable[[BaseException], object] = lambda _error: None,
     ) -> None:
-        """`claim` is `ClientHost.claim`."""
+        """`unheard` gets each error that the program never reads. `claim` is `ClientHost.claim`."""
         self.unheard, self._claim = unheard, claim
         self._loop = loop
 

@@ -47,12 +47,12 @@ def nothing(_result: Any) -> None:
 
 
 class FutureTarget(Target, Protocol):
-    """Learns the outcome of one record, and settles a future or Deferred."""
+    """Receives the outcome of one record, and settles a future or Deferred."""
 
     future: Any
 
     def refused(self, error: ClientError) -> None:
-        """The record cannot even be handed to the core. This is called in the caller's thread."""
+        """Fail a record that cannot be passed to the core. This is called in the caller's thread."""
 
 
 class ClientHost(ABC):
@@ -60,7 +60,7 @@ class ClientHost(ABC):
 
     core: Core
     blocks = False
-    """Waiting blocks the caller's thread, so no coroutine of `BaseClient` is ever suspended."""
+    """Whether waiting blocks the caller's thread, so that no coroutine of `BaseClient` is ever suspended."""
     holds_back = True
     """Whether a caller that publishes faster than the cluster stores can be made to wait."""
 
@@ -74,8 +74,8 @@ class ClientHost(ABC):
         """Schedule `act` in the core, ahead of all later calls. :raises ClientClosed: the core has stopped."""
 
     @abstractmethod
-    def ask(self, begin: Callable[[], Promise[T]], patience: float, unwanted: Callable[[T], object]) -> Awaitable[T]:
-        """Call `begin` in the core, and wait for its promise, which settles within `patience`. Cancelling the wait
+    def ask(self, begin: Callable[[], Promise[T]], timeout_s: float, unwanted: Callable[[T], object]) -> Awaitable[T]:
+        """Call `begin` in the core, and wait for its promise, which settles within `timeout_s`. Cancelling the wait
         cancels the promise.
 
         :param unwanted: called in the core with a result that arrived just as the wait was cancelled.
@@ -114,8 +114,8 @@ class ClientHost(ABC):
     def run(self, begin: CoreCall[T], timeout: float | None, unwanted: Callable[[T], object] = nothing) -> Awaitable[T]:
         """Run a coroutine in the core, and wait for its result."""
         core = self.core
-        patience = core.settings.timeout if timeout is None else timeout
-        return self.ask(lambda: core.loop.spawn(begin(core.deadline(patience))), patience, unwanted)
+        timeout_s = core.settings.timeout if timeout is None else timeout
+        return self.ask(lambda: core.loop.spawn(begin(core.deadline(timeout_s))), timeout_s, unwanted)
 
     async def do(self, act: Callable[[], object]) -> None:
         """Run a non-blocking function in the core. Its exception is passed to the caller."""
@@ -153,7 +153,7 @@ class ClientHost(ABC):
         return time.monotonic()
 
     def tracer(self, group: str | None = None) -> ClientTracer | None:
-        """The maker of spans for a client, or for its member of a group. None if tracing is off."""
+        """The tracer for a client, or for its member of a group. None if tracing is off."""
         if self.core.settings.tracing is False:
             return None
         from nebula.client.tracing import ClientTracer
@@ -161,7 +161,7 @@ class ClientHost(ABC):
         return ClientTracer(self.core.cluster, group)
 
     def claim(self, error: BaseException) -> None:
-        """Note on a client's error which cluster it concerns, before the program gets it."""
+        """Mark a client's error with the cluster that it concerns, before the program gets it."""
         if isinstance(error, ClientError):
             cluster = self.core.cluster
             addresses = frozenset(map(str, (*cluster.seeds, *cluster.metadata.nodes.values())))
@@ -169,13 +169,14 @@ class ClientHost(ABC):
 
     def is_own_outage(self, error: Exception) -> bool:
         """Whether an error means that this client's cluster is unavailable. A missing topic does not, and neither does
-        the error of a client of another cluster. Of two clients that have not both connected, the addresses tell.
+        the error of a client of another cluster. If either cluster ID is unknown, the addresses are compared.
         """
         if not is_transient(error) or isinstance(error, NoSuchTopic) or isinstance(error.__cause__, NoSuchTopic):
             return False
         if (origin := vars(error).get("_cluster")) is None:
             return True
-        (cluster_id, addresses), own = origin, self.core.cluster
+        cluster_id, addresses = origin
+        own = self.core.cluster
         if cluster_id and own.metadata.cluster_id:
             return bool(cluster_id == own.metadata.cluster_id)
         return not addresses.isdisjoint(map(str, (*own.seeds, *own.metadata.nodes.values())))

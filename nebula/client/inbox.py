@@ -17,8 +17,9 @@ from nebula.client.iothread import IOThread
 from nebula.platforms import fork_marker
 
 FIELDS = len(OutgoingColumns._fields)
-MIN_TOGETHER = 4
-"""Fewer records of a topic are cheaper one by one."""
+"""The number of list items per record."""
+MIN_BULK_RECORDS = 4
+"""The minimum number of a topic's records to pass to the producer in bulk. Fewer are cheaper one by one."""
 
 
 class PublishInbox:
@@ -33,8 +34,10 @@ class PublishInbox:
         """The fields of `OutgoingColumns`, record after record. Tuples would burden the garbage collector."""
         self.free_bytes = free_bytes
         """The buffer space that is left after these records."""
-        self.is_taken = self.is_accepted = False
-        """Whether the core has begun, and has finished, to empty the inbox."""
+        self.is_taken = False
+        """Whether the core has begun to empty the inbox."""
+        self.is_accepted = False
+        """Whether the core has finished emptying the inbox."""
 
     @property
     def is_open(self) -> bool:
@@ -64,7 +67,7 @@ class PublishInbox:
     def _publish(self, topic: str, fields: list[Any]) -> None:
         core, outcomes = self._core, self.outcomes
         accepted = 0
-        if len(fields) >= MIN_TOGETHER * FIELDS and not core.publisher:
+        if len(fields) >= MIN_BULK_RECORDS * FIELDS and not core.publisher:
             records = OutgoingColumns._make(fields[first::FIELDS] for first in range(FIELDS))
             accepted = core.producer.accept_columns(topic, records, outcomes)
         for at in range(accepted * FIELDS, len(fields), FIELDS):

@@ -1,7 +1,7 @@
 """A socket of the I/O thread on which another thread sends a request and waits for the response.
 
-That saves two thread switches, and a turn of the core. The borrower handles only a response that it expects. For
-anything else, the core adopts the request (`Connection.adopt`), and continues as if it had sent it.
+That saves two thread switches, and an iteration of the core's loop. The borrower handles only a response that it
+expects. For anything else, the core adopts the request (`Connection.adopt`), and continues as if it had sent it.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ def would_block(error: OSError) -> bool:
 
 
 def can_lend() -> bool:
-    """False under gevent and eventlet, where a wait in the system would stop all greenlets."""
+    """False under gevent and eventlet, where a blocking system call would stop all greenlets."""
     return socket.socket.__module__ == "socket"
 
 
@@ -34,7 +34,10 @@ class LentSocket:
         self._socket = sock
         self.descriptor = sock.fileno()
         self.has_input = input_waiter(sock)
-        """Waits for up to so many milliseconds. Input before a request means that the node has closed the socket."""
+        """Waits for input for up to the given milliseconds.
+
+        Input before a request means that the node closed the socket.
+        """
         self.unsent: Buffer = b""
         """The end of a request for which the socket had no buffer space."""
         self.error: OSError | None = None
@@ -42,8 +45,8 @@ class LentSocket:
     def exchange(self, request: bytes, wait_ms: int) -> bytes:
         """Send a request, and return the first bytes that arrive within `wait_ms`, if any.
 
-        Unless they are a whole response, the socket must go back to the core. If a signal handler raises an exception
-        in this call, bytes may be lost, so the connection must be closed.
+        Unless they are a complete response, the socket must go back to the core. If a signal handler raises an
+        exception in this call, bytes may be lost, so the connection must be closed.
         """
         sock, self.unsent = self._socket, request
         try:
@@ -52,11 +55,11 @@ class LentSocket:
             self.unsent = b""
             if self.has_input(wait_ms):
                 return sock.recv(MAX_READ_BYTES)
-        except OSError as failed:
-            if failed.errno is None:  # not the socket's: a signal handler has raised TimeoutError, say
+        except OSError as error:
+            if error.errno is None:  # not a socket error, but for example a TimeoutError from a signal handler
                 raise
-            if not would_block(failed):
-                self.error = failed.with_traceback(None)
+            if not would_block(error):
+                self.error = error.with_traceback(None)
         return b""
 
     def shut_down(self) -> None:

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from ssl import SSLContext
 
 
-HERE = "127.0.0.1"
+DEFAULT_HOST = "127.0.0.1"
 OF_CLIENT = dict.fromkeys((field.name for field in fields(Settings)), "it is an argument of the client")
 OF_CONSUME = dict.fromkeys(
     (
@@ -66,20 +66,23 @@ def cluster(
         raise TypeError("host is an alias of brokers: give only one of them")
     brokers = host if brokers is None else brokers
     port = None if port is None else check_integer("port", port, 1, 65535)
-    addresses = addresses_of(HERE if brokers is None else brokers, port)
+    addresses = addresses_of(DEFAULT_HOST if brokers is None else brokers, port)
     if "patience" in settings:
         seconds = CHECKS["Span"]("patience", settings.pop("patience"))
         settings["stall_timeout"] = renamed_argument(
             "patience", seconds, "stall_timeout", None, since="0.3.0", conflicts="stall_timeout" in settings
         )
-    known = made(Settings, settings, list(OF_CLIENT), OF_CONSUME)
-    if known.password and not known.user:
+    client_settings = made(Settings, settings, list(OF_CLIENT), OF_CONSUME)
+    if client_settings.password and not client_settings.user:
         raise InvalidArgument("a password was given without a user: give both")
-    return [*addresses, *(address for pair in seeds for address in addresses_of(pair))], known
+    return [*addresses, *(address for pair in seeds for address in addresses_of(pair))], client_settings
 
 
 def tls_context(value: Any) -> Any:
-    """The `ssl_context` of a client. :raises InvalidArgument: it is another thing, such as the name of a file."""
+    """Validate a client's `ssl_context`.
+
+    :raises InvalidArgument: it is not an SSLContext, but for example a file name.
+    """
     return None if value is None else CHECKS["SSLContext"]("ssl_context", value)
 
 
@@ -89,14 +92,13 @@ def reading(
     """Build and validate the options of a `consume` call."""
     if until_end and until is not None:
         raise TypeError("until_end is the same as until='latest': give only one of them")
-    known = {"partitions": partition, "start": offset, "end": until, "until_end": until_end, "group": group}
-    given = made(Consume, more, list(OF_CONSUME), OF_CLIENT, **known)
-    given.check(topic)
-    return given
+    named_options = {"partitions": partition, "start": offset, "end": until, "until_end": until_end, "group": group}
+    options = made(Consume, more, list(OF_CONSUME), OF_CLIENT, **named_options)
+    options.check(topic)
+    return options
 
 
-# The keyword arguments of clients and of `consume`,
-# so that editors complete them and type checkers find a misspelt one.
+# The keyword arguments of clients and of `consume`, for completion in editors and for type checkers.
 #
 # `Settings` and `Consume` explain them and have their defaults.
 

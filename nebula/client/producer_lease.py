@@ -29,7 +29,7 @@ from nebula.wire import INT, SHORT
 from nebula.wire.encoding import COMPACT
 
 RECALL_TIMEOUT_S = 0.25
-"""How long the core waits for a caller before it closes the caller's connection. A caller that runs needs far less."""
+"""How long the core waits for a caller before it closes the caller's connection. A running caller needs far less."""
 VERSIONS = range(9, 13)
 """The versions of Produce that have the layout of `DirectRoute`."""
 HOLDER = "holder"
@@ -146,7 +146,8 @@ class ProducerLease:
             return
         attempt.promise = Publication(core.loop, route.queue.tp.topic, core.publisher.withdraw)
         batch = OutgoingBatch(0, attempt.began, attempt.began + core.settings.delivery_timeout)
-        batch.add(attempt.row[0], attempt.row[1], attempt.promise, 0)
+        record, size, _partition = attempt.row
+        batch.add(record, size, attempt.promise, 0)
         batch.producer = route.producer_id, route.epoch, sequence
         route.queue.sequence = (sequence + 1) % SEQUENCES
         core.producer.adopt(route.queue, batch, route.connection, route.version)

@@ -95,8 +95,8 @@ class ClientSession(ClientHost):
         if not self.thread.submit(act, *args):
             raise ClientClosed()
 
-    async def ask(self, begin: Callable[[], Promise[T]], patience: float, unwanted: Callable[[T], object]) -> T:
-        return self.thread.wait(begin, patience + GRACE, lambda promise: promise.abandon(unwanted))
+    async def ask(self, begin: Callable[[], Promise[T]], timeout_s: float, unwanted: Callable[[T], object]) -> T:
+        return self.thread.wait(begin, timeout_s + GRACE, lambda promise: promise.abandon(unwanted))
 
     async def publish_one(self, topic: str, row: Outgoing, timeout: float | None) -> Published:
         if timeout is not None and timeout <= MAX_WAIT_MS / 1000:
@@ -112,14 +112,14 @@ class ClientSession(ClientHost):
     ) -> T:
         """Wait for a result, timed by the calling thread.
         On a timeout or Ctrl-C, the core reports whether the records were sent."""
-        patience = self.core.settings.delivery_timeout + GRACE if timeout is None else timeout
+        timeout_s = self.core.settings.delivery_timeout + GRACE if timeout is None else timeout
         give_up = self.core.publisher.give_up
         try:
             return self.thread.wait(
-                partial(begin, None), patience - elapsed, lambda left: left.done or give_up(left, patience)
+                partial(begin, None), timeout_s - elapsed, lambda left: left.done or give_up(left, timeout_s)
             )
         except GaveUp as late:
-            raise DeliveryUnknown(f"no acknowledgement within {patience:g} s") from late
+            raise DeliveryUnknown(f"no acknowledgement within {timeout_s:g} s") from late
 
     def publish_later(self, topic: str, row: Outgoing, target: FutureTarget) -> None:
         if topic.__class__ is not str:

@@ -38,9 +38,11 @@ class JobSteering(Administration):
             In a text without digits, `#` stands for any number.
         :param cursor: the `cursor` of the previous page.
         """
-        count, wanted = check_integer("limit", limit, 0, MAX_LISTED_JOBS), job_selection(None, error).error
+        count, error_filter = check_integer("limit", limit, 0, MAX_LISTED_JOBS), job_selection(None, error).error
         return await self._ask(
-            lambda _deadline: self._job_calls(group, timeout).page(count, state=state, error=wanted, cursor=cursor),
+            lambda _deadline: self._job_calls(group, timeout).page(
+                count, state=state, error=error_filter, cursor=cursor
+            ),
             MAX_TIMEOUT_S,
         )
 
@@ -104,10 +106,8 @@ class JobSteering(Administration):
         timeout: float | None = None,
     ) -> Resent:
         """Resend a group's dead letters, as `resend_dead_letters` does. The arguments are those of `retry_jobs`."""
-        selection, seconds = (
-            job_selection(jobs, error, all),
-            self._core.settings.timeout if timeout is None else timeout,
-        )
+        selection = job_selection(jobs, error, all)
+        seconds = self._core.settings.timeout if timeout is None else timeout
         return await self._ask(
             lambda _deadline: resend_jobs(self._core, group, selection, seconds, dry_run), MAX_TIMEOUT_S
         )

@@ -1,5 +1,4 @@
-"""The implementation of `table` and `table_batches`:
-fetches a range of a topic and converts it to columns with `nebula.tables`."""
+"""Implements `table` and `table_batches`: fetches a range of a topic and converts it with `nebula.tables`."""
 
 from __future__ import annotations
 
@@ -68,13 +67,13 @@ class TableBatches:
     async def _open(self, since: Start, until: Start, partitions: Sequence[int] | None) -> None:
         """Fix the range, and find the types in a sample.
         An empty range has the columns of the topic's newest records."""
-        self._spans = looked_at = await self._range(self._topic, since, until, partitions)
-        if not looked_at:
-            looked_at = await self._range(self._topic, "earliest", "latest", partitions)
+        self._spans = sample_spans = await self._range(self._topic, since, until, partitions)
+        if not sample_spans:
+            sample_spans = await self._range(self._topic, "earliest", "latest", partitions)
         sample = []
-        for tp, (first, end) in list(looked_at.items())[:: max(1, len(looked_at) // SAMPLED_PARTITIONS)]:
+        for tp, (first, end) in list(sample_spans.items())[:: max(1, len(sample_spans) // SAMPLED_PARTITIONS)]:
             for begin in {first: None, max(first, end - SAMPLED): None}:
-                async for raw in self._raw({tp: (begin, end)}, SAMPLE_FETCH_BYTES):
+                async for raw in self._raw_batches({tp: (begin, end)}, SAMPLE_FETCH_BYTES):
                     sample.append(raw.slice(0, SAMPLED))
                     break
         if self._shape.may_name_schemas(sample):
@@ -114,11 +113,11 @@ class TableBatches:
                 log.warning(f"{self._topic} is read without schemas: {UNSEEN.format(user=user)}")
             return None
         try:
-            everything = self._raw(await self._range(SCHEMAS_TOPIC, "earliest", "latest"))
+            everything = self._raw_batches(await self._range(SCHEMAS_TOPIC, "earliest", "latest"))
             rows = [SimpleNamespace(**row) async for raw in everything for row in raw.to_pylist()]
-        except NotAuthorised as refused:  # numbers as keys begin with a 0 too, and need no schema
+        except NotAuthorised as error:  # numbers as keys begin with a 0 too, and need no schema
             if self._spans:
-                log.warning(f"{self._topic} is read without its schemas: {refused}")
+                log.warning(f"{self._topic} is read without its schemas: {error}")
             return None
         decoder = SchemaDecoder(lambda offset: () if offset else rows)
 
@@ -136,34 +135,34 @@ class TableBatches:
 
         return registered
 
-    async def _raw(self, spans: Spans, size: int = FETCH_BYTES) -> AsyncIterator[pa.RecordBatch]:
+    async def _raw_batches(self, spans: Spans, size: int = FETCH_BYTES) -> AsyncIterator[pa.RecordBatch]:
         """Yield the stored records, partition by partition.
         The next fetch is in flight while the caller processes one."""
-        for tp, (at, end) in spans.items():
-            coming = None
-            while at < end:
+        for tp, (offset, end) in spans.items():
+            next_fetch = None
+            while offset < end:
                 try:
-                    fetched = await self._answer(coming or await self._asked(tp, at, size))
+                    fetched = await self._await_fetch(next_fetch or await self._start_fetch(tp, offset, size))
                 except OffsetOutOfRange:  # retention has deleted the records meanwhile
                     low = (await self._range(tp.topic, "earliest", "latest", [tp.partition])).get(tp, (end,))[0]
-                    if low <= at:
+                    if low <= offset:
                         raise
-                    at, coming = low, None
+                    offset, next_fetch = low, None
                     continue
                 hidden = AbortedBatches(fetched.aborted).covers if fetched.aborted else None
-                pieces, begun = raw_rows(fetched.data, tp, at, end, hidden), at
+                pieces, start = raw_rows(fetched.data, tp, offset, end, hidden), offset
                 piece = await self._host.work(partial(next, pieces, None))
                 while piece is not None:
-                    (raw, at), piece = piece, await self._host.work(partial(next, pieces, None))
-                    coming = (
-                        await self._asked(tp, at, size) if piece is None and at < end and size == FETCH_BYTES else None
-                    )
+                    raw, offset = piece
+                    piece = await self._host.work(partial(next, pieces, None))
+                    should_prefetch = piece is None and offset < end and size == FETCH_BYTES
+                    next_fetch = await self._start_fetch(tp, offset, size) if should_prefetch else None
                     if len(raw):
                         yield raw
-                if at <= begun:
-                    raise CorruptRecords(f"the response for offset {begun} of {tp} has no complete batch")
+                if offset <= start:
+                    raise CorruptRecords(f"the response for offset {start} of {tp} has no complete batch")
 
-    async def _asked(self, tp: TopicPartition, offset: Offset, size: int) -> list[Promise[Fetched]]:
+    async def _start_fetch(self, tp: TopicPartition, offset: Offset, size: int) -> list[Promise[Fetched]]:
         """Start a fetch. The promise is wrapped in a list, so that returning it does not await it."""
         core = self._host.core
 
@@ -172,18 +171,20 @@ class TableBatches:
 
         return await self._host.run(begin, self._timeout)
 
-    async def _answer(self, asked: list[Promise[Fetched]]) -> Fetched:
+    async def _await_fetch(self, started_fetch: list[Promise[Fetched]]) -> Fetched:
         async def wait(_deadline: float) -> Fetched:
-            return await asked[0]
+            return await started_fetch[0]
 
         return await self._host.run(wait, self._timeout)
 
     async def _scan_all(self, keep: bool) -> list[pa.Table] | None:
         """Widen the types until they hold all records.
-        With `keep`, returns the tables if that was not needed and none was refused."""
+
+        With `keep`, return the tables if no type had to change and no record was refused.
+        """
         kept: list[pa.Table] | None = [] if keep else None
         self._shape.skipped = 0
-        async for raw in self._raw(self._spans):
+        async for raw in self._raw_batches(self._spans):
             table = await self._host.work(partial(self._shape.widened, raw))
             if table is None:
                 kept = None
@@ -192,7 +193,7 @@ class TableBatches:
         return kept
 
     async def _whole(self) -> pa.Table:
-        """All as one table. It is read twice only if the sample did not show all types."""
+        """Read the range into one table. It is read twice only if the sample did not show all types."""
         tables = await self._scan_all(keep=True)
         if tables is None:
             return pa.Table.from_batches([batch async for batch in self], self.schema)
@@ -204,12 +205,12 @@ class TableBatches:
         self._shape.skipped, self.failure = 0, None
         self._log_notices()
         try:
-            async for raw in self._raw(self._spans):
+            async for raw in self._raw_batches(self._spans):
                 table = await self._host.work(partial(self._shape.rows, raw))
                 for batch in table.to_batches():
                     yield batch
-        except ClientError as failed:
-            self.failure = failed
+        except ClientError as error:
+            self.failure = error
             raise
         self._warn_skipped()
 
@@ -224,12 +225,12 @@ class TableBatches:
     def __iter__(self) -> Iterator[pa.RecordBatch]:
         if not self._host.blocks:
             raise TypeError("iterate over this client's batches with `async for`")
-        return _at_once_each(self.__aiter__())
+        return _iterate_blocking(self.__aiter__())
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
         return pa.RecordBatchReader.from_batches(self.schema, iter(self)).__arrow_c_stream__(requested_schema)
 
 
-def _at_once_each(batches: AsyncIterator[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
+def _iterate_blocking(batches: AsyncIterator[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
     while (batch := at_once(anext(batches, None))) is not None:
         yield batch

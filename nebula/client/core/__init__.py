@@ -3,9 +3,9 @@
 Nothing here reads a clock, draws randomness, opens a socket or starts a thread. The *host* does that: the I/O thread of
 the blocking client, the reactor of the Twisted client, or a test.
 
-- `client`: the `Core`, which puts the parts below together.
-- `loop`: runs coroutines when the host says so.
-- `settings`, `values`, `arguments`, `field_texts`: what programs pass to a client, and the help for it.
+- `client`: the `Core`, which combines the parts below.
+- `loop`: runs coroutines and timers, driven by the host.
+- `settings`, `values`, `arguments`, `field_texts`: the arguments of a client, their validation and their help.
 - `connections`: connections to nodes, metadata, and retries of requests.
 - `records`: builds and reads record batches.
 - `producing`: publishing, transactions and schedules.

@@ -68,7 +68,7 @@ METHODS = {
 
 
 class _Required:
-    """Stands in the place of a default. So a value may be given by its name, without the arguments before it."""
+    """The default of a required argument, which lets a caller pass it by name and omit the arguments before it."""
 
     def __repr__(self) -> str:
         return "<required>"
@@ -82,25 +82,28 @@ def suggest_argument(name: str, names: Iterable[str], others: Mapping[str, str] 
 
     :param others: arguments of other methods that it may have been meant for, with a hint for each.
     """
-    word = name.lower().replace(".", "_").replace("-", "_")
+    normalized = name.lower().replace(".", "_").replace("-", "_")
     known, others = list(names), others or {}
-    if word == "retries" and "tries" in known:
+    if normalized == "retries" and "tries" in known:
         return "use tries, which includes the first attempt"
-    if word in ELSEWHERE:
-        return ELSEWHERE[word]
-    if word.startswith("ssl_"):
+    if normalized in ELSEWHERE:
+        return ELSEWHERE[normalized]
+    if normalized.startswith("ssl_"):
         return TLS
-    span = TIMES.get(word, word.removesuffix("_ms"))
-    called = RENAMED.get(word, span)
-    if called in known or called in others:
-        text = f"use {called}" if called != name else ""
-        text += ", which is in seconds" if word.endswith("_ms") and called == span else ""
-        return "; ".join(filter(None, (text, "" if called in known else others[called])))
-    near = difflib.get_close_matches(word, [*known, *others], 1)
-    return f"did you mean {near[0]!r}?" if near else f"the valid arguments are {', '.join(known)}"
+    duration_name = TIMES.get(normalized, normalized.removesuffix("_ms"))
+    replacement = RENAMED.get(normalized, duration_name)
+    if replacement in known or replacement in others:
+        text = f"use {replacement}" if replacement != name else ""
+        text += ", which is in seconds" if normalized.endswith("_ms") and replacement == duration_name else ""
+        return "; ".join(filter(None, (text, "" if replacement in known else others[replacement])))
+    matches = difflib.get_close_matches(normalized, [*known, *others], 1)
+    return f"did you mean {matches[0]!r}?" if matches else f"the valid arguments are {', '.join(known)}"
 
 
 def no_such_method(self: object, name: str) -> Any:
-    """The `__getattr__` of a client: it knows the methods of other clients. :raises AttributeError: always."""
+    """The `__getattr__` of a client, which suggests replacements for other clients' methods.
+
+    :raises AttributeError: always.
+    """
     hint = f"; use {METHODS[name]}" if name in METHODS else ""
     raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}{hint}", name=name, obj=self)

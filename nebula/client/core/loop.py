@@ -21,6 +21,8 @@ HostLock = AbstractContextManager[Any]
 
 
 class LoopTimer:
+    """A call that is scheduled on a `Loop`, and can be cancelled."""
+
     __slots__ = ("args", "call", "when")
 
     def __init__(self, when: float, call: Callable[..., object], args: tuple[Any, ...]) -> None:
@@ -51,7 +53,7 @@ class Loop:
         A host that has threads replaces it."""
         self._ready: deque[tuple[Callable[..., object], tuple[Any, ...]]] = deque()
         self._timers: list[tuple[float, int, LoopTimer]] = []
-        self._serial = 0
+        self._timer_count = 0
         self._calls: dict[Promise[Any], None] = {}
         """The unsettled promises for which the program waits, oldest first."""
         self._is_stopped = False
@@ -61,10 +63,10 @@ class Loop:
         self._ready.append((call, args))
 
     def at(self, when: float, call: Callable[..., object], *args: Any) -> LoopTimer:
-        """Schedule a call for the first turn at or after `when`."""
+        """Schedule a call for the first iteration at or after `when`."""
         timer = LoopTimer(when, call, args)
-        self._serial += 1
-        heapq.heappush(self._timers, (when, self._serial, timer))
+        self._timer_count += 1
+        heapq.heappush(self._timers, (when, self._timer_count, timer))
         return timer
 
     def promise(self, canceller: Callable[[], object] | None = None) -> Promise[Any]:
@@ -74,9 +76,9 @@ class Loop:
         """Return the promise from `begin`. If `begin` raises, return a promise that is rejected with the exception."""
         try:
             return begin()
-        except Exception as failed:
+        except Exception as raised:
             rejected: Promise[T] = Promise(self)
-            rejected.reject(failed)
+            rejected.reject(raised)
             return rejected
 
     def add_call(self, promise: Promise[T], on_settled: Callable[[Promise[T]], object]) -> None:
@@ -95,10 +97,10 @@ class Loop:
 
     def sleep(self, seconds: float) -> Promise[None]:
         """Resolved after `seconds`."""
-        made: Promise[None] = Promise(self)
-        timer = self.at(self.now + seconds, made.resolve, None)
-        made.canceller = timer.cancel
-        return made
+        promise: Promise[None] = Promise(self)
+        timer = self.at(self.now + seconds, promise.resolve, None)
+        promise.canceller = timer.cancel
+        return promise
 
     def spawn(self, coroutine: Coroutine[Any, None, T]) -> Task[T]:
         """Run a coroutine whose result is awaited."""
@@ -137,8 +139,8 @@ class Loop:
             call, args = ready.popleft()
             try:
                 call(*args)
-            except Exception as bug:  # the calls queued after it must still run
-                self.on_error(bug)
+            except Exception as error:  # the calls queued after it must still run
+                self.on_error(error)
         if self._is_stopped and self._calls:  # last, so that a call with a more specific result keeps it
             waiting, self._calls = self._calls, {}
             for promise in waiting:
@@ -160,9 +162,10 @@ class Loop:
 
 
 class Alarm:
-    """A call that is scheduled for at most one time; `at` moves it.
+    """A call that is scheduled for at most one time, which `at` changes.
 
-    Each request postpones its owner's alarm. So that keeps the timer, which is set again if it expires too early.
+    Each request postpones its owner's alarm, so postponing is cheap: it keeps the timer, which is set again when it
+    expires too early.
     """
 
     __slots__ = ("_call", "_loop", "_timer", "_when")
@@ -195,7 +198,7 @@ class Alarm:
             self.at(when)
 
 
-# Promises, and coroutines that wait for them. Nothing here knows time or sockets.
+# Promises, and coroutines that wait for them. They use neither time nor sockets.
 #
 # Rules:
 #
@@ -271,7 +274,7 @@ class Promise(Generic[T]):
 
 
 class Task(Promise[T]):
-    """A coroutine that runs in the loop's turns."""
+    """A coroutine that runs on a `Loop`, and the promise of its result."""
 
     __slots__ = ("_coroutine", "_waits_for")
 
@@ -290,8 +293,8 @@ class Task(Promise[T]):
             awaited = self._coroutine.throw(error) if error is not None else self._coroutine.send(None)
         except StopIteration as end:
             self.resolve(end.value)
-        except Exception as failed:
-            self.reject(failed)
+        except Exception as raised:
+            self.reject(raised)
         else:
             self._waits_for = awaited
             awaited.then(self._step)

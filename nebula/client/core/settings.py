@@ -30,7 +30,7 @@ Tracing = Any
 CODECS = {None: 0, "none": 0, "gzip": 1, "snappy": 2, "lz4": 3, "zstd": 4}
 """The number that identifies each compression codec in a batch."""
 DEFAULT_MAX_POLL_INTERVAL = 300.0
-"""The default is told by its identity from an equal value that the program has set."""
+"""Its identity distinguishes the default from an equal value that the program has set."""
 
 
 @fields_in_help

@@ -24,26 +24,29 @@ LAST_TIME = 1 << 62
 LONG = 1 << 63
 INT = 1 << 31
 SECONDS_ALIKE = 1e8, 1e11
-"""A fraction between these is not in milliseconds, which would be in the years 1970 to 1973:
-`time.time()` gives seconds."""
+"""The range of fractional times that are probably seconds from `time.time()`.
+
+As milliseconds they would be in the years 1970 to 1973.
+"""
 IN_SECONDS = "this looks like seconds, as returned by time.time(): multiply it by 1000"
 MAX_TIMEOUT_S = 315_360_000.0
 """Ten years, for timeouts without an end."""
 MAX_STRING_BYTES = 32_767
-"""Bytes of a name in Kafka's protocol."""
+"""The maximum length in bytes of a string in Kafka's protocol."""
 _repr = Repr()
 _repr.maxstring = _repr.maxother = 60
 
 
 def invalid_argument(name: str, value: Any, wanted: str) -> InvalidArgument:
-    """The error for an argument that cannot be taken."""
+    """The error for an invalid argument. `wanted` describes the valid values."""
     return InvalidArgument(f"{name} is {_repr.repr(value)}, of type {type(value).__name__}; it should be {wanted}")
 
 
 def check_integer(name: str, value: Any, low: int = -INT, high: int = INT - 1, wanted: str = "an integer") -> int:
-    """A whole number between `low` and `high`. Text and truth values are none.
+    """Convert a value to an integer between `low` and `high`.
 
-    :raises InvalidArgument: it is something else.
+    Strings and booleans are not accepted.
+    :raises InvalidArgument: the value is not such an integer.
     """
     if value.__class__ is not int:
         value = _whole(name, value, wanted)
@@ -61,7 +64,7 @@ def _whole(name: str, value: Any, wanted: str) -> int:
         try:
             if _is_real(value) and value == int(value):
                 return int(value)
-        except (ValueError, OverflowError):  # not a number, or without an end
+        except (ValueError, OverflowError):  # NaN or infinity
             pass
     raise invalid_argument(name, value, wanted)
 
@@ -79,7 +82,7 @@ def check_seconds(name: str, value: Any) -> float:
         elif not _is_real(value):
             raise invalid_argument(name, value, "a number of seconds")
         value = float(value)
-    if value != value:
+    if value != value:  # NaN
         raise invalid_argument(name, value, "a number of seconds")
     return min(max(value, 0.0), MAX_TIMEOUT_S)
 
@@ -92,8 +95,8 @@ def check_text(name: str, value: Any, wanted: str = "a str") -> str:
     try:
         if len(value.encode()) > MAX_STRING_BYTES:
             raise invalid_argument(name, value, f"{wanted} of at most {MAX_STRING_BYTES} bytes")
-    except UnicodeEncodeError as why:
-        raise invalid_argument(name, value, f"{wanted} that can be encoded as UTF-8") from why
+    except UnicodeEncodeError as error:
+        raise invalid_argument(name, value, f"{wanted} that can be encoded as UTF-8") from error
     return value if value.__class__ is str else "".join((value,))
 
 
@@ -105,7 +108,7 @@ def one_of(name: str, value: Any, words: Collection[str]) -> str:
 
 
 def check_flag(name: str, value: Any) -> bool:
-    """A truth value, also numpy's."""
+    """Convert a boolean, including numpy's, or 0 or 1 to a bool."""
     if value is True or value is False:
         return value
     if type(value).__name__ in ("bool", "bool_") or (value.__class__ is int and value in (0, 1)):
@@ -114,16 +117,17 @@ def check_flag(name: str, value: Any) -> bool:
 
 
 class KeptTime(int):
-    """The time of a record that exists, in milliseconds.
-    A copy of the record keeps it, even if it looks like seconds, or is negative, as Kafka's -1 for no timestamp."""
+    """The timestamp of an existing record, in milliseconds.
+
+    A copy of the record keeps it, even if it looks like seconds or is negative, like Kafka's -1 for no timestamp.
+    """
 
 
 def time_ms(name: str, value: Any) -> int:
-    """A time in milliseconds since 1970, from a number of them or from a datetime;
-    one without a time zone is in local time.
+    """Convert a number of milliseconds or a datetime to milliseconds since 1970. A naive datetime is in local time.
 
-    :raises InvalidArgument: it is none, or it was meant in seconds:
-        the record would be so old that retention deletes it at once.
+    :raises InvalidArgument: the value is not a time, or looks like seconds, with which retention would delete the
+    record at once.
     """
     wanted, kept = "milliseconds since 1970, or a datetime", isinstance(value, KeptTime)
     if isinstance(value, datetime):
@@ -177,14 +181,14 @@ def setting_text(value: Any) -> str:
 
 
 def whole_numbers(name: str, value: Any) -> list[int]:
-    """Whole numbers, of which one may stand alone."""
+    """Convert an integer or an iterable of integers to a list."""
     if isinstance(value, Iterable) and not isinstance(value, str | bytes | Mapping):
         return [check_integer(name, each) for each in value]
     return [check_integer(name, value, wanted="an integer, or a list of integers")]
 
 
 def check_texts(name: str, value: Any) -> list[str]:
-    """Texts, of which one may stand alone."""
+    """Convert a string or a non-empty iterable of strings to a list."""
     if isinstance(value, Iterable) and not isinstance(value, str | bytes | Mapping):
         found = [check_text(name, each) for each in value]
         if found:
@@ -193,7 +197,7 @@ def check_texts(name: str, value: Any) -> list[str]:
 
 
 def partition_name(name: str, value: Any) -> TopicPartition:
-    """A partition, from (topic, number)."""
+    """Convert a pair (topic, number) to a `TopicPartition`."""
     if isinstance(value, str | bytes | Mapping) or not isinstance(value, Iterable):
         raise invalid_argument(name, value, "a topic and a partition number, as in ('orders', 0)")
     parts = tuple(value)
@@ -203,7 +207,7 @@ def partition_name(name: str, value: Any) -> TopicPartition:
 
 
 def partition_names(name: str, value: Any) -> list[TopicPartition]:
-    """Several partitions."""
+    """Convert an iterable of pairs (topic, number) to a list of `TopicPartition`."""
     if not isinstance(value, Iterable) or isinstance(value, str | bytes | Mapping):
         raise invalid_argument(name, value, "a list of partitions, as in [('orders', 0)]")
     return [partition_name(name, each) for each in value]
@@ -217,13 +221,13 @@ def check_mapping(name: str, value: Any) -> dict[str, Any]:
 
 
 def check_offsets(name: str, value: Any) -> dict[TopicPartition, int | tuple[int, str]]:
-    """Offsets by partition, each alone or with a text."""
+    """Validate a mapping from partitions to offsets, or to pairs (offset, metadata)."""
     if not isinstance(value, Mapping):
         raise invalid_argument(name, value, "a mapping, as in {('orders', 0): 1500}")
-    return {partition_name(name, tp): _offset(name, each) for tp, each in value.items()}
+    return {partition_name(name, tp): _check_offset(name, each) for tp, each in value.items()}
 
 
-def _offset(name: str, value: Any) -> int | tuple[int, str]:
+def _check_offset(name: str, value: Any) -> int | tuple[int, str]:
     if isinstance(value, tuple) and len(value) == 2:
         return check_integer(name, value[0], 0, LONG - 1), check_text(name, value[1])
     return check_integer(name, value, 0, LONG - 1, "an offset, or (offset, metadata)")

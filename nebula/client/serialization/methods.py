@@ -1,4 +1,4 @@
-"""The client's methods for schemas, once for all three clients."""
+"""The methods for schemas, shared by all three clients."""
 
 from __future__ import annotations
 
@@ -134,10 +134,10 @@ class SchemaMethods:
             raise undecodable(record, f"the {part} refers to schema {schema_id}, which the registry does not have")
         if reader is None:
             return decode(record, part, schema, payload, into)
-        known = await self._schema(reader.schema_id, timeout)
-        if not hasattr(known, "resolved"):
+        reader_schema = await self._schema(reader.schema_id, timeout)
+        if not hasattr(reader_schema, "resolved"):
             raise invalid_argument("reader", reader, "the result of `serializer` for an Avro schema")
-        return decode(record, part, schema, payload, into, known)
+        return decode(record, part, schema, payload, into, reader_schema)
 
     async def _schema(self, schema_id: int | str, timeout: float | None) -> Any:
         """The parsed schema of an id or GUID; None if the registry does not have it."""

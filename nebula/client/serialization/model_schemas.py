@@ -19,15 +19,14 @@ DEFINITIONS = "#/$defs/"
 
 
 def with_untyped_additions(schema: dict[str, Any], earlier: Any) -> dict[str, Any]:
-    """`schema` without the types of the optional properties for which `earlier` allows any value,
-    also in nested models."""
-    return _with_changed_models(schema, earlier, _untyped)
+    """`schema` without the types of the optional properties that `earlier` leaves untyped, also in nested models."""
+    return _with_changed_models(schema, earlier, _remove_added_types)
 
 
 def with_optional_computed(schema: dict[str, Any], earlier: Any, computed: Collection[str]) -> dict[str, Any]:
     """`schema` in which a computed field is required only if `earlier` requires it.
     A model reads records that lack it."""
-    return _with_changed_models(schema, earlier, partial(_optional, computed))
+    return _with_changed_models(schema, earlier, partial(_relax_computed_fields, computed))
 
 
 def _with_changed_models(
@@ -56,7 +55,7 @@ def with_types(schema: Any) -> Any:
     return result
 
 
-def _optional(computed: Collection[str], model: dict[str, Any], earlier: Any) -> dict[str, Any]:
+def _relax_computed_fields(computed: Collection[str], model: dict[str, Any], earlier: Any) -> dict[str, Any]:
     if "required" not in model or not isinstance(earlier, dict):
         return dict(model)
     added = {name for name, each in model.get("properties", {}).items() if name in computed and each.get("readOnly")}
@@ -64,7 +63,7 @@ def _optional(computed: Collection[str], model: dict[str, Any], earlier: Any) ->
     return model | {"required": [name for name in model["required"] if name not in added]}
 
 
-def _untyped(model: dict[str, Any], earlier: Any) -> dict[str, Any]:
+def _remove_added_types(model: dict[str, Any], earlier: Any) -> dict[str, Any]:
     if (
         "properties" not in model
         or not isinstance(earlier, dict)

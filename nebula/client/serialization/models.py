@@ -27,7 +27,7 @@ from nebula.client.serialization.text_forms import as_text
 ARRAYS = list, tuple
 NESTED = frozenset((dict, *ARRAYS))
 ROOT: dict[str, str] = {}
-"""Stands for the names of a `RootModel`, which is stored as its root."""
+"""The sentinel that `_stored_names` returns for a `RootModel`, which is stored as its root value."""
 
 
 class ModelFields(dict[str, Any]):
@@ -51,11 +51,11 @@ def fields_of(value: Any) -> Mapping[Any, Any] | None:
     if isinstance(value, Mapping):
         return value
     if (names := _dataclass_names(cls := value.__class__)) is not None:
-        return _checked(cls, {name: getattr(value, name) for name in names}, by_alias=False)  # type: ignore[no-any-return]
+        return _check_round_trip(cls, {name: getattr(value, name) for name in names}, by_alias=False)  # type: ignore[no-any-return]
     dump = getattr(value, "model_dump", None) or (value.dict if is_pydantic_v1(cls) else None)
     if dump is None or isinstance(value, type):
         return None
-    return _with_classes(value, _checked(cls, dump(by_alias=True), by_alias=True))  # type: ignore[no-any-return]
+    return _with_classes(value, _check_round_trip(cls, dump(by_alias=True), by_alias=True))  # type: ignore[no-any-return]
 
 
 @lru_cache(maxsize=CACHED_CLASSES)
@@ -63,7 +63,8 @@ def _dataclass_names(cls: Any) -> list[str] | None:
     return [each.name for each in fields(cls)] if is_dataclass(cls) and not hasattr(cls, "model_dump") else None
 
 
-def _checked(cls: type, dumped: Any, by_alias: bool) -> Any:
+def _check_round_trip(cls: type, dumped: Any, by_alias: bool) -> Any:
+    """Return the dump of an instance of `cls`. :raises ValueError: the class would read it back as another value."""
     if (root := _ambiguous_root(cls)) is not None:
         root.check_written(dumped, by_alias)
     return dumped
@@ -104,12 +105,12 @@ def _with_classes(value: Any, dumped: Any) -> Any:
     if names is ROOT:
         return _with_classes(value.root, dumped)
     if isinstance(dumped, dict) and names is not None:
-        found = ModelFields(dumped)
-        found.cls = value.__class__
+        model_fields = ModelFields(dumped)
+        model_fields.cls = value.__class__
         for key, each in dumped.items():
             if each.__class__ in NESTED:
-                found[key] = _with_classes(getattr(value, names.get(key) or str(key), None), each)
-        return found
+                model_fields[key] = _with_classes(getattr(value, names.get(key) or str(key), None), each)
+        return model_fields
     if isinstance(dumped, dict) and isinstance(value, Mapping):
         return {key: _with_classes(value.get(key), each) for key, each in dumped.items()}
     return dumped
@@ -123,7 +124,7 @@ def json_bytes(value: Any, by_alias: bool = False) -> bytes:
     """
     try:
         return ENCODERS[by_alias].encode(value).encode()
-    except TypeError:  # `default` is not asked about keys
+    except TypeError:  # `default` is not called for keys
         encoder = _encoder(default=lambda each: _with_text_keys(json_default(each, by_alias)))
         return encoder.encode(_with_text_keys(value)).encode()
 

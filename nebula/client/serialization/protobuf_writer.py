@@ -36,7 +36,9 @@ def writer(parsed: Any, _text: SchemaText, message: str | None) -> Callable[[Any
         file.message_types_by_name[each.name]
         for each in FileDescriptorProto.FromString(file.serialized_pb).message_type
     ]
-    types = {descriptor.full_name: (descriptor, _indexes(path)) for descriptor, path in _types(top_level, ())}
+    types = {
+        descriptor.full_name: (descriptor, _encode_indexes(path)) for descriptor, path in _message_types(top_level, ())
+    }
     chosen = next((name for name in types if message in (None, name, name.removeprefix(f"{file.package}."))), None)
     if chosen is None:
         raise invalid_argument("message", message, f"one that the schema defines: {', '.join(types) or 'it has none'}")
@@ -46,7 +48,7 @@ def writer(parsed: Any, _text: SchemaText, message: str | None) -> Callable[[Any
     def write(value: Any) -> bytes:
         try:
             if not hasattr(value, "SerializeToString"):
-                given = _message(descriptor, value, "value")
+                given = _convert_message(descriptor, value, "value")
                 return indexes + json_format.ParseDict(given, cls(), descriptor_pool=file.pool).SerializeToString()
             if value.DESCRIPTOR.full_name not in types:
                 raise ValueError(f"the schema does not define {value.DESCRIPTOR.full_name}")
@@ -64,19 +66,19 @@ def writer(parsed: Any, _text: SchemaText, message: str | None) -> Callable[[Any
     return write
 
 
-def _types(descriptors: Sequence[Any], path: tuple[int, ...]) -> Iterator[tuple[Any, tuple[int, ...]]]:
+def _message_types(descriptors: Sequence[Any], path: tuple[int, ...]) -> Iterator[tuple[Any, tuple[int, ...]]]:
     """Each message type, with its position among its siblings at each level."""
     for index, descriptor in enumerate(descriptors):
         if not descriptor.GetOptions().map_entry:
             yield descriptor, (*path, index)
-            yield from _types(descriptor.nested_types, (*path, index))
+            yield from _message_types(descriptor.nested_types, (*path, index))
 
 
-def _indexes(path: tuple[int, ...]) -> bytes:
+def _encode_indexes(path: tuple[int, ...]) -> bytes:
     return b"\0" if path == (0,) else b"".join(map(encode_varint, (len(path), *path)))
 
 
-def _message(descriptor: Any, value: Any, path: str) -> Any:
+def _convert_message(descriptor: Any, value: Any, path: str) -> Any:
     if descriptor.full_name == "google.protobuf.Timestamp" and isinstance(value, datetime):
         return (value if value.utcoffset() is not None else value.astimezone(UTC)).isoformat()
     if descriptor.full_name == "google.protobuf.Duration" and isinstance(value, timedelta):
@@ -87,22 +89,26 @@ def _message(descriptor: Any, value: Any, path: str) -> Any:
     if descriptor.full_name == "google.protobuf.FieldMask" and isinstance(value, Mapping) and value.keys() == {"paths"}:
         return json_format.MessageToDict(FieldMask(paths=value["paths"]))
     if descriptor.full_name == "confluent.type.Decimal" and isinstance(value, Decimal):
-        return _decimal(value, path)
+        return _convert_decimal(value, path)
     if descriptor.full_name.startswith("google.protobuf."):  # their JSON forms are plain values
-        return _scalar(value)
+        return _convert_scalar(value)
     members = fields_of(value)
     if members is None:
         raise ValueError(f"{path} is {value!r:.60}, and should have the fields of {descriptor.full_name}")
-    known = {name: field for field in descriptor.fields for name in (field.json_name, field.name)}
-    if unknown := members.keys() - known.keys():
+    fields_by_name = {name: field for field in descriptor.fields for name in (field.json_name, field.name)}
+    if unknown := members.keys() - fields_by_name.keys():
         raise ValueError(f"{path} has fields that {descriptor.full_name} lacks: {', '.join(sorted(map(str, unknown)))}")
-    given = {name: _field(known[name], each, f"{path}.{name}") for name, each in members.items() if each is not None}
-    _refuse_conflicts(((known[name].name, each) for name, each in given.items()), path)
-    return given
+    converted = {
+        name: _convert_field(fields_by_name[name], each, f"{path}.{name}")
+        for name, each in members.items()
+        if each is not None
+    }
+    _refuse_conflicts(((fields_by_name[name].name, each) for name, each in converted.items()), path)
+    return converted
 
 
 def _refuse_conflicts(entries: Iterable[tuple[Any, Any]], path: str) -> None:
-    """A field or a key can be spelled in several ways, and Google's library would keep only the last value."""
+    """Refuse different values under two spellings of one field or key. Google's library would keep only the last."""
     seen: dict[Any, Any] = {}
     for key, each in entries:
         if key in seen and seen[key] != each:
@@ -110,36 +116,38 @@ def _refuse_conflicts(entries: Iterable[tuple[Any, Any]], path: str) -> None:
         seen[key] = each
 
 
-def _field(field: Any, value: Any, path: str) -> Any:
+def _convert_field(field: Any, value: Any, path: str) -> Any:
     entry = field.message_type
     if entry is not None and entry.GetOptions().map_entry and isinstance(value, Mapping):
         keys, values = entry.fields_by_name["key"], entry.fields_by_name["value"]
-        entries = [(_map_key(key, path), _value(values, each, f"{path}[{key!r}]")) for key, each in value.items()]
+        entries = [
+            (_map_key(key, path), _convert_value(values, each, f"{path}[{key!r}]")) for key, each in value.items()
+        ]
         _refuse_conflicts(((_stored_key(keys, key), each) for key, each in entries), path)
         return dict(entries)
     if isinstance(value, list | tuple | set | frozenset):
-        return [_value(field, each, f"{path}[{index}]") for index, each in enumerate(value)]
-    return _value(field, value, path)
+        return [_convert_value(field, each, f"{path}[{index}]") for index, each in enumerate(value)]
+    return _convert_value(field, value, path)
 
 
 def _map_key(key: Any, path: str) -> str:
-    """The text of a key. None, bytes and collections have none from which a reader could get them back."""
+    """The text of a map's key. None, bytes and collections are refused, because a reader could not restore them."""
     if isinstance(key.value if isinstance(key, Enum) else key, NoneType | bytes | tuple | frozenset):
         raise ValueError(f"{path} has the key {key!r:.60}, which should be a string, a number or a bool")
-    return str(key).lower() if isinstance(key, bool) else str(_scalar(key))
+    return str(key).lower() if isinstance(key, bool) else str(_convert_scalar(key))
 
 
 def _stored_key(field: Any, text: str) -> str | float:
     if field.type != field.TYPE_STRING:
-        for number in (int, float):
+        for number_type in (int, float):
             with suppress(ValueError):
-                return number(text)
+                return number_type(text)
     return text
 
 
-def _value(field: Any, value: Any, path: str) -> Any:
+def _convert_value(field: Any, value: Any, path: str) -> Any:
     if field.message_type is not None:
-        return _message(field.message_type, value, path)
+        return _convert_message(field.message_type, value, path)
     if field.enum_type is not None and isinstance(value, Enum):
         return value.name if value.name in field.enum_type.values_by_name else value.value
     # The JSON mapping has bytes in base64, so text and bytes would be mistaken for each other.
@@ -147,10 +155,10 @@ def _value(field: Any, value: Any, path: str) -> Any:
         raise ValueError(
             f"{path} is {value!r:.60}, and should {'' if field.type == field.TYPE_BYTES else 'not '}be bytes"
         )
-    return _scalar(value)
+    return _convert_scalar(value)
 
 
-def _scalar(value: Any) -> Any:
+def _convert_scalar(value: Any) -> Any:
     if isinstance(value, bytes | bytearray):
         return base64.b64encode(value).decode()
     if isinstance(value, float) and value - value != 0:  # infinite, or not a number
@@ -158,10 +166,10 @@ def _scalar(value: Any) -> Any:
     return value.value if isinstance(value, Enum) else as_text(value) or value
 
 
-def _decimal(value: Decimal, path: str) -> dict[str, Any]:
+def _convert_decimal(value: Decimal, path: str) -> dict[str, Any]:
     sign, digits, exponent = value.as_tuple()
     if not isinstance(exponent, int):
         raise ValueError(f"{path} is {value}, and should be finite")
     unscaled = int(Decimal((sign, digits, 0)))
     data = unscaled.to_bytes(unscaled.bit_length() // 8 + 1, signed=True)
-    return {"value": _scalar(data), "precision": len(digits), "scale": -exponent}
+    return {"value": _convert_scalar(data), "precision": len(digits), "scale": -exponent}

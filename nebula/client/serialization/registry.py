@@ -20,9 +20,11 @@ MEDIA_TYPE = "application/vnd.schemaregistry.v1+json"
 MAX_RESPONSE_BYTES = 16 << 20
 """Larger than any schema that a registry stores in one record."""
 MAX_CACHED_SCHEMAS = 1000
-"""Number of schemas that a client keeps for decoding. The oldest is dropped first."""
+"""The maximum number of schemas that a client keeps for decoding. The oldest is dropped first."""
 MAX_REFERENCES = 1000
-"""Number of schemas that one schema may refer to, directly or indirectly."""
+"""The maximum number of schemas that one schema may refer to, directly or indirectly."""
+SCHEMA_NOT_FOUND = 40403
+"""Confluent's error code for an unknown schema ID."""
 TRANSIENT = {408, 429, 500, 502, 503, 504}
 """HTTP statuses after which another attempt can succeed."""
 Reference = Mapping[str, Any]
@@ -47,7 +49,7 @@ class RegistryClient:
         try:
             found = self.request("GET", path, None, deadline)
         except SchemaRefused as refusal:
-            if refusal.registry_code == 40403:
+            if refusal.registry_code == SCHEMA_NOT_FOUND:
                 return None
             raise
         schema = parse(self.text_of(found, deadline))
@@ -63,37 +65,42 @@ class RegistryClient:
 
     def register(self, subject: str, schema: Mapping[str, Any], deadline: float) -> int:
         """Add a schema to a subject unless it is there already, and return its id."""
-        return _member(
+        return _required_field(
             self.request("POST", f"subjects/{quote(subject, safe='')}/versions", schema, deadline), "id", int
         )
 
     def look_up(self, subject: str, schema: Mapping[str, Any], deadline: float) -> tuple[int, int]:
         """The id and version that a schema has in a subject."""
         found = self.request("POST", f"subjects/{quote(subject, safe='')}", schema, deadline)
-        return _member(found, "id", int), _member(found, "version", int)
+        return _required_field(found, "id", int), _required_field(found, "version", int)
 
     def text_of(self, schema: Mapping[str, Any], deadline: float) -> SchemaText:
         """A schema in the form of the registry's API, with the texts of all that it refers to."""
         imports: dict[str, str] = {}
-        self._import(schema.get("references") or (), imports, set(), deadline)
-        return SchemaText(schema.get("schemaType") or "AVRO", _member(schema, "schema", str), tuple(imports.items()))
+        self._add_imports(schema.get("references") or (), imports, set(), deadline)
+        return SchemaText(
+            schema.get("schemaType") or "AVRO", _required_field(schema, "schema", str), tuple(imports.items())
+        )
 
-    def _import(
+    def _add_imports(
         self, references: Sequence[Reference], imports: dict[str, str], seen: set[str], deadline: float
     ) -> None:
         """Add each referenced schema to `imports`, after those that it needs itself."""
         for reference in references:
-            name = _member(reference, "name", str)
+            name = _required_field(reference, "name", str)
             if name in seen:
                 continue
             seen.add(name)
             if len(seen) > MAX_REFERENCES:
                 raise SchemaRefused(f"the schema refers to more than {MAX_REFERENCES} others")
             found = self.version(
-                _member(reference, "subject", str), _member(reference, "version", int), deadline, deleted=True
+                _required_field(reference, "subject", str),
+                _required_field(reference, "version", int),
+                deadline,
+                deleted=True,
             )
-            self._import(found.get("references") or (), imports, seen, deadline)
-            imports[name] = _member(found, "schema", str)
+            self._add_imports(found.get("references") or (), imports, seen, deadline)
+            imports[name] = _required_field(found, "schema", str)
 
     def request(self, method: str, path: str, body: object, deadline: float) -> Mapping[str, Any]:
         """Send a request to each URL in turn until one responds. All requests here are idempotent.
@@ -117,7 +124,7 @@ class RegistryClient:
                     continue
                 if status not in TRANSIENT:
                     self._urls = urls[index:] + urls[:index]
-                    return _result(f"{method} /{path} at {address}", status, content)
+                    return _parse_response(f"{method} /{path} at {address}", status, content)
                 failures[address] = f"HTTP {status} {content[:200].decode(errors='replace')}"
             pause = min(self._settings.retry_max, self._settings.retry_first * 2.0 ** min(attempt, 16))
             if time.monotonic() + pause >= deadline:
@@ -126,10 +133,10 @@ class RegistryClient:
         raise RegistryUnavailable("; ".join(f"{address}: {reason}" for address, reason in failures.items()))
 
     def _exchange(self, url: SplitResult, method: str, path: str, body: object, deadline: float) -> tuple[int, bytes]:
-        """One request. Redirects are not followed, so credentials go only to the configured host."""
+        """Send one request to one URL. Redirects are not followed, so credentials go only to the configured host."""
         settings = self._settings
-        share = (deadline - time.monotonic()) / len(self._urls)  # a silent URL must leave time for the others
-        timeout = min(settings.request_timeout, max(settings.retry_first, share))
+        time_per_url = (deadline - time.monotonic()) / len(self._urls)  # a silent URL must leave time for the others
+        timeout = min(settings.request_timeout, max(settings.retry_first, time_per_url))
         connection = (
             HTTPSConnection(url.hostname or "", url.port or 443, timeout=timeout, context=settings.registry_ssl_context)
             if url.scheme == "https"
@@ -166,7 +173,7 @@ def _current_token(source: str | Callable[[], str]) -> str:
     return token
 
 
-def _result(request: str, status: int, content: bytes) -> Mapping[str, Any]:
+def _parse_response(request: str, status: int, content: bytes) -> Mapping[str, Any]:
     try:
         found = json.loads(content)
     except (ValueError, RecursionError):
@@ -180,7 +187,7 @@ def _result(request: str, status: int, content: bytes) -> Mapping[str, Any]:
     )
 
 
-def _member(response: Any, name: str, kind: type) -> Any:
+def _required_field(response: Any, name: str, kind: type) -> Any:
     found = response.get(name) if isinstance(response, Mapping) else None
     if not isinstance(found, kind):
         raise SchemaRefused(f"the registry's response has no {name}. Check registry_url")

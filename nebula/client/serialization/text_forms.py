@@ -20,7 +20,7 @@ DURATION = r"(-?)P(?=.)(?:(\d+)Y)?(?:(\d+)D)?(?:T(?=.)(?:(\d+)H)?(?:(\d+)M)?(?:(
 
 
 def as_text(value: Any) -> str | None:
-    """The text form of a value that is no string. None if it has none."""
+    """The text form of a value that is not a string. None if it has none."""
     if isinstance(value, date | time):
         return value.isoformat()
     if isinstance(value, timedelta):
@@ -71,7 +71,8 @@ def protobuf_duration(plain: Any) -> timedelta | None:
 
 
 def _duration_text(span: timedelta) -> str:
-    sign, span = "-" if span.days < 0 else "", abs(span)
+    sign = "-" if span.days < 0 else ""
+    span = abs(span)
     fraction = f".{span.microseconds:06}".rstrip("0") if span.microseconds else ""
     return f"{sign}P{f'{span.days}D' if span.days else ''}T{span.seconds}{fraction}S"
 
@@ -80,7 +81,8 @@ def _duration(text: str) -> timedelta:
     found = re.fullmatch(DURATION, text)
     if found is None:
         raise ValueError(text)
-    years, days, hours, minutes, seconds = (int(each or 0) for each in found.groups()[1:6])
-    microseconds = int((found[7] or "").ljust(6, "0"))
+    sign, *numbers, fraction = found.groups()
+    years, days, hours, minutes, seconds = (int(each or 0) for each in numbers)
+    microseconds = int((fraction or "").ljust(6, "0"))
     span = timedelta(365 * years + days, seconds, microseconds, minutes=minutes, hours=hours)
-    return -span if found[1] else span
+    return -span if sign else span

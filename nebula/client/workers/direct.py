@@ -19,7 +19,7 @@ from nebula.client.lent_socket import can_lend
 from nebula.client.session import ClientSession
 
 WAIT_MS = 20
-"""Enough for a response that waits for a replicated write."""
+"""How long the handler waits on the socket. It is enough for a response that waits for a replicated write."""
 
 
 class DirectFetcher:
@@ -37,7 +37,8 @@ class DirectFetcher:
 
     async def next_job(self) -> QueueJob | None:
         """Exchange the job that has just finished for the next one, and take that. None: wait for the core."""
-        thread, source, loop, sender = self._thread, self._source, self._thread.loop, None
+        thread, source, loop = self._thread, self._source, self._thread.loop
+        sender = None
         is_waiting = False
         try:
             with thread.turn:

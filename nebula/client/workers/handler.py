@@ -38,8 +38,11 @@ class HandlerSlot:
 
 
 class WorkerFault(BaseException):
-    """The worker cannot handle any record as it is configured, so the error is no reason for a dead letter.
-    It is the cause. A hook that suppresses its handler's exceptions does not catch this one."""
+    """The worker's configuration prevents it from handling any record, so the record must not become a dead letter.
+
+    The underlying error is `__cause__`. This is a BaseException, so that a hook which suppresses its handler's
+    exceptions does not catch it.
+    """
 
 
 class Handler:
@@ -104,8 +107,10 @@ class Handler:
             raise WorkerFault from invalid_argument("around_attempt", self._hook, HOOK)
 
     async def _call_keeping_context(self, record: Message, slot: HandlerSlot) -> None:
-        """A failure is logged only after the hook, which may suppress or replace it. An error tracker must still see
-        the context that the hook has set up."""
+        """Call the handler, and save the hook's context variables for error trackers.
+
+        A failure is logged only after the hook has ended, because the hook may suppress or replace it.
+        """
         slot.hook_context = copy_context()
         try:
             await self._call(record)
@@ -119,10 +124,10 @@ class Handler:
         else:
             try:
                 value = await self._decode(record, self._into)
-            except ClientError as failed:
-                if isinstance(failed, UndecodableRecord) or is_transient(failed):
+            except ClientError as error:
+                if isinstance(error, UndecodableRecord) or is_transient(error):
                     raise
-                raise WorkerFault from failed
+                raise WorkerFault from error
             result = self._function(value, record) if self._with_record else self._function(value)
         if result is not None:
             await self._finish(result)
@@ -130,7 +135,7 @@ class Handler:
     async def _finish(self, result: Any) -> None:
         """Wait for all the work that a handler's result stands for. :raises Exception: some of it has failed."""
         # A coroutine can return a future in turn.
-        # Some objects, such as rows of an ORM, give themselves when they are awaited.
+        # Some objects, such as rows of an ORM, return themselves when they are awaited.
         while result is not None and (outcome := await self._outcome(result)) is not result:
             result = outcome
         # Twisted's code reports an error by returning a Failure. The other two clients do not import Twisted.
@@ -165,8 +170,7 @@ class Handler:
 
 
 def _value_class(function: Callable[..., Any]) -> str:
-    """The name of the dataclass or pydantic model with which a function's first parameter is annotated;
-    empty if there is none."""
+    """The name of the dataclass or pydantic model that annotates a function's first parameter; empty if none does."""
     with suppress(Exception):  # evaluating an annotation can raise anything
         first, *_others = inspect.signature(function, eval_str=True, follow_wrapped=False).parameters.values()
         cls = first.annotation
@@ -207,7 +211,7 @@ def in_new_context(steps: Coroutine[Any, Any, None]) -> Generator[Any, Any, None
 
 
 def traceback_of(call: Any, thread: int | None) -> TracebackType | None:
-    """Where a coroutine waits or, if it blocks `thread`, where that is."""
+    """The traceback of where a coroutine is suspended or, if `thread` is given, where it blocks that thread."""
     frames: list[FrameType] = []
     if thread is None:
         while (frame := getattr(call, "cr_frame", None)) is not None:

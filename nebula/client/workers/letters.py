@@ -44,7 +44,8 @@ def end_failed_block(
     if group is not None and by_pattern and route.is_own_letter(record, group):
         return 0.0  # another letter would match the pattern too, without end
     if isinstance(decision, NextAttempt) and position is not None and transactions is None:
-        position.tries, position.again, position.handed = decision.history.attempts, True, position.handed - 1
+        position.tries, position.again = decision.history.attempts, True
+        position.handed -= 1
         if decision.reason is RetryReason.FAILURE:
             core.cluster.environment.warn(route.notice(record, error, decision.pause))
         return decision.pause
@@ -66,8 +67,9 @@ class LetterMethods(Administration, SchemaMethods):
         raise NotImplementedError
 
     async def _publish_letter(self, letter: dict[str, Any], source: str) -> None:
-        """Publish a dead letter, without its traceback if that does not fit. A refusal would abort a transaction, so it
-        is avoided.
+        """Publish a dead letter, without its traceback if that does not fit.
+
+        In a transaction the size is checked first, because a refusal would abort it.
         """
         if self._host.core.settings.acks == 0:
             raise InvalidArgument(
@@ -83,16 +85,16 @@ class LetterMethods(Administration, SchemaMethods):
             await self._publish_unchanged(without_traceback(letter), source)
 
     async def _fits(self, letter: dict[str, Any]) -> bool:
-        """Whether a dead letter is known to fit its topic. A missing topic is taken to get the usual limit."""
+        """Whether a dead letter is known to fit its topic. A missing topic is assumed to get the default limit."""
         size = size_of(letter["key"], letter["value"], letter["headers"]) + BATCH_BYTES
         try:
             limit = (await Administration.topic_configs(self, letter["topic"])).get("max.message.bytes")
             return size <= (DEFAULT_MAX_MESSAGE_BYTES if limit is None or limit.value is None else int(limit.value))
-        except ClientError as failed:
-            return isinstance(failed, NoSuchTopic) and size <= DEFAULT_MAX_MESSAGE_BYTES
+        except ClientError as error:
+            return isinstance(error, NoSuchTopic) and size <= DEFAULT_MAX_MESSAGE_BYTES
 
     async def _publish_unchanged(self, letter: dict[str, Any], source: str) -> None:
-        """A subclass's `publish` may encode values, and a dead letter's are encoded already."""
+        """Publish through a subclass's `publish`, but skip its encoding: a dead letter is encoded already."""
         store = partial(self._store_letter, source)
         await PassingLetter(letter, store).pass_through(self._public_publish(), self._host.blocks)
 
@@ -108,7 +110,7 @@ class LetterMethods(Administration, SchemaMethods):
         if not core.cluster.metadata.partitions(topic):
             try:
                 await self._ask(create, None)
-            except ClientError as failed:  # publishing gives the reason for a refusal
-                if is_transient(failed):
+            except ClientError as error:  # publishing gives the reason for a refusal
+                if is_transient(error):
                     raise
         return await self._publish_traced(topic, *record)

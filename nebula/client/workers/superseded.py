@@ -9,14 +9,14 @@ from nebula.client.core.records.building import Message
 from nebula.records.schedules import DELIVERY_ID, INVALID, NEXT, due_time
 
 MAX_RULES = 100_000
-"""The rules for which a worker remembers that it is skipping. Beyond that, it forgets the oldest."""
+"""The maximum number of rules for which a worker tracks its skipping. Beyond that, it forgets the oldest."""
 
 
 class SupersededOccurrences:
-    """An occurrence is superseded once the next one is due.
+    """Decides which occurrences to skip. An occurrence is superseded once the next one is due.
 
-    A worker that is always more than an interval behind would then never run the rule. So a skip is only in favor of
-    the occurrence that is current at that time. That one, or a later one, runs however late it is.
+    A worker that is always more than an interval behind would then never run the rule. So it skips only up to the
+    occurrence that was current at its first skip. That one, or a later one, runs however late it is.
     """
 
     def __init__(self, now_ms: Callable[[], int]) -> None:
@@ -25,7 +25,7 @@ class SupersededOccurrences:
         """For each rule, the time of the first skip after its latest run. Threads share it without a lock."""
 
     def should_skip(self, record: Message) -> bool:
-        """Decide about a record that is about to start."""
+        """Whether to skip a record that is about to start."""
         headers = dict(record.headers)
         rule, is_occurrence, _due = (headers.get(DELIVERY_ID) or b"").partition(b".")
         if not is_occurrence or (next_ms := due_time(headers.get(NEXT))) == INVALID:

@@ -25,14 +25,14 @@ KINDS = {"any": 1, "topic": 2, "group": 3, "cluster": 4, "transactional-id": 5, 
 PATTERNS = {"any": 1, "match": 2, "literal": 3, "prefix": 4}
 PERMISSIONS = {None: 1, False: 2, True: 3}
 ACLS_PER_REQUEST = 1000
-"""Rules in one request: nodes take no more."""
+"""The maximum number of ACLs that nodes accept in one request."""
 THE_CLUSTER = "kafka-cluster"
 """The name of the one resource of the kind "cluster"."""
 
 
 @fields_in_help
 class Acl(NamedTuple):
-    """One rule."""
+    """An access control rule."""
 
     principal: str
     """A principal such as User:alice. User:* matches all users."""
@@ -52,7 +52,7 @@ class Acl(NamedTuple):
 
 @fields_in_help
 class AclFilter(NamedTuple):
-    """Which rules are meant."""
+    """A filter that selects ACLs."""
 
     principal: str | None = None
     """User:alice; None is any."""
@@ -81,12 +81,12 @@ class AclCalls:
         self._cluster = cluster
 
     async def listed(self, wanted: AclFilter, deadline: float) -> list[Acl]:
-        """The rules that are meant."""
-        response = await self._ask(DESCRIBE_ACLS, _filter(wanted), "reading ACLs", deadline)
-        return sorted(_acl(resource, row) for resource in response["resources"] for row in resource["acls"])
+        """The ACLs that match a filter."""
+        response = await self._ask(DESCRIBE_ACLS, _encode_filter(wanted), "reading ACLs", deadline)
+        return sorted(_decode_acl(resource, row) for resource in response["resources"] for row in resource["acls"])
 
     async def add(self, acls: Iterable[Acl], deadline: float) -> None:
-        """Add rules. One that is there already is no error."""
+        """Add ACLs. Adding an existing one is not an error."""
         creations = [acl_fields(acl) for acl in acls]
         errors: list[ClientError] = []
         for first in range(0, len(creations), ACLS_PER_REQUEST):
@@ -96,18 +96,18 @@ class AclCalls:
             except ClientError as error:
                 if error.kafka_code is None:
                     raise
-                errors.append(error)  # a rule that cannot be must not keep the others out
+                errors.append(error)  # an invalid ACL must not prevent adding the others
         if errors:
             raise errors[0]
 
     async def remove(self, wanted: AclFilter, deadline: float) -> list[Acl]:
-        """Remove the rules that are meant, and return them."""
-        request: bodies.DeleteAclsRequest = {"filters": [_filter(wanted)]}
+        """Remove the ACLs that match a filter, and return them."""
+        request: bodies.DeleteAclsRequest = {"filters": [_encode_filter(wanted)]}
         response = await self._ask(DELETE_ACLS, request, "removing ACLs", deadline)
-        return sorted(_acl(row, row) for result in response["filter_results"] for row in result["matching_acls"])
+        return sorted(_decode_acl(row, row) for result in response["filter_results"] for row in result["matching_acls"])
 
     async def _ask(self, api_key: ApiKey[RequestT, ResponseT], body: RequestT, what: str, deadline: float) -> ResponseT:
-        """Send a request with retries. All three can be repeated without harm."""
+        """Send a request with retries. All ACL requests are idempotent."""
 
         async def ask() -> ResponseT:
             response = (await self._cluster.any_node(api_key, body, deadline)).body
@@ -120,7 +120,7 @@ class AclCalls:
 
 
 def acl_fields(acl: Acl) -> bodies.CreateAclsRequestCreations:
-    """An ACL as a row of CreateAcls. :raises InvalidArgument: it is no ACL, or a field is invalid."""
+    """An ACL as a row of CreateAcls. :raises InvalidArgument: it is not an ACL, or a field is invalid."""
     if not all(hasattr(acl, name) for name in Acl._fields):
         raise invalid_argument("an item of acls", acl, "an Acl, as in [Acl('User:alice', 'read', 'topic', 'orders')]")
     return {
@@ -134,7 +134,7 @@ def acl_fields(acl: Acl) -> bodies.CreateAclsRequestCreations:
     }
 
 
-def _filter(wanted: AclFilter) -> bodies.DescribeAclsRequest:
+def _encode_filter(wanted: AclFilter) -> bodies.DescribeAclsRequest:
     if not all(hasattr(wanted, name) for name in AclFilter._fields):
         raise invalid_argument("wanted", wanted, "an AclFilter, such as AclFilter(principal='User:alice')")
     return {
@@ -160,14 +160,14 @@ def _optional_text(name: str, value: str | None) -> str | None:
     return None if value is None else check_text(name, value)
 
 
-def _acl(
+def _decode_acl(
     resource: bodies.DescribeAclsResponseResources | bodies.DeleteAclsResponseMatchingAcls,
     row: bodies.DescribeAclsResponseAcls,
 ) -> Acl:
     return Acl(
         row["principal"],
-        _word(OPERATIONS, row["operation"]),
-        _word(KINDS, resource["resource_type"]),
+        _name_of_code(OPERATIONS, row["operation"]),
+        _name_of_code(KINDS, resource["resource_type"]),
         resource["resource_name"],
         resource["pattern_type"] == PATTERNS["prefix"],
         row["permission_type"] == PERMISSIONS[True],
@@ -175,6 +175,6 @@ def _acl(
     )
 
 
-def _word(words: dict[str, int], number: int) -> str:
-    """The word for a number; a newer broker may have one that has none here."""
-    return next((word for word, known in words.items() if known == number), str(number))
+def _name_of_code(codes: dict[str, int], code: int) -> str:
+    """The name of a Kafka code, or its digits if it is unknown, as one from a newer broker may be."""
+    return next((name for name, known in codes.items() if known == code), str(code))

@@ -112,7 +112,10 @@ class JobCalls:
                 return JobPage(jobs, page["counts"], errors, page["next"], incomplete)
 
     async def describe(self, job: str) -> JobInfo | None:
-        """A search misses a job that changes its state meanwhile, so two must fail."""
+        """Find one job.
+
+        A search misses a job whose state changes meanwhile, so the result is None only after two misses.
+        """
         deadline, misses = self._cluster.loop.now + self._seconds, 0
         while not (page := await self.page(1, job=job, raw="1")).jobs:
             if page.incomplete is None and (misses := misses + 1) == 2:
@@ -134,10 +137,10 @@ class JobCalls:
         ids = None if jobs.ids is None else [str(each) for each in jobs.ids]
         body = {"group": self._group, "jobs": ids, "error": jobs.error, "all": jobs == ALL_JOBS}
         path = f"jobs/{'preview' if is_dry else 'start'}/{verb}/"
-        total, start, end = await self._report(path + json.dumps(body))
+        total, start, end = await self._query(path + json.dumps(body))
         while start < end:
             text = json.dumps(body | {"step": [0, start, end]})
-            count, start, end = await (self._report(path + text) if is_dry else self._order(verb, text))
+            count, start, end = await (self._query(path + text) if is_dry else self._run_action(verb, text))
             total += count
         return int(total)
 
@@ -148,9 +151,9 @@ class JobCalls:
 
     async def _list(self, **parameters: str | None) -> Any:
         query = urlencode({name: value for name, value in parameters.items() if value is not None})
-        return await self._report(f"jobs/list/{quote(self._group, safe='')}?current=1&{query}")
+        return await self._query(f"jobs/list/{quote(self._group, safe='')}?current=1&{query}")
 
-    async def _report(self, path: str) -> Any:
+    async def _query(self, path: str) -> Any:
         resource = {"configuration_keys": [f"nebula.api/{path}"]}
         row = await self._call(apis.DESCRIBE_CONFIGS, resource, {"include_synonyms": False}, "results")
         if not row["configs"]:
@@ -160,15 +163,17 @@ class JobCalls:
             raise InvalidRequest(report["error"]["text"])
         return report
 
-    async def _order(self, verb: str, body: str) -> Any:
+    async def _run_action(self, verb: str, body: str) -> Any:
         config = {"name": f"nebula.do/jobs/{verb}/{self._group}", "config_operation": SET, "value": body}
         row = await self._call(apis.ALTER_CONFIGS, {"configs": [config]}, {"validate_only": False}, "responses")
         return json.loads(row["error_message"])
 
-    async def _call(self, api: apis.ApiKey[Any, Any], resource: dict[str, Any], more: dict[str, Any], rows: str) -> Any:
+    async def _call(
+        self, api: apis.ApiKey[Any, Any], resource: dict[str, Any], other_fields: dict[str, Any], rows: str
+    ) -> Any:
         """Send a request for the group's configs until it succeeds, and return its row of the response."""
         cluster, deadline = self._cluster, self._cluster.loop.now + self._seconds
-        body = {"resources": [{"resource_type": GROUP, "resource_name": self._group, **resource}], **more}
+        body = {"resources": [{"resource_type": GROUP, "resource_name": self._group, **resource}], **other_fields}
 
         async def attempt() -> Any:
             await cluster.refresh([])
@@ -184,12 +189,12 @@ def _job_info(row: dict[str, Any]) -> JobInfo:
     due_ms = row["next_attempt_ms"]
     fields = row | {
         "next_attempt": due_ms and datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=due_ms),
-        "record": row["record"] and _message(row["record"]),
+        "record": row["record"] and _decode_message(row["record"]),
     }
     return JobInfo(*(fields[name] for name in JobInfo._fields))
 
 
-def _message(row: dict[str, Any]) -> Message:
+def _decode_message(row: dict[str, Any]) -> Message:
     def decoded(part: dict[str, str] | None) -> bytes | None:
         return None if part is None else b64decode(part["text"])
 

@@ -103,12 +103,13 @@ HIGHEST: dict[int, int] = {
     LIST_REASSIGNMENTS: 0, UNREGISTER_BROKER: 0, SASL_HANDSHAKE: 1, SASL_AUTHENTICATE: 2, DESCRIBE_USERS: 0,
     ALTER_USERS: 0,
 }  # fmt: skip
-"""Chosen so that topics are named, not numbered (Fetch below 13), and a request is for one group (OffsetFetch below 8,
-FindCoordinator below 4). Those of transactions are the ones that all brokers have which can fence a producer (KIP-360).
+"""The highest version of each API that the client uses.
+
+With these, topics are identified by name (Fetch below 13), and a request is for one group (OffsetFetch below 8,
+FindCoordinator below 4). The transaction APIs have the versions of all brokers that can fence a producer (KIP-360).
 """
 BY_TOPIC_ID: dict[int, int] = {FETCH: 13, OFFSET_COMMIT: 10}
-"""The versions that identify topics by their IDs, so that a consumer does not take a recreated topic
-for the old one."""
+"""The versions that identify topics by ID, so that a consumer does not mistake a recreated topic for the old one."""
 KIP_890: dict[int, int] = {PRODUCE: 12, END_TXN: 5, TXN_OFFSET_COMMIT: 5}
 """The versions with which the broker adds partitions to a transaction, and each transaction has its own epoch."""
 

@@ -31,7 +31,8 @@ def parse_brokers(text: str) -> list[Address]:
     """
     found = []
     for part in filter(None, (each.strip() for each in text.split(","))):
-        host, _, port = part.rpartition(":") if part.rfind(":") > part.rfind("]") else (part, ":", str(DEFAULT_PORT))
+        has_port = part.rfind(":") > part.rfind("]")
+        host, _, port = part.rpartition(":") if has_port else (part, ":", str(DEFAULT_PORT))
         host = bare_host(host)
         if not host or not port.isdecimal() or not 0 < int(port) < 65536:
             raise InvalidArgument(f"{part!r} is not host:port, as in 127.0.0.1:7001{address_hint(part)}")
@@ -46,9 +47,10 @@ Brokers = str | tuple[str, int] | Iterable[str | tuple[str, int]]
 
 
 def addresses_of(brokers: Brokers, port: int | None = None) -> list[Address]:
-    """Addresses from all their forms; with `port`, `brokers` is one host.
+    """Parse addresses in any form of `Brokers`.
 
-    :raises InvalidArgument: something is not an address.
+    If `port` is given, `brokers` is a single host.
+    :raises InvalidArgument: an address is not valid.
     """
     if port is not None:
         if not isinstance(brokers, str) or "," in brokers or brokers.count(":") == 1:
@@ -62,10 +64,14 @@ def addresses_of(brokers: Brokers, port: int | None = None) -> list[Address]:
             'the addresses should be a string such as "127.0.0.1:7001,127.0.0.1:7002", '
             "or a list of strings"
         )
-    each: Any = tuple(brokers)
-    if len(each) == 2 and isinstance(each[0], str) and (isinstance(each[1], int) or str(each[1]).strip().isdecimal()):
-        return [_address(*each)]
-    found = [address for one in each for address in addresses_of(one)]
+    items: Any = tuple(brokers)
+    if (
+        len(items) == 2
+        and isinstance(items[0], str)
+        and (isinstance(items[1], int) or str(items[1]).strip().isdecimal())
+    ):
+        return [_address(*items)]
+    found = [address for item in items for address in addresses_of(item)]
     if not found:
         raise InvalidArgument("no address was given; pass one such as 127.0.0.1:7001")
     return found
@@ -87,8 +93,10 @@ class Receiver(Protocol):
         """Handle received bytes. `data` is valid only during the call."""
 
     def lost(self, error: Exception) -> None:
-        """The connection ended, or could not be made. `error` is from `nebula.errors.client`.
-        Nothing is called after this."""
+        """Handle the end of the connection, or a failure to connect.
+
+        This is the last call. `error` is a `ClientError`.
+        """
 
 
 class Link(Protocol):
@@ -102,7 +110,7 @@ class Link(Protocol):
 
 
 class Network(Protocol):
-    """Makes connections."""
+    """The host's factory for connections."""
 
     secure: bool
     """Whether connections use TLS."""

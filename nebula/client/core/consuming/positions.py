@@ -31,11 +31,10 @@ class Chunk(NamedTuple):
 
 
 def measure_whole_batches(data: memoryview) -> tuple[int, int]:
-    """How many bytes the whole batches take, and the offset after them; (0, -1) if there is none.
-    Brokers may cut off the last batch.
+    """The size in bytes of the complete, valid batches, and the offset after them; (0, -1) if there are none.
 
-    They end before a corrupt batch.
-    The next fetch begins with it, and then the broker notices: see `nebula.storage.chain`.
+    Brokers may truncate the last batch. The result also ends before a corrupt batch. The next fetch then begins with
+    that batch, which lets the broker detect the corruption: see `nebula.storage.chain`.
 
     :raises InvalidBatch: the first batch is corrupt.
     """
@@ -101,9 +100,9 @@ class ReadPosition:
         self.given: Message | None = None
         """The record that an iterator has given to the program last, while the program works on it."""
         self.tries = 0
-        """How often the program has failed with that record."""
+        """The number of the program's failed attempts with the record `given`."""
         self.again = False
-        """The iterator shall give it once more."""
+        """Whether the iterator is to yield the record `given` again."""
         self.token = 0
         """Grows with every seek, and when a rebalance takes the partition away.
         Records fetched under an older token are dropped."""
@@ -122,12 +121,14 @@ class ReadPosition:
         self.paused = False
         self.fetching = False
         self.error: ClientError | None = None
-        """The next poll raises it. Nothing is fetched before."""
+        """The error that the next poll raises. Fetching stops until then."""
         self.high = -1
         self.low = -1
+        """The partition's end and start offsets as of the last fetch; -1 until they are known."""
         self.held = 0
         """Bytes that are fetched and not yet decoded."""
         self.not_before = 0.0
+        """The earliest time for the next fetch, after a failure."""
         self.failures = 0
         self._chunks: deque[Chunk] = deque()
         self._records: list[Message] = []
@@ -167,7 +168,7 @@ class ReadPosition:
         self.fetch_at = self.handed = self.done = self.taken = self.base = offset
 
     def fetched(self, data: memoryview, aborted: list[bodies.FetchResponseAbortedTransactions]) -> bool:
-        """Add the records of a response. Return whether it had any whole batches."""
+        """Add the records of a response. Return whether it had any complete batches."""
         size, end = measure_whole_batches(data)
         if not size:
             return False
@@ -178,8 +179,7 @@ class ReadPosition:
 
     @property
     def lag(self) -> int:
-        """How many records lie between `handed` and the partition's end, as of the last fetch;
-        -1 until both are known."""
+        """The records between `handed` and the partition's end as of the last fetch; -1 until both are known."""
         return max(0, self.high - self.handed) if self.high >= 0 and self.handed >= 0 else -1
 
     @property
@@ -226,8 +226,7 @@ class ReadPosition:
         self.taken = self.handed
 
     def settle(self) -> None:
-        """If no fetched records are left, move the position to the next offset to fetch:
-        control batches may lie between."""
+        """If no fetched records are left, advance to the next offset to fetch, past any control batches."""
         if not self._chunks and self._at >= len(self._records) and self.taken <= self.handed < self.fetch_at:
             reached = self.fetch_at if self.stop is None else min(self.fetch_at, self.stop)
             if self.base == self.handed:  # there is no record between
@@ -239,9 +238,9 @@ class ReadPosition:
     def _decode(self, chunk: Chunk) -> None:
         try:
             self._records = read(chunk.data, self.taken, self.tp, chunk.aborted, self.record_class)
-        except InvalidBatch as bad:
+        except InvalidBatch as error:
             self._is_undecodable = True
-            raise CorruptRecords(f"{self.tp} before offset {chunk.end}: {bad}") from bad
+            raise CorruptRecords(f"{self.tp} before offset {chunk.end}: {error}") from error
         self._is_undecodable = False
         if self.stop is not None and chunk.end > self.stop:
             self._records = [record for record in self._records if record.offset < self.stop]

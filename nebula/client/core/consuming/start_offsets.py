@@ -27,8 +27,7 @@ class OffsetLookup(Protocol):
     """The requests that resolving a position needs."""
 
     async def list_offsets(self, wanted: Mapping[TopicPartition, int], found: dict[TopicPartition, int]) -> None:
-        """Put the ListOffsets result for each timestamp into `found`,
-        also if the request fails for other partitions."""
+        """Store the ListOffsets result for each timestamp in `found`, even if other partitions fail."""
 
     async def fetch(
         self, tp: TopicPartition, offset: Offset
@@ -65,14 +64,14 @@ async def resolve_starts(
     _check_offsets(wanted.values(), max(ends.values(), default=0))
     # A time is looked up after the end.
     # In the other order, a record that arrives between the two requests would be skipped.
-    more = {tp: _timestamp(wanted[tp]) for tp in ends if tp not in named}
-    second: dict[TopicPartition, int] = {}
+    timestamps = {tp: _timestamp(wanted[tp]) for tp in ends if tp not in named}
+    offsets: dict[TopicPartition, int] = {}
     to_count: list[tuple[TopicPartition, range, int]] = []
     try:
-        if more:
-            await lookup.list_offsets(more, second)
+        if timestamps:
+            await lookup.list_offsets(timestamps, offsets)
     finally:
-        for tp, offset in second.items():
+        for tp, offset in offsets.items():
             start = wanted[tp]
             end = ends[tp]
             if not isinstance(start, int):
@@ -84,20 +83,20 @@ async def resolve_starts(
 
     async def count() -> None:
         while to_count:
-            tp, held, records = to_count.pop()
-            known[tp] = await _before_the_last(lookup, tp, held, records)
+            tp, available, records = to_count.pop()
+            known[tp] = await _offset_of_last_records(lookup, tp, available, records)
 
     await lookup.gather([count] * min(len(to_count), MAX_CONCURRENT_COUNTS))
     return known
 
 
-async def _before_the_last(lookup: OffsetLookup, tp: TopicPartition, held: range, count: int) -> int:
+async def _offset_of_last_records(lookup: OffsetLookup, tp: TopicPartition, available: range, count: int) -> int:
     """The offset from which `count` records can be read.
     Markers and aborted or compacted records take offsets too, so this fetches."""
-    end = held.stop
+    end = available.stop
     step = count
-    while end > held.start:
-        begin = max(held.start, end - step)
+    while end > available.start:
+        begin = max(available.start, end - step)
         at = begin
         found: list[int] = []
         while at < end:
@@ -115,7 +114,7 @@ async def _before_the_last(lookup: OffsetLookup, tp: TopicPartition, held: range
         count -= len(found)
         end = begin
         step *= 2
-    return held.start
+    return available.start
 
 
 def _visible_offsets(
@@ -136,6 +135,5 @@ def _check_offsets(starts: Iterable[Start], highest: int) -> None:
 
 
 def _timestamp(start: Start) -> int:
-    """The timestamp of the second ListOffsets request: a time itself, or the log start,
-    with which an offset is compared."""
+    """The timestamp for the second ListOffsets request: the start's time, or EARLIEST to clamp an offset."""
     return EARLIEST if isinstance(start, int) else int(start[1:])

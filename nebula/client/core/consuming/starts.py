@@ -36,25 +36,26 @@ SECONDS = range(10**8, 10**11)
 in milliseconds it would be in the years 1970 to 1973."""
 
 MILLISECONDS = range(10**12 + 1, 10**13)
-"""An offset in this range is rather a time in milliseconds, from the years 2001 to 2286.
+"""An offset in this range is probably a time in milliseconds, from the years 2001 to 2286.
 Programs use the round number for "the end"."""
 
 
 def start_of(name: str, where: Any, now_ms: int) -> Start:
-    """The start that a caller means. Ages are counted from `now_ms`.
+    """Normalize a position that a caller gives.
 
-    :raises InvalidArgument: it is none of these forms.
+    Ages are counted from `now_ms`.
+    :raises InvalidArgument: the position has none of the forms of `Where`.
     """
     if where.__class__ is int:
         return check_integer(name, where, -LONG, LONG - 1)
     if isinstance(where, str):
-        return _of_text(name, where.strip(), now_ms)
+        return _parse_start(name, where.strip(), now_ms)
     if isinstance(where, datetime):
-        return _moment(of_datetime(name, where))
+        return _time_start(of_datetime(name, where))
     if isinstance(where, date):
-        return _moment(of_datetime(name, datetime.combine(where, time())))
+        return _time_start(of_datetime(name, datetime.combine(where, time())))
     if isinstance(where, timedelta):
-        return _moment(now_ms - where // MILLISECOND)
+        return _time_start(now_ms - where // MILLISECOND)
     return check_integer(name, where, -LONG, LONG - 1, WANTED)
 
 
@@ -91,7 +92,7 @@ def starts_by_partition(
 
 
 def time_hint(offset: int) -> str:
-    """The end of a message about an offset that a partition does not hold: what to write if it is a time."""
+    """A hint to append to the error for an out-of-range offset that looks like a time; otherwise empty."""
     return f"; to give a time, write '@{offset}'" if offset in MILLISECONDS or offset in RECENT_SECONDS else ""
 
 
@@ -109,23 +110,23 @@ def duration_ms(text: str) -> float | None:
     return float(found[1]) * UNITS_MS[found[2]] if found else None
 
 
-def _moment(milliseconds: int) -> str:
+def _time_start(milliseconds: int) -> str:
     return f"@{max(0, milliseconds)}"
 
 
-def _of_text(name: str, where: str, now_ms: int) -> Start:
+def _parse_start(name: str, where: str, now_ms: int) -> Start:
     known = NAMES.get(where.lower())
     if known is not None:
         return known
     if re.fullmatch(r"-?[0-9]{1,40}", where):
         return check_integer(name, int(where), -LONG, LONG - 1)
-    if (moment := timestamp_ms(where)) is not None:
-        return _moment(moment)
+    if (time_ms := timestamp_ms(where)) is not None:
+        return _time_start(time_ms)
     if (offsets := offsets_by_partition(where)) and not offsets[1]:  # only HTTP's event ids have a tag
         return where
     if (age := duration_ms(where.lower())) is not None:
-        return _moment(now_ms - int(age))
+        return _time_start(now_ms - int(age))
     try:
-        return _moment(of_datetime(name, datetime.fromisoformat(where)))
+        return _time_start(of_datetime(name, datetime.fromisoformat(where)))
     except ValueError:
         raise invalid_argument(name, where, WANTED) from None

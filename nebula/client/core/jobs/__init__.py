@@ -17,7 +17,7 @@ A job that is not running is also settled, as returned, when its partition moves
 
 After a failure, `policy.decide` says whether the job gets another attempt or becomes a dead letter, and
 `policy.choose_wait` says where it waits. Both are pure, and no other code has a rule about retries. The broker has one
-of its own: `nebula.cluster.shares.partition` gives up a queue's job that is rejected, or keeps crashing its workers.
+of its own: `nebula.cluster.shares.partition` archives a queue's job that is rejected, or keeps crashing its workers.
 
 Rules:
 

@@ -54,7 +54,7 @@ class Backlog(Generic[PartitionT]):
 
     @property
     def ready(self) -> int:
-        """How many jobs a handler could take now."""
+        """The number of jobs that a handler could take now."""
         return 0 if self.is_closed else len(self._ready)
 
     def taken(self) -> list[FetchedJob[PartitionT]]:
@@ -77,10 +77,10 @@ class Backlog(Generic[PartitionT]):
                         self._paused.add(job)
                     else:
                         heappush(self._ready, (job.number, job))
-                elif (behind := blocked[key]) is None:
+                elif (waiting_jobs := blocked[key]) is None:
                     blocked[key] = deque((job,))
                 else:
-                    behind.append(job)
+                    waiting_jobs.append(job)
 
     def add_taken(self, job: FetchedJob[PartitionT]) -> None:
         """Add a job without a key that no handler is to get. The caller settles it."""
@@ -98,7 +98,7 @@ class Backlog(Generic[PartitionT]):
             return job
 
     def add_idle_handler(self, wake: Callable[[], object]) -> bool:
-        """Call `wake` when a job may be ready, or the backlog is closed. False: that is so already."""
+        """Call `wake` when a job may be ready, or the backlog is closed. Returns False if that is already the case."""
         with self._lock:
             if self._ready or self.is_closed:
                 return False
@@ -114,7 +114,7 @@ class Backlog(Generic[PartitionT]):
                 wake()
 
     def settle(self, job: FetchedJob[PartitionT], outcome: JobOutcome) -> None:
-        """A taken job leaves the backlog, and the next one of its key becomes ready."""
+        """Remove a taken job from the backlog, and make the next job of its key ready."""
         assert job in self._taken, f"a job that is {job.state.name} cannot be settled"
         if job.key is not None:
             with self._lock:
@@ -127,7 +127,7 @@ class Backlog(Generic[PartitionT]):
         self._taken.remove(job)  # last, because a stop collects the settled jobs as soon as none is taken
 
     def pause(self, job: FetchedJob[PartitionT]) -> None:
-        """A taken job has failed. It blocks its key until `resume` makes it ready again."""
+        """Pause a taken job that has failed. It blocks its key until `resume` makes it ready again."""
         with self._lock:
             if job in self._revoked:
                 self._leave(job, RETURNED)
@@ -144,16 +144,16 @@ class Backlog(Generic[PartitionT]):
                 job.move(JobState.RESUMED)
                 heappush(self._ready, (job.number, job))
 
-    def drop(self, chosen: Callable[[FetchedJob[PartitionT]], bool]) -> None:
+    def drop(self, is_revoked: Callable[[FetchedJob[PartitionT]], bool]) -> None:
         """Return the jobs that go to other members. Those that are taken may still finish."""
         with self._lock:
-            for key, behind in self._blocked.items():
-                if behind:
-                    self._blocked[key] = deque(each for each in behind if not chosen(each))
-                    self.return_unstarted(filter(chosen, behind))
-            self._revoked = {job for job in self.taken() if job in self._revoked or chosen(job)}
-            waiting = list(filter(chosen, [*(job for _number, job in self._ready), *self._paused]))
-            self._ready = [each for each in self._ready if not chosen(each[1])]
+            for key, waiting_jobs in self._blocked.items():
+                if waiting_jobs:
+                    self._blocked[key] = deque(each for each in waiting_jobs if not is_revoked(each))
+                    self.return_unstarted(filter(is_revoked, waiting_jobs))
+            self._revoked = {job for job in self.taken() if job in self._revoked or is_revoked(job)}
+            waiting = list(filter(is_revoked, [*(job for _number, job in self._ready), *self._paused]))
+            self._ready = [each for each in self._ready if not is_revoked(each[1])]
             heapify(self._ready)
             self._paused.difference_update(waiting)
             for job in waiting:
@@ -180,8 +180,8 @@ class Backlog(Generic[PartitionT]):
         job.state, job.outcome = SETTLED, outcome
         self.settled.append(job)
         if job.key is not None:
-            if behind := self._blocked[job.key]:
-                following = behind.popleft()
-                heappush(self._ready, (following.number, following))
+            if waiting_jobs := self._blocked[job.key]:
+                next_job = waiting_jobs.popleft()
+                heappush(self._ready, (next_job.number, next_job))
             else:
                 del self._blocked[job.key]

@@ -26,18 +26,18 @@ class LetterRoute(NamedTuple):
 
     def notice(self, record: Message, error: Exception, pause: float | None) -> str:
         """The log line for a failed attempt."""
-        fate = (
+        action = (
             f"is moved to {self._topic_for(record.topic)}"
             if pause is None
             else f"will be retried in {round(pause, 3):g} s"
         )
-        return f"{record.topic}-{record.partition}, offset {record.offset} {fate}: {printable(error_text(error))}"
+        return f"{record.topic}-{record.partition}, offset {record.offset} {action}: {printable(error_text(error))}"
 
     def is_own_letter(self, record: Message, group: str) -> bool:
-        """Whether the record is a dead letter that this group has set aside by this route."""
-        facts = dict(record.headers)
-        origin = (facts.get(HEADER + "topic") or b"").decode(errors="replace")
-        return facts.get(HEADER + "group") == group.encode() and record.topic == self._topic_for(origin)
+        """Whether the record is a dead letter that this group has published by this route."""
+        headers = dict(record.headers)
+        origin = (headers.get(HEADER + "topic") or b"").decode(errors="replace")
+        return headers.get(HEADER + "group") == group.encode() and record.topic == self._topic_for(origin)
 
     def _topic_for(self, source: str) -> str:
         return self.topic or f"{source}-dead"
@@ -45,9 +45,11 @@ class LetterRoute(NamedTuple):
     def letter(
         self, record: Message, error: Exception, group: str | None, attempts: int | None = None
     ) -> dict[str, Any]:
-        """The arguments with which `publish` sets a record aside.
-        The header "topic" is the first: it marks where the original ones end."""
-        facts = {
+        """The arguments of `publish` for a record's dead letter.
+
+        The header "topic" comes first, because it marks the end of the original headers.
+        """
+        fields = {
             "topic": record.topic,
             "partition": record.partition,
             "offset": record.offset,
@@ -58,9 +60,9 @@ class LetterRoute(NamedTuple):
             "traceback": _traceback(error),
         }
         added = (
-            (HEADER + name, str(fact).encode(errors="backslashreplace"))
-            for name, fact in facts.items()
-            if fact is not None
+            (HEADER + name, str(value).encode(errors="backslashreplace"))
+            for name, value in fields.items()
+            if value is not None
         )
         return {
             "topic": self._topic_for(record.topic),

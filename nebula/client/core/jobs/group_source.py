@@ -23,13 +23,13 @@ from nebula.records.committed_retries import CommittedRetry
 BUFFER_BYTES = 64 << 20
 """The maximum size of the keys and values in a backlog. Each partition may exceed its share by one record."""
 TAKE_RECORDS = 500
-"""Records that are moved into the backlog at once. Handlers wait for its lock meanwhile."""
+"""The number of records that are moved into the backlog at once, while handlers wait for its lock."""
 ORDERING_KEYS: dict[str | None, Callable[[Message], Hashable]] = {
     "key": lambda record: None if record.key is None else (record.topic, record.partition, record.key),
     "partition": lambda record: (record.topic, record.partition),
     None: lambda _record: None,
 }
-"""For each order, what the records that must not overtake each other have in common."""
+"""For each value of `order`, the function that gives a record's ordering key."""
 GroupJob = FetchedJob[HandledOffsets]
 
 
@@ -54,8 +54,9 @@ class GroupSource(BufferedSource[HandledOffsets]):
     def _fill(self) -> bool:
         self.consumer.poll(0, mark=False)  # it raises the consumer's errors, and continues fetching
         self.follow_positions()
-        shares = len(self._progress) or 1
-        max_records, max_bytes = -(-self.options.buffer // shares), -(-BUFFER_BYTES // shares)
+        partition_count = len(self._progress) or 1
+        max_records = -(-self.options.buffer // partition_count)  # rounded up
+        max_bytes = -(-BUFFER_BYTES // partition_count)
         filling = [each for each in self._progress.values() if each.position.limit]
         while filling:  # in turns, because the oldest record in the backlog runs first
             filling = [each for each in filling if self._admit(each, max_records, max_bytes)]
@@ -105,14 +106,14 @@ class GroupSource(BufferedSource[HandledOffsets]):
 
     def follow_positions(self) -> None:
         positions = self.consumer.positions
-        gone = {
+        stale = {
             each
             for tp, each in self._progress.items()
             if each.position is not positions.get(tp) or each.token != each.position.token
         }
-        if gone:
-            self.backlog.drop(lambda job: job.partition in gone)
-            self._progress = {tp: each for tp, each in self._progress.items() if each not in gone}
+        if stale:
+            self.backlog.drop(lambda job: job.partition in stale)
+            self._progress = {tp: each for tp, each in self._progress.items() if each not in stale}
         for tp in positions.keys() - self._progress.keys():
             self._progress[tp] = HandledOffsets(positions[tp], self._starts.pop(tp, None))
 

@@ -18,7 +18,7 @@ class JobState(Enum):
     WAITING = auto()
     """The job waits for a handler, or for an earlier job of its key."""
     TAKEN = auto()
-    """A handler or Celery has it, and has not started it."""
+    """A handler or Celery has taken the job, and has not started it."""
     RUNNING = auto()
     RESCHEDULING = auto()
     """The attempt has failed, and the source is arranging the next one. A stop waits for that."""
@@ -42,7 +42,7 @@ class JobOutcome(Enum):
     INTERRUPTED = auto()
     """The job is returned after it has started, so its next delivery is marked as a repetition."""
     REJECTED = auto()
-    """The queue is to give it up."""
+    """The queue is not to deliver the job again."""
 
 
 # These are read for each job, and in Python 3.11 a member of an enum is slow to look up.
@@ -112,7 +112,10 @@ class FetchedJob(Generic[PartitionT]):
         self.key = key
         """The ordering key; None if the job is independent of all others."""
         self.number = 0
-        """The job's place in the order of starts: `Backlog.add` adds its place in the order of arrival."""
+        """The job's priority in the backlog, lowest first.
+
+        `Backlog.add` adds the job's position in the order of arrival.
+        """
         self.history = NO_HISTORY
         self.state = WAITING
         self.outcome: JobOutcome | None = None

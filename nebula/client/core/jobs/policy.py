@@ -18,12 +18,14 @@ from nebula.errors.client import ClientError, DeliveryError
 
 TRIES = 6
 PAUSE_S, MAX_PAUSE_S = 0.5, 30.0
-"""The first pause before another try, and the longest.
-With six tries they add up to 15.5 s: a restart of a database is over sooner."""
+"""The first and the maximum pause before a retry.
+
+With six tries they add up to 15.5 s, which is longer than a typical restart of a database.
+"""
 LONG_MAX_PAUSE_S = 300.0
 """The default of the longest pause with `retry_for`, and so the longest wait of a job after an outage has ended."""
 DETERMINISTIC_ERRORS = ValueError, TypeError, LookupError, ArithmeticError, AttributeError
-"""Errors that usually come again with each try, because something is wrong with the record."""
+"""Errors that usually recur on each attempt, because the record itself is wrong."""
 MAX_DELAY_S = 86_400
 """The longest time for which a broker withholds a job."""
 SHORT_PAUSE_S = 10.0
@@ -115,7 +117,7 @@ def decide(rules: RetryRules, history: AttemptHistory, failed: FailedAttempt) ->
     elapsed = 0.0 if since is None else failed.now - since
     if failed.is_outage:
         history = history._replace(outages=history.outages + 1)
-        pause = _doubled(rules.pause, history.outages, MAX_PAUSE_S)
+        pause = _backoff(rules.pause, history.outages, MAX_PAUSE_S)
         return NextAttempt(RetryReason.OUTAGE, pause, history, elapsed + pause, error_text(error))
     is_handled = isinstance(error, rules.errors) or (isinstance(error, Retry | GiveUp) and bool(rules.errors))
     if not (is_handled or is_transient(error)):
@@ -126,13 +128,17 @@ def decide(rules: RetryRules, history: AttemptHistory, failed: FailedAttempt) ->
             RetryReason.POSTPONED, error.delay, history, elapsed, error_text(error), isinstance(error, PauseQueue)
         )
     history = history._replace(attempts=history.attempts + 1, failing_since=failed.now if since is None else since)
-    if not is_handled:  # the program allows no dead letter for this error, which may pass
-        pause = _pause(rules, history.attempts, failed.random)
+    if not is_handled:  # the program allows no dead letter for this error, which may be temporary
+        pause = _retry_pause(rules, history.attempts, failed.random)
         return NextAttempt(RetryReason.FAILURE, pause, history, elapsed + pause, error_text(error))
     time_left = math.inf if rules.retry_for is None else rules.retry_for - elapsed
     if time_left <= 0 or history.attempts >= _max_attempts(rules, failed) or _is_final(rules, error, failed):
         return NoRetry.DEAD_LETTER
-    pause = error.delay if isinstance(error, Retry) else min(time_left, _pause(rules, history.attempts, failed.random))
+    pause = (
+        error.delay
+        if isinstance(error, Retry)
+        else min(time_left, _retry_pause(rules, history.attempts, failed.random))
+    )
     return NextAttempt(RetryReason.FAILURE, pause, history, elapsed + pause, error_text(error))
 
 
@@ -160,16 +166,16 @@ def _max_attempts(rules: RetryRules, failed: FailedAttempt) -> float:
     return rules.tries or (min(TRIES, failed.delivery_limit or TRIES) if rules.retry_for is None else math.inf)
 
 
-def _pause(rules: RetryRules, attempts: int, random: float) -> float:
-    """Seconds to wait after so many failed attempts."""
+def _retry_pause(rules: RetryRules, attempts: int, random: float) -> float:
+    """Seconds to wait after `attempts` failed attempts."""
     if rules.retry_for is None and rules.max_pause is None:
-        return _doubled(rules.pause, attempts, max(rules.pause, MAX_PAUSE_S))
-    longest = max(rules.pause, LONG_MAX_PAUSE_S) if rules.max_pause is None else rules.max_pause
-    return _doubled(rules.pause, attempts, longest) * (1 - random / 2)
+        return _backoff(rules.pause, attempts, max(rules.pause, MAX_PAUSE_S))
+    max_pause = max(rules.pause, LONG_MAX_PAUSE_S) if rules.max_pause is None else rules.max_pause
+    return _backoff(rules.pause, attempts, max_pause) * (1 - random / 2)
 
 
-def _doubled(first: float, attempts: int, longest: float) -> float:
-    return float(min(longest, first * 2.0 ** min(attempts - 1, 64)))
+def _backoff(first: float, attempts: int, max_pause: float) -> float:
+    return float(min(max_pause, first * 2.0 ** min(attempts - 1, 64)))
 
 
 def is_transient(error: Exception) -> bool:

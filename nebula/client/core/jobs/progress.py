@@ -1,4 +1,4 @@
-"""Which records of a partition a worker has finished, and the commit that tells the partition's next reader.
+"""A worker's finished records in one partition, and the commit that passes them to the partition's next reader.
 
 `nebula.records.committed_progress` defines the commit's metadata.
 """
@@ -40,8 +40,9 @@ class HandledOffsets:
         """The next attempts of failed records, by offset. Those of finished records are dropped at the next commit."""
 
     def admit(self, max_records: int, max_bytes: int) -> list[Message]:
-        """Count fetched records as unfinished and return them,
-        while the backlog is within these limits and a commit can describe it."""
+        """Mark fetched records as unfinished and return them, as long as the backlog stays within these limits and a
+        commit can describe it.
+        """
         fetched, unfinished, admitted = self.fetched, self.unfinished, []
         first = next(iter(unfinished), fetched[0].offset if fetched else 0)
         while fetched and len(unfinished) < max_records and self.nbytes < max_bytes:
@@ -62,14 +63,14 @@ class HandledOffsets:
 
     def to_commit(self) -> CommittedOffset | None:
         """The commit that describes this progress; None while the start is unknown."""
-        following = self.fetched[0].offset if self.fetched else self.position.handed
-        if following < 0:
+        next_offset = self.fetched[0].offset if self.fetched else self.position.handed
+        if next_offset < 0:
             return None
-        unfinished = [*self.unfinished, *sorted(each for each in self._inherited if each >= following)]
+        unfinished = [*self.unfinished, *sorted(each for each in self._inherited if each >= next_offset)]
         if unfinished:
             offset, metadata = unfinished[0], metadata_of(unfinished, max(self._finished_end, self._inherited_end))
         else:
-            offset, metadata = max(following, self._inherited_end), ""
-        self.retries = {at: each for at, each in self.retries.items() if at in self.unfinished or at >= following}
+            offset, metadata = max(next_offset, self._inherited_end), ""
+        self.retries = {at: each for at, each in self.retries.items() if at in self.unfinished or at >= next_offset}
         retries = encode_retries(offset, sorted(self.retries.values()), MAX_METADATA_BYTES - len(metadata))
         return CommittedOffset(offset, metadata + retries)

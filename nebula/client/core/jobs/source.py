@@ -21,8 +21,7 @@ from nebula.errors.client import ClientClosed, ClientError
 from nebula.errors.words import format_count
 
 BUSY_TICK_S, IDLE_TICK_S = 0.02, 0.1
-"""Seconds between two checks for finished records and for a request to stop,
-with and without records in the backlog."""
+"""Seconds between checks for finished records and stop requests, with and without records in the backlog."""
 START_S = 15.0
 """Seconds after which a worker that has got no partitions counts as idle."""
 RANK_STEP = 1 << 60
@@ -53,7 +52,7 @@ class JobSource(Protocol):
         """The next job; None if none is ready. The caller must settle it."""
 
     def notify_when_ready(self, wake: Callable[[], object]) -> bool:
-        """Call `wake` once, when a job may be ready or the source stops. False: that is so already."""
+        """Call `wake` once, when a job may be ready or the source stops. Returns False if that is already the case."""
 
     def wake_others(self) -> None:
         """Wake more idle handlers if jobs are left. A handler calls this after it was woken and has taken one."""
@@ -65,7 +64,7 @@ class JobSource(Protocol):
         """End an attempt, or give back a job that has not started."""
 
     def flush(self) -> None:
-        """Pass the outcomes on at once. Otherwise they wait for a moment, or until a handler is idle."""
+        """Pass the outcomes on at once. Otherwise they wait briefly, or until a handler is idle."""
 
     def set_concurrency(self, handlers: int) -> None:
         """Report how many handlers take jobs at present, so that a queue leaves the others' jobs to other workers."""
@@ -120,7 +119,7 @@ class BufferedSource(Generic[PartitionT]):
         self._busy_at = self._loop.now
         self._started_by = self._loop.now + START_S
         self._tick = Alarm(self._loop, self.pump)
-        self._asked = self._is_ending = False
+        self._is_pump_scheduled = self._is_ending = False
         consumer.on_news, consumer.waits_for_group_kind = self.pump_soon, False
         self.pump_soon()
 
@@ -179,7 +178,7 @@ class BufferedSource(Generic[PartitionT]):
         except ClientClosed:
             return  # closing the client has closed the source too
 
-    # What a subclass provides. This and all the rest run in the core.
+    # The methods that a subclass implements. These and all methods below run in the core.
 
     def collect(self) -> None:
         """Account for the jobs that have left the backlog."""
@@ -215,13 +214,13 @@ class BufferedSource(Generic[PartitionT]):
 
     def pump_soon(self) -> None:
         """Schedule `pump`, once per loop iteration."""
-        if not self._asked:
-            self._asked = True
+        if not self._is_pump_scheduled:
+            self._is_pump_scheduled = True
             self._loop.soon(self.pump)
 
     def pump(self) -> None:
         """Account for finished jobs, add new ones, and wake a handler if any are ready."""
-        self._asked = False
+        self._is_pump_scheduled = False
         if self.is_over:
             return
         self.collect()
@@ -231,8 +230,8 @@ class BufferedSource(Generic[PartitionT]):
             return
         try:
             busy = self._fill()
-        except ClientError as failed:
-            self.stop_by(math.inf, failed)
+        except ClientError as error:
+            self.stop_by(math.inf, error)
             return
         self.backlog.wake_handlers(1)
         self._tick.by(self._loop.now + (self._busy_tick_s() if busy else self._idle_tick_s))
@@ -255,10 +254,10 @@ class BufferedSource(Generic[PartitionT]):
         self.backlog.resume(job)
         self.pump_soon()
 
-    # The end.
+    # Stopping.
 
     def stop_by(self, deadline: float, error: BaseException | None = None) -> None:
-        """Do what `stop` says, and wait for the taken jobs no longer than until `deadline`."""
+        """Stop as `stop` does, but wait for the taken jobs only until `deadline`."""
         self.error, self.is_stopping = self.error or error, True
         self._stop_by = min(self._stop_by, deadline, self._loop.now + self.options.stop_timeout)
         if not self._is_ending and not self.is_over:
@@ -284,7 +283,7 @@ class BufferedSource(Generic[PartitionT]):
             self.close()
 
     def close(self) -> None:
-        """End at once."""
+        """End the source immediately, without leaving the group."""
         self.is_stopping = self.is_over = True
         self._tick.at(math.inf)
         self.backlog.close()

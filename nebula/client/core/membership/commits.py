@@ -29,11 +29,22 @@ class CommittedOffset(NamedTuple):
     metadata: str = ""
 
 
+class CoordinatorKind(NamedTuple):
+    """A type of coordinator."""
+
+    key_type: int
+    """The key type in FindCoordinator."""
+    noun: str
+    """The name of the coordinated thing in messages."""
+    operation: str
+    resource: str
+    """The operation and the resource type of the ACL that requests require."""
+
+
 class Coordinator:
     """The coordinator of one group. It is looked up again when it has changed."""
 
-    kind = 0, "group", "READ", "GROUP"
-    """The coordinator type: its key type in FindCoordinator, its name in messages, and the ACL that it requires."""
+    kind = CoordinatorKind(0, "group", "READ", "GROUP")
 
     def __init__(self, cluster: Cluster, group: str, user: str = "", commits: bool = False) -> None:
         """:param commits: open both connections together, because the member reads offsets after it has joined."""
@@ -54,12 +65,14 @@ class Coordinator:
         :raises NotCoordinator: the group has no coordinator right now.
         """
         if self._address is None:
-            body: bodies.FindCoordinatorRequest = {"key": self.group, "key_type": self.kind[0]}
+            body: bodies.FindCoordinatorRequest = {"key": self.group, "key_type": self.kind.key_type}
             response = (await self.cluster.any_node(apis.FIND_COORDINATOR, body, deadline)).body
             if response["error_code"]:
-                what = f"finding the coordinator of {self.kind[1]} {self.group!r}"
+                what = f"finding the coordinator of {self.kind.noun} {self.group!r}"
                 what += f": {response['error_message']}" if response.get("error_message") else ""
-                raise self.cluster.refusal(response["error_code"], what, *self.kind[2:], self.group)
+                raise self.cluster.refusal(
+                    response["error_code"], what, self.kind.operation, self.kind.resource, self.group
+                )
             self._address = Address(response["host"], response["port"])
             if self._commits and purpose == "group":
                 self.cluster.connection(self._address, self._purpose("commit"))
@@ -89,8 +102,8 @@ class Coordinator:
             if response.get("error_code"):
                 self.refused(response["error_code"])
             return response
-        except ClientError as failed:
-            if failed.kafka_code is None and failed.retriable:
+        except ClientError as error:
+            if error.kafka_code is None and error.retriable:
                 self.forget()
             raise
 
@@ -99,10 +112,10 @@ class Coordinator:
 
         :param topic: the topic whose offset the code is about.
         """
-        text = f"{self.kind[1]} {self.group!r}{what}"
+        text = f"{self.kind.noun} {self.group!r}{what}"
         if code == TOPIC_AUTHORIZATION_FAILED:
             raise self.cluster.refusal(code, text, "READ", "TOPIC", topic) if topic else from_kafka(code, text)
-        error = self.cluster.refusal(code, text, *self.kind[2:], self.group)
+        error = self.cluster.refusal(code, text, self.kind.operation, self.kind.resource, self.group)
         if type(error).__name__ == "NotCoordinator":
             self.forget()
         raise error
@@ -143,7 +156,7 @@ def committed_offsets(
 async def fetch_offset_rows(
     coordinator: Coordinator, partitions: Iterable[TopicPartition] | None, deadline: float, stable: bool
 ) -> dict[TopicPartition, bodies.OffsetFetchResponsePartitions]:
-    """Like `fetch_committed`, with each partition's whole row of the response."""
+    """Like `fetch_committed`, with each partition's complete row of the response."""
     rows: list[bodies.OffsetFetchRequestTopics] | None = (
         None
         if partitions is None
@@ -190,7 +203,7 @@ async def commit(
 ) -> None:
     """Commit offsets, without retries. :raises ClientError: one was refused.
 
-    :param producer: they count with its open transaction: `transactional_id`, `producer_id` and `producer_epoch`.
+    :param producer: the producer in whose open transaction the offsets are committed.
     :param highest: the highest version of the request, if it is not the usual one.
     :param tags: Nebula's own fields for the rows of some partitions.
     :param ids: the ID of the topic that each offset belongs to.

@@ -21,13 +21,13 @@ RecordGroup = tuple[list[PlainRecord], list[int], list[Any]]
 class Route:
     """The partition queues of one topic."""
 
-    __slots__ = ("_every", "_topic", "current", "queues", "sticky")
+    __slots__ = ("_all_queues", "_topic", "current", "queues", "sticky")
 
-    def __init__(self, topic: str, environment: Environment, every: list[PartitionQueue]) -> None:
+    def __init__(self, topic: str, environment: Environment, all_queues: list[PartitionQueue]) -> None:
         self._topic = topic
         self.queues: dict[int, PartitionQueue] = {}
         self.sticky = StickyPartitioner(environment)
-        self._every = every
+        self._all_queues = all_queues
         self.current: PartitionQueue | None = None
         """The queue for records without a key, until its batch is full."""
 
@@ -38,47 +38,48 @@ class Route:
         count = len(known.leaders)
         if partition is None:
             if key is None:
-                return self._keyless(known, batch_bytes)
+                return self._keyless_queue(known, batch_bytes)
             partition = partition_of(key, count)
         elif not 0 <= partition < count:
             raise NoSuchTopic(f"{self._topic}-{partition}: the topic has {count} partitions")
-        return self._at(partition)
+        return self._queue_at(partition)
 
     def split(self, known: KnownTopic, records: OutgoingColumns, batch_bytes: int) -> dict[int | None, RecordGroup]:
         """Group records by partition, in order. The partition is None if any will do for all of them."""
-        rows, sizes, given, handles = records
+        rows, sizes, explicit_partitions, handles = records
         keys: list[Any] = list(map(itemgetter(0), rows))
-        has_partitions, keyless = given.count(None) < len(rows), keys.count(None)
-        if keyless == len(rows) and not has_partitions:
+        has_partitions, keyless_count = explicit_partitions.count(None) < len(rows), keys.count(None)
+        if keyless_count == len(rows) and not has_partitions:
             return {None: (rows, sizes, handles)}
         count = len(known.leaders)
-        if keyless or has_partitions:
-            sticky = self._keyless(known, batch_bytes).tp.partition
+        if keyless_count or has_partitions:
+            sticky = self._keyless_queue(known, batch_bytes).tp.partition
             partitions = [
                 each if each is not None else sticky if key is None else partition_of(key, count)
-                for key, each in zip(keys, given, strict=True)
+                for key, each in zip(keys, explicit_partitions, strict=True)
             ]
         else:
             partitions = partitions_of(keys, count)
         groups = defaultdict[int, list[Any]](list)
         for partition, fields in zip(partitions, zip(rows, sizes, handles, strict=True), strict=True):
             groups[partition].extend(fields)
+        # Each group alternates row, size and handle.
         return {partition: (group[::3], group[1::3], group[2::3]) for partition, group in groups.items()}
 
-    def _at(self, partition: int) -> PartitionQueue:
+    def _queue_at(self, partition: int) -> PartitionQueue:
         queue = self.queues.get(partition)
         if queue is None:
             queue = self.queues[partition] = PartitionQueue(TopicPartition(self._topic, partition))
-            self._every.append(queue)
+            self._all_queues.append(queue)
         return queue
 
-    def _keyless(self, known: KnownTopic, batch_bytes: int) -> PartitionQueue:
+    def _keyless_queue(self, known: KnownTopic, batch_bytes: int) -> PartitionQueue:
         queue = self.current
         if queue is not None and queue.waiting:
             last = queue.waiting[-1]
             if not last.closed and last.size < batch_bytes:
                 return queue
-        self.current = queue = self._at(self.sticky.move(known))
+        self.current = queue = self._queue_at(self.sticky.move(known))
         return queue
 
 
@@ -99,10 +100,9 @@ class Routes:
 
 
 class StickyPartitioner:
-    """Chooses the partition of records without a key. `nebula.records.partitioner` chooses that of a key.
+    """Chooses the partition of records without a key: the same until its batch is full, then another (KIP-480).
 
-    Chooses for records without a key: one partition until its batch is full, then another (KIP-480).
-    That makes fuller batches.
+    That makes batches fuller. `nebula.records.partitioner` chooses the partition of a key.
     """
 
     __slots__ = ("_environment", "current")
@@ -115,10 +115,10 @@ class StickyPartitioner:
         """Choose another partition with a leader at random, or the same if there is no other.
         May be called in any thread."""
         leaders, current = known.leaders, self.current
-        led = [index for index, leader in enumerate(leaders) if leader >= 0] if -1 in leaders else None
-        usable = led or range(len(leaders))
+        with_leader = [index for index, leader in enumerate(leaders) if leader >= 0] if -1 in leaders else None
+        usable = with_leader or range(len(leaders))
         is_listed = current in usable
-        if others := len(usable) - is_listed:
-            chosen = int(self._environment.random() * others)
+        if other_count := len(usable) - is_listed:
+            chosen = int(self._environment.random() * other_count)
             self.current = current = usable[chosen + 1 if is_listed and usable[chosen] >= current else chosen]
         return current

@@ -38,7 +38,13 @@ from nebula.client.core.connections.apis import (
     by_topic,
 )
 from nebula.client.core.connections.cluster import NotRetried, error_without_remedy
-from nebula.client.core.membership.commits import CommittedOffset, Coordinator, TransactionalProducer, commit
+from nebula.client.core.membership.commits import (
+    CommittedOffset,
+    Coordinator,
+    CoordinatorKind,
+    TransactionalProducer,
+    commit,
+)
 from nebula.errors.client import (
     CancelledByCaller,
     ClientClosed,
@@ -119,7 +125,7 @@ class OffsetSource(Protocol):
 
 
 class TransactionalIdCoordinator(Coordinator):
-    kind = 1, "transactional id", "WRITE", "TRANSACTIONAL_ID"
+    kind = CoordinatorKind(1, "transactional id", "WRITE", "TRANSACTIONAL_ID")
 
 
 class ClientTransactions:

@@ -1,7 +1,7 @@
-"""Committed batches on their way into another cluster, through a backup or a mirror.
+"""Prepares committed batches for another cluster, which gets them through a backup or a mirror.
 
-The other cluster gives the same producer ids to other producers.
-So batches lose their producer, and those of aborted transactions are left out.
+That cluster assigns the same producer IDs to other producers. So the batches' producer fields are cleared, and the
+batches of aborted transactions are omitted.
 """
 
 from __future__ import annotations
@@ -19,12 +19,10 @@ from nebula.records.batch import CRC_FROM, TRANSACTIONAL, Header, walk
 if TYPE_CHECKING:
     from nebula.wire import bodies
 
-_ATTRIBUTES, _CRC, _OFFSET, _PRODUCER = (
-    struct.Struct(">h"),
-    struct.Struct(">I"),
-    struct.Struct(">q"),
-    struct.Struct(">qhi"),
-)
+_ATTRIBUTES = struct.Struct(">h")
+_CRC = struct.Struct(">I")
+_OFFSET = struct.Struct(">q")
+_PRODUCER = struct.Struct(">qhi")
 _ATTRIBUTES_AT, _CRC_AT, _PRODUCER_AT = 21, 17, 43
 NOBODY = (-1, -1, -1)
 """Producer id, epoch and sequence of a batch without a producer."""
@@ -38,11 +36,16 @@ def committed_between(
     :param data: as fetched with the isolation level "read_committed".
     :param aborted: the transactions that the response lists.
     """
-    hidden = AbortedBatches(aborted)
+    aborted_batches = AbortedBatches(aborted)
     for at, header in walk(data):
         if header.base_offset >= end:
             return
-        if hidden.covers(data, at, header) or header.is_control or not header.count or header.end_offset <= first:
+        if (
+            aborted_batches.covers(data, at, header)
+            or header.is_control
+            or not header.count
+            or header.end_offset <= first
+        ):
             continue
         yield header, without_producer(data[at : at + header.size], header)
 
@@ -54,16 +57,16 @@ def header_at(data: memoryview, offset: Offset) -> Header | None:
 
 def without_producer(batch: Buffer, header: Header) -> bytearray:
     """A copy of a batch that belongs to no producer and no transaction."""
-    changed = bytearray(batch)
+    copy = bytearray(batch)
     if header.producer_id >= 0 or header.is_transactional:
-        _PRODUCER.pack_into(changed, _PRODUCER_AT, *NOBODY)
-        _ATTRIBUTES.pack_into(changed, _ATTRIBUTES_AT, header.attributes & ~TRANSACTIONAL)
-        _CRC.pack_into(changed, _CRC_AT, crc32c(memoryview(changed)[CRC_FROM:]))
-    return changed
+        _PRODUCER.pack_into(copy, _PRODUCER_AT, *NOBODY)
+        _ATTRIBUTES.pack_into(copy, _ATTRIBUTES_AT, header.attributes & ~TRANSACTIONAL)
+        _CRC.pack_into(copy, _CRC_AT, crc32c(memoryview(copy)[CRC_FROM:]))
+    return copy
 
 
 def batch_for_restore(batch: Buffer, offset: Offset) -> bytearray:
     """A copy of a batch for a topic that is being restored, marked with the offset at which it belongs."""
-    changed = bytearray(batch)
-    _OFFSET.pack_into(changed, 0, ~offset)
-    return changed
+    copy = bytearray(batch)
+    _OFFSET.pack_into(copy, 0, ~offset)
+    return copy

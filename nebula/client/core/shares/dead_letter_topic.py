@@ -1,7 +1,7 @@
-"""Gives a share group a dead letter topic. Without one, a job that the broker gives up would be lost.
+"""Sets up a share group's dead letter topic. Without one, a job is lost when the broker stops delivering it.
 
-A worker checks when it starts. A loop checks only before a last attempt or a rejection, so that a program which gives
-up no job creates no topic. Both check again if a leader reports that the topic is missing.
+A worker checks when it starts. A loop checks only before a last attempt or a rejection, so that a program without
+failing jobs creates no topic. Both check again if a leader reports that the topic is missing.
 """
 
 from __future__ import annotations
@@ -66,26 +66,28 @@ class QueueDeadLetters:
         self._attempt.resolve(None)
 
     async def _check(self) -> None:
-        again = True
-        while again and not self._fetcher.closed:
-            again = False
+        should_retry = True
+        while should_retry and not self._fetcher.closed:
+            should_retry = False
             try:
                 await self._set_up(self._cluster.loop.now + self._cluster.settings.request_timeout)
             except (CancelledByCaller, ClientClosed):
                 raise
-            except NotAuthorised as refused:
-                self._warn(f"{refused.code} NotAuthorised.", self._acl_advice())
-            except ClientError as failed:
-                again = failed.retriable
-                if not again:
-                    self._warn(str(failed))
+            except NotAuthorised as denial:
+                self._warn(f"{denial.code} NotAuthorised.", self._acl_advice())
+            except ClientError as error:
+                should_retry = error.retriable
+                if not should_retry:
+                    self._warn(str(error))
             self.is_checked = True
             self._attempt.resolve(None)
             self._fetcher.pump_soon()
             await self._cluster.loop.sleep(RECHECK_S)
 
     async def _set_up(self, deadline: float) -> None:
-        """A group whose config is set to the empty name wants no dead letters."""
+        """Create the topic and set the group's config, unless the config is explicitly empty, which disables dead
+        letters.
+        """
         config = (await self._admin.group_configs(self._group, deadline)).get(TOPIC_CONFIG)
         if config is None:
             self._warn("the brokers have no dead letter topics for share groups.")
@@ -98,7 +100,10 @@ class QueueDeadLetters:
                 await self._wait_for_leaders(deadline)
 
     async def _wait_for_leaders(self, deadline: float) -> None:
-        """A leader learns of a new config a moment after the controller, and would drop a job until then."""
+        """Wait until the leaders have the new config.
+
+        They get it after the controller, and would drop jobs until then.
+        """
         cluster = self._cluster
         for leader in sorted({cluster.metadata.leader(tp) for tp in self._fetcher.positions} - {-1}):
             while cluster.loop.now < deadline:

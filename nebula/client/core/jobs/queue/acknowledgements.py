@@ -61,14 +61,15 @@ class JobPosition(SharePosition):
 
     def accepted_ranges(self) -> list[AcceptedRange]:
         """Return the acknowledgements for NextJobs, and keep them as not stored. All of them must accept."""
-        outcomes, self.outcomes, (topic_id, number) = self.outcomes, {}, self.identity
+        outcomes, self.outcomes = self.outcomes, {}
+        topic_id, partition = self.identity
         self.unstored += outcomes
         if (last := max(outcomes)) - (first := min(outcomes)) < len(outcomes):
-            return [(topic_id, number, first, last)]
-        return [(topic_id, number, each["first_offset"], each["last_offset"]) for each in joined(outcomes)]
+            return [(topic_id, partition, first, last)]
+        return [(topic_id, partition, each["first_offset"], each["last_offset"]) for each in joined(outcomes)]
 
     def resend_unstored(self) -> None:
-        """Have the next request accept the jobs again that are not stored."""
+        """Make the next request acknowledge the jobs again whose acknowledgements may not be stored."""
         self.outcomes |= dict.fromkeys(self.unstored, ACCEPTED)
         self.unstored = []
 
@@ -86,11 +87,11 @@ def unfinished_acknowledgement(job: QueueJob) -> bodies.ShareAcknowledgeRequestA
 def joined(
     outcomes: dict[Offset, bodies.ShareAcknowledgeRequestAcknowledgementBatches],
 ) -> list[bodies.ShareAcknowledgeRequestAcknowledgementBatches]:
-    """Acknowledgement batches, in which adjacent jobs with the same outcome are one."""
-    found: list[bodies.ShareAcknowledgeRequestAcknowledgementBatches] = []
+    """Build acknowledgement batches, merging adjacent jobs that have the same outcome."""
+    batches: list[bodies.ShareAcknowledgeRequestAcknowledgementBatches] = []
     for offset, outcome in sorted(outcomes.items()):
-        if (before := outcomes.get(offset - 1)) is outcome or before == outcome:
-            found[-1]["last_offset"] = offset
+        if (previous := outcomes.get(offset - 1)) is outcome or previous == outcome:
+            batches[-1]["last_offset"] = offset
         else:
-            found.append({"first_offset": offset, "last_offset": offset, **outcome})
-    return found
+            batches.append({"first_offset": offset, "last_offset": offset, **outcome})
+    return batches

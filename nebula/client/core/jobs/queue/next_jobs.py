@@ -25,7 +25,7 @@ from nebula.model import Buffer, Offset
 from nebula.wire.next_jobs import MAX_RANGES, AcceptedRange, PartitionJobs
 
 MAX_UNSTORED_S = 0.01
-"""Seconds of finished jobs that run again if a worker and their leader crash together."""
+"""The maximum duration, in seconds, of finished work that is repeated if a worker and its leader crash together."""
 REFUSAL_BACKOFF_S = 0.02
 """Seconds without NextJobs after a refusal, so that jobs which need ShareFetch rarely cost two requests."""
 
@@ -69,21 +69,21 @@ class NextJobsSender:
             return False
         accepted: list[AcceptedRange] = []
         must_store, due = False, now - MAX_UNSTORED_S
-        for each in positions:
-            if each.leaving:
+        for position in positions:
+            if position.leaving:
                 return self._end()
-            if each.outcomes:
-                if not each.only_accepts:
+            if position.outcomes:
+                if not position.only_accepts:
                     return self._end()
-                accepted += each.accepted_ranges()
-            if each.oldest_start <= due:
+                accepted += position.accepted_ranges()
+            if position.oldest_start <= due:
                 must_store = True
-            each.fetching = True
+            position.fetching = True
         if len(accepted) > MAX_RANGES:
             return self._end()
         if must_store:
-            for each in positions:
-                each.oldest_start = math.inf
+            for position in positions:
+                position.oldest_start = math.inf
         session.fetching = session.acknowledging = self.is_in_flight = True
         session.asked_at = session.due_at = now
         session.requested, self._must_store = jobs, must_store
@@ -111,10 +111,10 @@ class NextJobsSender:
             owner.end_request(session)
 
     def _confirm(self) -> None:
-        for each in self._positions:
-            if each.unstored and each.leader == self.session.leader:
-                self._owner.unconfirmed[each.identity].difference_update(each.unstored)
-                each.unstored = []
+        for position in self._positions:
+            if position.unstored and position.leader == self.session.leader:
+                self._owner.unconfirmed[position.identity].difference_update(position.unstored)
+                position.unstored = []
 
     def abort(self) -> None:
         """End the session, because a request or its response was interrupted at an unknown point."""
@@ -129,8 +129,8 @@ class NextJobsSender:
     def _end(self) -> bool:
         """Leave the unconfirmed acknowledgements to another kind of request. Returns False."""
         self._is_over, self.is_in_flight = True, False
-        for each in self._positions:
-            each.fetching = False
-            if each.leader == self.session.leader:
-                each.resend_unstored()
+        for position in self._positions:
+            position.fetching = False
+            if position.leader == self.session.leader:
+                position.resend_unstored()
         return False

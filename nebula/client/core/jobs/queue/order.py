@@ -25,9 +25,9 @@ class OrderedSlots(JobSlots):
         self._ranks = ranks
         self._steps: deque[tuple[int, JobSession]] | None = None
         """The rank and the leader of each remaining fetch of the round; None before a new round."""
-        self._asked: JobSession | None = None
+        self._last_session: JobSession | None = None
         """The leader of the round's latest fetch."""
-        self._patient_until = 0.0
+        self._wait_until = 0.0
         self._seen: set[tuple[int, JobSession]] = set()
 
     def note_jobs(self) -> None:
@@ -35,11 +35,12 @@ class OrderedSlots(JobSlots):
 
     def start_fetches(self, fetchers: Sequence[ScheduledFetcher], now: float, last_tries: int) -> None:
         (fetcher,) = fetchers
-        if self._asked is not None and self._asked.requested and now < self._patient_until:
+        if self._last_session is not None and self._last_session.requested and now < self._wait_until:
             return
-        self._asked, free = None, self.free(fetchers) - self.reserved(fetchers, now)
+        self._last_session, free = None, self.free(fetchers) - self.reserved(fetchers, now)
         if free <= 0 or not fetcher.readable:
-            self._steps = None if self._steps else self._steps  # what the round has found would be outdated
+            if self._steps:  # an unfinished round's results would be outdated
+                self._steps = None
             return
         if self._steps is None:
             steps = {(self._rank(each), session) for session in fetcher.readable for each in session.positions}
@@ -54,7 +55,8 @@ class OrderedSlots(JobSlots):
             if positions and not session.fetching and session in fetcher.readable:
                 wait_s = 0.0 if step in self._seen else FIRST_FETCH_S
                 self._seen.add(step)
-                self._asked, self._patient_until, session.positions = session, now + wait_s + PATIENCE_S, positions
+                self._last_session, self._wait_until = session, now + wait_s + PATIENCE_S
+                session.positions = positions
                 session.is_watching = False
                 fetcher.fetch(session, free, wait_s, last_tries)
                 return

@@ -10,13 +10,15 @@ from nebula.client.core.connections.cluster import Cluster
 from nebula.errors.client import CancelledByCaller, ClientClosed, ClientError, NotAuthorised
 from nebula.errors.permissions import command
 
-SPREAD_S = 0.5
-"""Seconds in which the leaders learn of a stored pause. It is also the least time between a worker's requests."""
+PROPAGATION_S = 0.5
+"""Seconds until the leaders know of a stored pause. It is also the minimum time between a worker's requests."""
 
 
 class HandlerPause:
-    """The pause that a worker's handlers have asked for. The worker observes it by itself until the brokers do,
-    and to its end if they refuse it."""
+    """The pause that a worker's handlers have requested.
+
+    The worker enforces it locally until the brokers do, or until it ends if they refuse it.
+    """
 
     def __init__(self, cluster: Cluster, group: str, clock_ahead_ms: Callable[[], int]) -> None:
         self._cluster, self._group, self._clock_ahead_ms = cluster, group, clock_ahead_ms
@@ -47,18 +49,19 @@ class HandlerPause:
                 stored_ms, deadline = self.until_ms, cluster.loop.now + cluster.settings.timeout
                 await TopicCalls(cluster).extend_pause(self._group, stored_ms, deadline)
                 self.is_storing = False
-                await cluster.loop.sleep(SPREAD_S)
+                await cluster.loop.sleep(PROPAGATION_S)
             self.until_ms = 0  # so an operator can resume the queue
         except (CancelledByCaller, ClientClosed):
             raise
-        except ClientError as failed:
-            self._warn(failed)
+        except ClientError as error:
+            self._warn(error)
         finally:
             self._is_running = self.is_storing = False
 
     def _warn(self, error: ClientError) -> None:
         if not self._has_warned:
-            self._has_warned, reason = True, str(error)
+            self._has_warned = True
+            reason = str(error)
             if isinstance(error, NotAuthorised):
                 grant = command(self._cluster.settings.user or "USER", "ALTER_CONFIGS", "GROUP", self._group)
                 reason = f"it may not change the group's configs. To allow it, run: {grant}"

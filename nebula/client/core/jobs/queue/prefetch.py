@@ -59,7 +59,7 @@ class PrefetchWindow:
                 self._starts_per_fetch = min(self.size, 2 * self._starts_per_fetch + 1)
 
     def note_finished(self, jobs: int, now: float) -> None:
-        """Adapt the size to the jobs that have finished since the last call. A single one says nothing of a rate."""
+        """Adapt the size to the jobs that have finished since the last call. A single job does not indicate a rate."""
         earlier = self._finished * math.exp((self._finished_at - now) / WORK_AHEAD_S)
         self._finished, self._finished_at = min(earlier + jobs, 2.0 * (self._limit + 1)), now
         self.size = max(0, min(self._limit, int(self._finished) - 1))
@@ -67,9 +67,9 @@ class PrefetchWindow:
             self._starts_per_fetch = 0
 
     def may_delay_requests(self, now: float) -> bool:
-        """Whether the handlers have so much left that later requests, for more jobs, will do."""
-        left = self._backlog.ready - self._starts_per_fetch
-        if now - self._grouping_since < MAX_GROUPING_S and self.size < 2 * left:
+        """Whether the handlers have enough jobs left that the next request can wait, and then cover more jobs."""
+        spare_jobs = self._backlog.ready - self._starts_per_fetch
+        if now - self._grouping_since < MAX_GROUPING_S and self.size < 2 * spare_jobs:
             return True
         self._grouping_since = now
         return False
