@@ -1,7 +1,6 @@
-"""Addresses: of nodes, as people write and read them, and of clients,
-in the one form in which ACLs and quotas name them.
+"""Parsing and formatting of node addresses, and the normal form of client addresses in ACLs and quotas.
 
-Before a port an IPv6 address stands in brackets, as in `[::1]:7001`. Everywhere else it has none.
+An IPv6 address has brackets only before a port, as in `[::1]:7001`.
 """
 
 from __future__ import annotations
@@ -14,7 +13,7 @@ PARSE_CACHE_SIZE = 1024
 
 
 def text_of(address: tuple[str, int]) -> str:
-    """host:port."""
+    """Format an address as host:port."""
     host, port = address
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
@@ -62,8 +61,7 @@ def plain_address(text: str) -> str:
 
 
 def plain_if_address(text: str) -> str:
-    """Like `plain_address`, but return anything else unchanged:
-    `*`, a host name, or the empty address of a Unix socket."""
+    """Like `plain_address`, but return other text unchanged: `*`, a host name, or a Unix socket's empty address."""
     try:
         return plain_address(text)
     except ValueError:

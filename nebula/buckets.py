@@ -35,7 +35,7 @@ TRANSFER_TIMEOUTS = 10
 The progress of an upload is not visible, so a large one has no other limit."""
 LARGE_UPLOAD_BYTES = 128 << 10
 NODE_RETRIES = 5
-"""How often a node repeats a request, which takes about a second.
+"""The number of times that a node retries a request, which takes about a second.
 Stores respond with 500 and 503 in normal operation."""
 MAX_RETRY_PAUSE = timedelta(seconds=1)
 """The pauses between retries are random. With a low maximum, their sum varies little."""
@@ -237,8 +237,7 @@ def _check_options(keys: BucketKeys, source: str) -> None:
 
 
 def _with_region_of_role(variables: Mapping[str, str]) -> Mapping[str, str]:
-    """Add the region that a pod or machine has in its environment, unless the variables name a region,
-    a store or keys."""
+    """Add the region from the environment of a pod or machine, unless the variables name a region, a store or keys."""
     if any(VARIABLES[name] in ("region", "endpoint", "access_key_id") for name in variables.keys() & VARIABLES.keys()):
         return variables
     return {**variables, **{name: os.environ.get(name, "") for name in VARIABLES if VARIABLES[name] == "region"}}
@@ -278,7 +277,7 @@ def _parse_keys_file(content: bytes, path: str) -> dict[str, str]:
     return variables
 
 
-def _cause(error: BaseException, keys: BucketKeys) -> str:
+def _describe_error(error: BaseException, keys: BucketKeys) -> str:
     """One line from obstore's message, which has a debug dump and the response. Responses can quote the access key."""
     text = str(error)
     for secret in filter(None, (keys.session_token, keys.secret_access_key)):
@@ -326,7 +325,7 @@ class S3Bucket:
         self._keys_content: bytes | None = None
         self._authorities = b""
         """The content of AWS_CA_BUNDLE."""
-        self._learned: dict[str, str] = {}
+        self._required_options: dict[str, str] = {}
         """Fields of `BucketKeys` that the store has turned out to need."""
         if find_spec("obstore") is None:
             raise InvalidBucket(f"{self.url} needs the package obstore. Install it: {install_hint('s3')}")
@@ -370,14 +369,14 @@ class S3Bucket:
 
     def _learn(self, **fields: str) -> None:
         with self._lock:
-            self._learned |= fields
+            self._required_options |= fields
             self._clients = {}
 
     def _new_client(self, keys: BucketKeys, authorities: bytes, is_large_upload: bool) -> Any:
         """An obstore client. Explicit values override what obstore finds in the environment."""
         from obstore.store import S3Store
 
-        keys = replace(keys, **self._learned)
+        keys = replace(keys, **self._required_options)
         endpoint = keys.address(self._bucket)
         config: Any = {"region": keys.region, "endpoint": endpoint, "aws_endpoint_url_s3": endpoint}
         config |= {"skip_signature": False, "virtual_hosted_style_request": keys.virtual_hosted.lower() in TRUE}
@@ -410,7 +409,7 @@ class S3Bucket:
                 credential_provider=(lambda: credentials) if keys.access_key_id else None,
             )
         except Exception as error:
-            raise InvalidBucket(f"The settings for {self.url} are invalid: {_cause(error, keys)}") from None
+            raise InvalidBucket(f"The settings for {self.url} are invalid: {_describe_error(error, keys)}") from None
 
     @contextmanager
     def _request(self, action: str, name: str, is_large_upload: bool = False) -> Iterator[Any]:
@@ -424,11 +423,11 @@ class S3Bucket:
         try:
             yield store
         except BaseException as error:
-            # obstore panics at some unexpected responses, and that is no `Exception`.
+            # obstore panics at some unexpected responses, and a panic is not an `Exception`.
             if not isinstance(error, Exception) and type(error).__name__ != "PanicException":
                 raise
             missing = action == "read" and _is_missing_object(error)
-            cause = "the object does not exist" if missing else _cause(error, keys)
+            cause = "the object does not exist" if missing else _describe_error(error, keys)
             message = f"Cannot {action} {f'{self.url}/{name}'.removesuffix('/')}: {cause}"
             if keys.has_expired and not missing:
                 message += f"; the keys expired at {keys.expiration}"

@@ -131,11 +131,13 @@ def write_back(fd: int) -> None:
     :raises OSError: a write has failed. A later fsync would not report it again.
     """
     ctypes: Any = _optional("ctypes") if LINUX else None
-    call = ctypes and getattr(ctypes.CDLL(None, use_errno=True), "sync_file_range", None)
-    if call and call(fd, ctypes.c_int64(0), ctypes.c_int64(0), 1 | 2):  # SYNC_FILE_RANGE_WAIT_BEFORE and _WRITE
-        number = ctypes.get_errno()
-        if number != errno.ENOSYS:
-            raise OSError(number, os.strerror(number))
+    sync_file_range = ctypes and getattr(ctypes.CDLL(None, use_errno=True), "sync_file_range", None)
+    if sync_file_range and sync_file_range(
+        fd, ctypes.c_int64(0), ctypes.c_int64(0), 1 | 2
+    ):  # SYNC_FILE_RANGE_WAIT_BEFORE and _WRITE
+        error_number = ctypes.get_errno()
+        if error_number != errno.ENOSYS:
+            raise OSError(error_number, os.strerror(error_number))
 
 
 def pread(fd: int, size: int, offset: int) -> bytes:
@@ -213,9 +215,9 @@ TCP_KEEPIDLE: int = getattr(socket, "TCP_KEEPIDLE", getattr(socket, "TCP_KEEPALI
 TCP_DEFER_ACCEPT: int = getattr(socket, "TCP_DEFER_ACCEPT", 0)
 """Only Linux has this option; 0 elsewhere."""
 MAX_SEND_CHUNKS = 64
-"""Chunks in one sendmsg. The system allows 1,024."""
+"""The maximum number of chunks in one sendmsg. The system allows 1,024."""
 MAX_SOCKET_PATH = 103
-"""Bytes in the path of a Unix socket on macOS. Linux allows 107."""
+"""The maximum length in bytes of a Unix socket's path on macOS. Linux allows 107."""
 _reserved_names: dict[int, socket.socket] = {}
 
 
@@ -226,7 +228,7 @@ def send_chunks(sock: socket.socket, chunks: Iterable[Buffer]) -> int:
 
 
 def input_waiter(sock: socket.socket) -> Callable[[int], object]:
-    """A function that waits for up to so many milliseconds. Its result is true if the socket is readable."""
+    """A function that waits for up to a given number of milliseconds. Its result is true if the socket is readable."""
     if not hasattr(select, "poll"):
         return lambda wait_ms: select.select([sock], [], [], wait_ms / 1000)[0]
     poller = select.poll()
@@ -236,7 +238,7 @@ def input_waiter(sock: socket.socket) -> Callable[[int], object]:
 
 def set_user_timeout(sock: socket.socket, timeout_ms: int) -> None:
     """Close the connection when sent data stays unacknowledged for this long.
-    Other systems than Linux keep their default."""
+    Systems other than Linux keep their default."""
     if hasattr(socket, "TCP_USER_TIMEOUT"):
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, timeout_ms)
 
@@ -260,12 +262,12 @@ _TCP_INFO = struct.Struct("=120xQ16xII")
 
 
 def backlog_length(listener: socket.socket) -> int:
-    """Return the number of connections that wait for `accept`; 0 if the system does not tell."""
+    """Return the number of connections that wait for `accept`; 0 if the system does not report it."""
     return _tcp_info_field(listener, 24)  # tcpi_unacked
 
 
 def backlog_seconds(accepted: socket.socket) -> float:
-    """Return for how long a connection that was just accepted has waited; 0 if the system does not tell."""
+    """Return for how long a connection that was just accepted has waited; 0 if the system does not report it."""
     return _tcp_info_field(accepted, 44) / 1000  # tcpi_last_data_sent
 
 
@@ -278,7 +280,7 @@ def _tcp_info_field(sock: socket.socket, offset: int) -> int:
 
 
 def send_progress(sock: socket.socket) -> SendProgress | None:
-    """The progress of what was written to a socket. None if it is closed, and on other systems than Linux."""
+    """The progress of what was written to a socket. None if it is closed, and on systems other than Linux."""
     if not (LINUX and hasattr(socket, "TCP_INFO")):
         return None
     try:

@@ -8,13 +8,16 @@ from __future__ import annotations
 from typing import NamedTuple
 
 HostPort = tuple[str, int]
-"""An address: a machine's name or number, and a port."""
+"""A host name or IP address, and a port."""
 STEP = 1000
+"""The distance between a node's ports."""
 HIGHEST = 65535 - 3 * STEP
-"""The highest P."""
+"""The highest base port P for which all four ports are valid."""
 
 
 class Ports(NamedTuple):
+    """The four ports of a node."""
+
     gossip: int
     """P itself, UDP."""
     raft: int

@@ -117,35 +117,37 @@ class Options(usage.Options):  # type: ignore[misc]
         self.words = tuple(sys.argv[1:] if options is None else options)
         try:
             super().parseOptions(options)
-        except usage.UsageError as wrong:
-            print(f"nebula: {wrong}{self._near(str(wrong))}\nTry: twistd nebula --help", file=sys.stderr)
+        except usage.UsageError as error:
+            print(f"nebula: {error}{self._suggest_flag(str(error))}\nTry: twistd nebula --help", file=sys.stderr)
             raise SystemExit(1) from None
 
-    def _near(self, message: str) -> str:
+    def _suggest_flag(self, message: str) -> str:
         """Suggest the nearest flag if the message is about an unknown one."""
         found = re.match(r"option --?(\S+) not recognized", message)
         parent: Any = self.parent
         if found and parent is not None and found[1] in [each.rstrip("=") for each in parent.longOpt]:
             return f". It is a twistd flag, so it must come before the word nebula: twistd --{found[1]} … nebula …"
-        near = difflib.get_close_matches(found[1], [each.rstrip("=") for each in self.longOpt], 1, 0.5) if found else ()
-        return f". Did you mean --{near[0]}?" if near else ""
+        matches = (
+            difflib.get_close_matches(found[1], [each.rstrip("=") for each in self.longOpt], 1, 0.5) if found else ()
+        )
+        return f". Did you mean --{matches[0]}?" if matches else ""
 
     def parseArgs(self, *words: str) -> None:
         if words:
             raise usage.UsageError(f"unexpected argument {words[0]!r}")
 
     def postOptions(self) -> None:
-        flags = {k.replace("-", "_"): v for k, v in self.items()}
+        flags = {name.replace("-", "_"): value for name, value in self.items()}
         flags["node"] = flags.pop("id")
         try:
             require_posix("The broker")
-            self.settings = self._of_worker(load_settings(flags, os.environ))
+            self.settings = self._worker_settings(load_settings(flags, os.environ))
             import_module("nebula.native")  # fails if the C extension is required and missing
             require_private_names()
         except StartRefused as refused:
             raise usage.UsageError(str(refused)) from refused
-        self._pidfile()
-        self._logger()
+        self._configure_pidfile()
+        self._configure_logger()
         if not self.supervises and "twisted.internet.reactor" not in sys.modules:  # no --reactor was given
             from nebula.broker.process.reactor import install
 
@@ -156,7 +158,7 @@ class Options(usage.Options):  # type: ignore[misc]
         """Whether this process supervises the machine's worker nodes, instead of being a node."""
         return self.settings.workers > 1 and not self.settings.worker
 
-    def _of_worker(self, settings: NodeSettings) -> NodeSettings:
+    def _worker_settings(self, settings: NodeSettings) -> NodeSettings:
         """The settings of this worker node. :raises StartRefused: one of the machine's worker nodes could not start."""
         if settings.workers == 1 and not settings.worker:
             return settings
@@ -167,15 +169,15 @@ class Options(usage.Options):  # type: ignore[misc]
         own = [worker_settings(settings, number) for number in numbers]
         return own[0] if settings.worker else settings
 
-    def _pidfile(self) -> None:
+    def _configure_pidfile(self) -> None:
         """Write no `twistd.pid` unless one was named: two nodes may start in one folder."""
         parent: Any = self.parent
         if parent is not None and parent.get("pidfile") == "twistd.pid":
             # The node itself locks its data directory, and its message says which process holds the lock.
             parent["pidfile"] = ""
 
-    def _logger(self) -> None:
-        """Write our own log, unless twistd's flags name another one."""
+    def _configure_logger(self) -> None:
+        """Configure Nebula's own log, unless twistd's flags name another one."""
         from nebula.broker.process.logs import configure_logging, form_for
 
         parent: Any = self.parent
@@ -192,12 +194,11 @@ class Options(usage.Options):  # type: ignore[misc]
 
 
 def makeService(options: Options) -> IService:
-    """The node as a service, or the supervisor of several;
-    refuses to start with one clear line instead of a traceback."""
+    """Create the node's service, or the supervisor of several. A refusal is printed as one line, not a traceback."""
     from twisted.internet import reactor
 
     if options.supervises:
-        return _machine(options, reactor)
+        return _make_supervisor(options, reactor)
     gc.disable()  # until `tune_process`: imported objects are never garbage
     from nebula.broker.control.securing import secret_path
     from nebula.broker.node import NebulaNode
@@ -241,7 +242,7 @@ def _watch_event_loop(node: NebulaNode, reactor: Any) -> None:
         GarbageCollection(reactor, lambda: len(node.replicas.groups)).setServiceParent(node)
 
 
-def _machine(options: Options, reactor: Any) -> IService:
+def _make_supervisor(options: Options, reactor: Any) -> IService:
     from nebula.broker.process.signals import stop_on_signals
     from nebula.supervisor.machine import Machine
 

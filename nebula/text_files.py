@@ -41,7 +41,7 @@ class UnclearText(ValueError):
 
 
 def byte_order_mark(start: bytes) -> tuple[bytes, str]:
-    """The byte-order mark at the start of a file, and the encoding that it stands for; no mark: UTF-8."""
+    """The byte-order mark at the start of a file, and its encoding. A file without a mark is UTF-8."""
     return next((each for each in MARKS if start.startswith(each[0])), (b"", "utf-8"))
 
 
@@ -53,14 +53,14 @@ def decode_text(data: bytes) -> str:
     mark, encoding = byte_order_mark(data)
     try:
         text = data[len(mark) :].decode(encoding)
-    except UnicodeDecodeError as wrong:
-        line = data.count(b"\n", 0, len(mark) + wrong.start) + 1
+    except UnicodeDecodeError as error:
+        line = data.count(b"\n", 0, len(mark) + error.start) + 1
         if mark:
             raise UnclearText(
                 f"its byte-order mark indicates {encoding.upper()}, but line {line} is not valid in that encoding. "
                 f"{SAVE}"
-            ) from wrong
-        raise UnclearText(f"line {line} is not UTF-8: it may be in a legacy code page. {SAVE}") from wrong
+            ) from error
+        raise UnclearText(f"line {line} is not UTF-8: it may be in a legacy code page. {SAVE}") from error
     if "\0" in text:
         raise UnclearText(f"it contains zero bytes, so it may be UTF-16 without a byte-order mark. {SAVE}")
     return text
@@ -87,11 +87,11 @@ def first_line(file: BinaryIO) -> str:
 
 
 def lines_as_utf8(lines: Iterable[bytes]) -> Iterator[bytes]:
-    """The lines of a file without a byte-order mark; in UTF-8, if the mark says that they are in UTF-16 or UTF-32.
+    """A file's lines without its byte-order mark, converted to UTF-8 if the mark indicates UTF-16 or UTF-32.
 
-    Lines of a file without a mark come as they are: they may hold any bytes.
+    The lines of a file without a mark are unchanged, and may contain any bytes.
 
-    :raises UnclearText: the lines are not what the mark says.
+    :raises UnclearText: the lines are not valid in the mark's encoding.
     """
     pieces = iter(lines)
     first = next(pieces, b"")
@@ -103,14 +103,14 @@ def lines_as_utf8(lines: Iterable[bytes]) -> Iterator[bytes]:
     decoder, rest, number = codecs.getincrementaldecoder(encoding)(), "", 1
     try:
         for piece in pieces:
-            *whole, rest = (rest + decoder.decode(piece)).split("\n")
-            for line in whole:
+            *complete_lines, rest = (rest + decoder.decode(piece)).split("\n")
+            for line in complete_lines:
                 yield f"{line}\n".encode()
                 number += 1
         rest += decoder.decode(b"", True)
-    except UnicodeDecodeError as wrong:
+    except UnicodeDecodeError as error:
         raise UnclearText(
             f"line {number} is not valid {encoding.upper()}, the encoding that the file's byte-order mark indicates"
-        ) from wrong
+        ) from error
     if rest:
         yield rest.encode()

@@ -1,4 +1,4 @@
-"""Every error that a person can meet: its code, what happened, what to do.
+"""All user-facing errors, each with a code, a description and a remedy.
 
 `table` has the texts, `registry` looks them up, `client` has the classes that clients raise. Error classes elsewhere
 carry their code as an attribute; a test checks that every code in the source has a cause and a remedy in the table.

@@ -276,10 +276,10 @@ class SchemaRefused(ClientError):
 def from_kafka(kafka_code: int, text: str = "") -> ClientError:
     """The exception for an error code in a broker's response. `text` describes the request."""
     entry = BY_KAFKA.get(kafka_code)
-    made = _CLASSES.get(entry.code, UnknownKafkaError) if entry is not None else UnknownKafkaError
-    if made is UnknownKafkaError:
+    error_class = _CLASSES.get(entry.code, UnknownKafkaError) if entry is not None else UnknownKafkaError
+    if error_class is UnknownKafkaError:
         text = f"{text or 'a response'}: Kafka error code {kafka_code}"
-    error = made(text.replace(f"{LEVEL_TOO_LOW} ", ""), kafka_code=kafka_code)
+    error = error_class(text.replace(f"{LEVEL_TOO_LOW} ", ""), kafka_code=kafka_code)
     if LEVEL_TOO_LOW in text:  # Kafka's responses have no other field for Nebula's code
         error.code = LEVEL_TOO_LOW
     return error

@@ -8,7 +8,7 @@ KINDS = {
     "TOPIC": "topic", "GROUP": "group", "CLUSTER": "cluster", "TRANSACTIONAL_ID": "transactional-id",
     "DELEGATION_TOKEN": "token", "USER": "user",
 }  # fmt: skip
-"""Kafka's kinds of resources, as the command has them."""
+"""Kafka's resource types, as `nebula acl` spells them."""
 OPERATION_PHRASES = {
     "ALL": "perform any operation on", "READ": "read", "WRITE": "write", "CREATE": "create", "DELETE": "delete",
     "ALTER": "alter", "DESCRIBE": "describe", "CLUSTER_ACTION": "act as a node of",
@@ -27,12 +27,12 @@ CLUSTER_OPERATION_PHRASES = {
 
 
 def user_name(principal: str) -> str:
-    """`alice` for User:alice; principals of other kinds as they are."""
+    """The name of a principal without the prefix `User:`. Principals of other types are unchanged."""
     return principal.removeprefix("User:")
 
 
 def describe_resource(resource: str, name: str) -> str:
-    """`topic orders`, `every topic`, or `the cluster`."""
+    """Describe a resource, as in `topic orders`, `every topic` or `the cluster`."""
     if resource == "CLUSTER":
         return "the cluster"
     kind = KINDS[resource].replace("-", " ")
@@ -48,10 +48,10 @@ def describe_operation(operation: str, resource: str, name: str) -> str:
 
 def command(principal: str, operation: str, resource: str, name: str) -> str:
     """The command that grants a permission to a principal."""
-    about = "" if resource == "CLUSTER" else f" {shlex.quote(name)}"
+    name_argument = "" if resource == "CLUSTER" else f" {shlex.quote(name)}"
     return (
         f"nebula acl add {shlex.quote(user_name(principal))} {operation.lower().replace('_', '-')} "
-        f"{KINDS[resource]}{about}"
+        f"{KINDS[resource]}{name_argument}"
     )
 
 

@@ -1,5 +1,4 @@
-"""The registry of errors: code → entry, Kafka's code → entry.
-The manual, `nebula errors` and the exceptions all read it."""
+"""The errors by Nebula's code and by Kafka's code, for the manual, `nebula errors` and the exceptions."""
 
 from __future__ import annotations
 
@@ -26,11 +25,14 @@ class ErrorEntry(NamedTuple):
     """Codes of Kafka's protocol that clients report as this error."""
 
     retriable: bool
-    """Trying again can help."""
+    """Whether a retry can succeed."""
 
 
 def parse(text: str) -> dict[str, ErrorEntry]:
-    """Entries by code. :raises ValueError: a line does not fit the format of `table`, or a code comes twice."""
+    """Parse the text of `table` into entries by code.
+
+    :raises ValueError: a line is malformed, or a code is duplicated.
+    """
     entries: dict[str, ErrorEntry] = {}
     lines = iter([line for line in text.splitlines() if line.strip()])
     for line in lines:
@@ -38,8 +40,15 @@ def parse(text: str) -> dict[str, ErrorEntry]:
         what, remedy = next(lines, ""), next(lines, "")
         if head is None or not what.startswith("  what: ") or not remedy.startswith("  do: ") or head[1] in entries:
             raise ValueError(f"no entry of the registry of errors, or a code twice: {line!r}")
-        kafka = tuple(int(word) for word in (head[3] or "").split())
-        entries[head[1]] = ErrorEntry(head[1], head[2], what[8:], remedy[6:], kafka, head[4] is not None)
+        code, name, kafka_codes, again = head.groups()
+        entries[code] = ErrorEntry(
+            code=code,
+            name=name,
+            what=what.removeprefix("  what: "),
+            remedy=remedy.removeprefix("  do: "),
+            kafka=tuple(int(word) for word in (kafka_codes or "").split()),
+            retriable=again is not None,
+        )
     return entries
 
 
@@ -63,6 +72,10 @@ def find(word: str) -> ErrorEntry | None:
     """The entry for "NEB-2107", "2107", "NotLeader" or "notleader", or for a former name; None if there is none."""
     wanted = word.strip().lower().removeprefix("neb-")
     for entry in REGISTRY.values():
-        if wanted in (entry.code[4:], entry.name.lower(), FORMER_NAMES.get(entry.code, entry.name).lower()):
+        if wanted in (
+            entry.code.removeprefix("NEB-"),
+            entry.name.lower(),
+            FORMER_NAMES.get(entry.code, entry.name).lower(),
+        ):
             return entry
     return None

@@ -6,12 +6,12 @@ from collections.abc import Sequence
 
 
 def format_count(count: int, noun: str) -> str:
-    """1 record, 2,000 records."""
+    """Format a count with its noun, as in "1 record" or "2,000 records"."""
     return f"{count:,} {noun}{'' if count == 1 else 's'}"
 
 
 def printable(value: object) -> str:
-    """Text without control characters: what a record holds must not steer the terminal."""
+    """A value as text with its control characters escaped, so that a record's contents cannot control the terminal."""
     text = value.decode("utf-8", "backslashreplace") if isinstance(value, bytes) else str(value)
     if text.isprintable():
         return text
@@ -19,7 +19,7 @@ def printable(value: object) -> str:
 
 
 def join_names(names: Sequence[str]) -> str:
-    """n1; n1 and n2; n1, n2 and n3."""
+    """Join names as in a sentence: "n1", "n1 and n2", or "n1, n2 and n3"."""
     return " and ".join(filter(None, (", ".join(names[:-1]), names[-1])))
 
 
