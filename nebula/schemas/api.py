@@ -234,15 +234,15 @@ class SubjectCall(RegistryCall):
         A request without a context also finds the subject in other contexts."""
         return [subject] if self._named_context else self._store.namesakes(subject)
 
-    def _sees(self, subject: str) -> bool:
+    def _may_describe(self, subject: str) -> bool:
         return self._permissions.may("DESCRIBE", topic_of(subject))
 
     def _readable(self, subject: str, *versions: SchemaVersion | None) -> None:
         """:raises RegistryRefusal: the caller may read neither the subject nor a schema that needs one
         of these versions."""
         level, seen = [each for each in versions if each is not None], set()
-        while level and not self._sees(subject):
-            if any(self._sees(each.subject) for each in level):
+        while level and not self._may_describe(subject):
+            if any(self._may_describe(each.subject) for each in level):
                 return
             seen |= {each[:2] for each in level}
             level = [each for each in self._store.referring(level) if each[:2] not in seen]
@@ -315,13 +315,13 @@ class SubjectCall(RegistryCall):
             ) from None
         return found
 
-    def _shown(self, versions: Iterable[SchemaVersion]) -> list[SchemaVersion]:
+    def _visible_versions(self, versions: Iterable[SchemaVersion]) -> list[SchemaVersion]:
         """The versions that the caller has requested and may see."""
         deleted, only = self._flag("deleted"), self._flag("deletedOnly")
         return [
             each
             for each in versions
-            if (each.deleted if only else deleted or not each.deleted) and self._sees(each.subject)
+            if (each.deleted if only else deleted or not each.deleted) and self._may_describe(each.subject)
         ]
 
     async def _subjects_with_prefix(self, usual: str) -> AsyncIterator[str]:
@@ -342,7 +342,9 @@ class SubjectCall(RegistryCall):
     async def _schemas(self) -> Any:
         first = -1 if self._flag("latestOnly") else 0
         subjects = [each async for each in self._subjects_with_prefix("")]
-        found = (each for subject in subjects for each in self._shown(self._store.versions(subject, True))[first:])
+        found = (
+            each for subject in subjects for each in self._visible_versions(self._store.versions(subject, True))[first:]
+        )
         page = self._page(found, 1000)
         if sum(each.size for each in page) > MAX_LISTED_BYTES:
             raise RegistryRefusal(
@@ -350,7 +352,7 @@ class SubjectCall(RegistryCall):
             )
         aliases: dict[str, list[str]] = {}
         for kind, alias in sorted(self._store.settings) if self._flag("aliases") else ():
-            if kind == "CONFIG" and (subject := self._subject(alias)) != alias and self._sees(alias):
+            if kind == "CONFIG" and (subject := self._subject(alias)) != alias and self._may_describe(alias):
                 aliases.setdefault(subject, []).append(alias)
         return [
             _response(each) | ({"aliases": aliases[each.subject]} if each.subject in aliases else {}) for each in page
@@ -368,7 +370,7 @@ class SubjectCall(RegistryCall):
         """The schema of these versions.
         It names one that the caller may see, and prefers the subject that was asked for."""
         asked = self._subject(self._query_parameter("subject"))
-        visible = [each for each in versions if self._sees(each.subject)]
+        visible = [each for each in versions if self._may_describe(each.subject)]
         found = min(visible or versions, key=lambda each: (each.subject != asked, each.deleted))
         return await self._version_response(found, "id", *(() if visible else ("subject", "version", "ts", "deleted")))
 
@@ -377,22 +379,24 @@ class SubjectCall(RegistryCall):
 
     async def _subjects_of(self, argument: str) -> Any:
         return self._page(
-            sorted({each.subject for each in self._shown(self._find_schema(_number(argument), argument))})
+            sorted({each.subject for each in self._visible_versions(self._find_schema(_number(argument), argument))})
         )
 
     async def _versions_of(self, argument: str) -> Any:
-        found = sorted(each[:2] for each in self._shown(self._find_schema(_number(argument), argument)))
+        found = sorted(each[:2] for each in self._visible_versions(self._find_schema(_number(argument), argument)))
         return self._page({"subject": subject, "version": version} for subject, version in found)
 
     async def _subjects(self) -> Any:
         found = [
-            each async for each in self._subjects_with_prefix(":*:") if self._shown(self._store.subjects[each].values())
+            each
+            async for each in self._subjects_with_prefix(":*:")
+            if self._visible_versions(self._store.subjects[each].values())
         ]
         return self._page(filterfalse(self._store.versions, found) if self._flag("deletedOnly") else found)
 
     async def _versions(self, argument: str) -> Any:
         found = self._all(self._subject(argument, "DESCRIBE"), self._flag("deleted") or self._flag("deletedOnly"))
-        return self._page(each.version for each in self._shown(found))
+        return self._page(each.version for each in self._visible_versions(found))
 
     async def _version(self, argument: str, version: str) -> Any:
         return await self._version_response(self._read_one(argument, version))
@@ -419,7 +423,7 @@ class SubjectCall(RegistryCall):
 
     # ── schemas that are sent ───────────────────────────────────────────────────────────────────────────────────────
 
-    async def _spelt(self, subject: str, content: dict[str, Any]) -> tuple[dict[str, Any], SchemaVersion | None]:
+    async def _canonicalize(self, subject: str, content: dict[str, Any]) -> tuple[dict[str, Any], SchemaVersion | None]:
         """A schema as it is to be kept, and the newest version of the subject that is the same schema."""
         normalize = self._flag("normalize") or self._setting("CONFIG", subject).get("normalize") is True
         if normalize and "references" in content:
@@ -495,7 +499,7 @@ class SubjectCall(RegistryCall):
         self._all(next(iter(existing), subject), self._flag("deleted"))
         for each in existing:
             try:
-                _content, same = await self._spelt(each, self._content(each, self._body()))
+                _content, same = await self._canonicalize(each, self._content(each, self._body()))
             except RegistryRefusal as refused:  # its references may exist in a later context
                 if refused.number != 42201 or len(existing) == 1:
                     raise
@@ -512,7 +516,7 @@ class SubjectCall(RegistryCall):
         if version and (earlier or version.lower() not in ("latest", "-1")):
             earlier = [self._one(subject, version, False)]
         sent = self._content(subject, self._body())
-        content, same = await self._spelt(subject, sent)
+        content, same = await self._canonicalize(subject, sent)
         content = self._with_inherited_fields(subject, content)
         try:
             if same is None:
@@ -547,13 +551,13 @@ class SubjectCall(RegistryCall):
     async def _register(self, argument: str) -> Any:
         subject = self._subject(argument, "WRITE")
         body = self._to_register(subject)
-        number, version = (_given(body, name) for name in ("id", "version"))
+        number, version = (_requested_number(body, name) for name in ("id", "version"))
         self._check_subject_name(subject)
         sent = self._content(subject, body)
         config = self._setting("CONFIG", subject)
         if not number and any(config.get(name) for name, kind in CONFIGS.items() if kind is dict):
             sent = with_version(self._with_inherited_fields(subject, sent), None)
-        content, same = await self._spelt(subject, sent)
+        content, same = await self._canonicalize(subject, sent)
         if same is not None and number in (0, same.id) and version in (0, same.version):
             return await self._version_response(same, "subject", "ts", "deleted")
         importing, context = self._writable(subject) == "IMPORT", context_of(subject)[0]
@@ -622,7 +626,7 @@ class SubjectCall(RegistryCall):
                 42206, f"One or more references exist to the schema {subject}: from the ids {found[:20]}."
             )
 
-    def _forget(self, subject: str, versions: list[SchemaVersion]) -> None:
+    def _delete_permanently(self, subject: str, versions: list[SchemaVersion]) -> None:
         context = context_of(subject)[0]
         last = self._store.record("NOOP", qualified_subject(context, LAST_ID), {"id": self._store.last_ids[context]})
         self.records += [last, *(self._store.record("SCHEMA", subject, None, each.version) for each in versions)]
@@ -644,7 +648,7 @@ class SubjectCall(RegistryCall):
             )
         self._deletable(subject, living or versions)
         if permanent:
-            self._forget(subject, versions)
+            self._delete_permanently(subject, versions)
             self._unset(subject)
         else:
             self.records.append(
@@ -662,7 +666,7 @@ class SubjectCall(RegistryCall):
             raise RegistryRefusal(40406, f"{name} was soft deleted.Set permanent=true to delete permanently")
         self._deletable(subject, [found])
         if permanent:
-            self._forget(subject, [found])
+            self._delete_permanently(subject, [found])
             if self._store.versions(subject, True) == [found]:
                 self._unset(subject)
         else:
@@ -764,7 +768,7 @@ def _number(argument: str) -> int | None:
     return int(argument) if re.fullmatch(r"[0-9]{1,10}", argument) and int(argument) <= HIGHEST else None
 
 
-def _given(body: dict[str, Any], name: str) -> int:
+def _requested_number(body: dict[str, Any], name: str) -> int:
     """An id or a version that a request names; 0 if it leaves that to the registry."""
     argument = body.get(name) or 0
     if type(argument) is not int or argument > HIGHEST:

@@ -115,7 +115,7 @@ class ProtoParser:
         found = list(TOKEN.finditer(self._text))
         self._tokens = [each[1] for each in found] + [""] * 3
         self._offsets = [each.start(1) for each in found] + [len(self._text)] * 3
-        self._at = 0
+        self._position = 0
         self._depth = 0
         self._file = ProtoFile("", [], ProtoBlock("file", ""))
 
@@ -142,14 +142,14 @@ class ProtoParser:
     # ── tokens ──
 
     def _peek(self, ahead: int = 0) -> str:
-        return self._tokens[self._at + ahead]
+        return self._tokens[self._position + ahead]
 
     def _take(self, *wanted: str) -> str:
         """Consume the next token if it is one of these."""
-        token = self._tokens[self._at]
+        token = self._tokens[self._position]
         if token not in wanted:
             return ""
-        self._at += 1
+        self._position += 1
         return token
 
     def _expect(self, *tokens: str) -> None:
@@ -161,14 +161,14 @@ class ProtoParser:
         self._fail(f"expected {wanted}, but found {repr(self._peek()[:50]) if self._peek() else 'the end of the text'}")
 
     def _fail(self, why: str) -> NoReturn:
-        before = self._text[: self._offsets[self._at]].split("\n")
+        before = self._text[: self._offsets[self._position]].split("\n")
         raise ValueError(f"line {len(before)}:{len(before[-1]) + 1}: {why}")
 
     def _word(self, wanted: str = "a name", pattern: str = r"[\w-]+") -> str:
         token = self._peek()
         if not re.fullmatch(pattern, token, re.ASCII):
             self._fail_unexpected(wanted)
-        self._at += 1
+        self._position += 1
         return token
 
     def _type_name(self) -> str:
@@ -190,7 +190,7 @@ class ProtoParser:
         data = b""
         while self._is_string():
             data += unescaped(self._peek()[1:-1])
-            self._at += 1
+            self._position += 1
         return data.decode(errors="surrogateescape")
 
     def _until(self, closing: str) -> Iterator[None]:
@@ -207,7 +207,7 @@ class ProtoParser:
     # ── statements ──
 
     def _body(self, block: ProtoBlock) -> ProtoBlock:
-        block.position = self._at
+        block.position = self._position
         self._expect("{")
         for _ in self._until("}"):
             self._statement(block)
@@ -269,7 +269,7 @@ class ProtoParser:
     def _numbered_field(self, label: str, kind: str) -> ProtoField:
         name = self._word()
         self._expect("=")
-        return ProtoField(label, kind, name, self._number(), self._bracketed_options(), position=self._at)
+        return ProtoField(label, kind, name, self._number(), self._bracketed_options(), position=self._position)
 
     def _ranges(self, maximum: int) -> ProtoRanges:
         entries: list[Any] = []

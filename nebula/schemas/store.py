@@ -1,4 +1,4 @@
-"""SchemaStore: what the records of the topic `_schemas` say.
+"""The schema registry's state, as the records of the topic `_schemas` describe it.
 Keys and values are JSON, in the form of Confluent's registry.
 
 A subject in another context than the default one is named `:.context:subject`. Each context has ids of its own.
@@ -21,7 +21,7 @@ DEFAULT = "."
 GLOBAL = ":.__GLOBAL:"
 """The scope of the config and the mode that apply to all contexts."""
 LAST_ID = "__last_id"
-"""The subject of a record that other registries pass over.
+"""The subject of a record that other registries ignore.
 It keeps the highest id when its schema is deleted permanently."""
 ID_EPOCH_S = 1_767_225_600
 """The start of 2026, from which a copy of a registry derives its next ID. IDs have 31 bits, which last for 68 years."""
@@ -55,7 +55,7 @@ class SchemaVersion(NamedTuple):
     guid: str
     """A digest of the schema, by which records may name it in a header."""
     deleted: bool
-    """Softly: its id still finds it."""
+    """Whether the version is soft-deleted. Its ID still resolves."""
     content: dict[str, Any]
     """The schema's defining fields: `schema`, and `schemaType`, `references`, `metadata` and `ruleSet` if present."""
     timestamp: int = 0
@@ -131,16 +131,19 @@ class SchemaStore:
         self.names = Counter[str]()
         """The subjects and contexts that have versions or settings, with the number of these."""
         self.last_ids: dict[str, int] = {}
-        """The highest that each context ever had."""
+        """The highest schema ID that each context has ever had."""
         self.size = 0
         """About how much memory all versions take."""
         self._referrers: dict[tuple[str, int | str], dict[tuple[str, int], None]] = {}
         """Subjects and versions, by context and id, and by context and guid."""
         self._keys: dict[tuple[str, str, int], bytes] = {}
-        """How other registries have spelt keys. Compaction compares bytes, so a tombstone must spell its key alike."""
+        """The keys as other registries have encoded them.
+
+        Compaction compares bytes, so a tombstone must use the same.
+        """
 
     def apply(self, key: bytes | None, value: bytes | None, timestamp: int = 0) -> bool:
-        """Take the next record. False: it is not of this form, and was passed over."""
+        """Apply the next record. Return False if it is malformed, and was ignored."""
         try:
             named, source = read_json(key or b""), None if value is None else dict(read_json(value))
             kind, version = named["keytype"], named.get("version", 0)
@@ -209,8 +212,7 @@ class SchemaStore:
                 del self._referrers[key]
 
     def reservations(self, now_s: float) -> list[SchemaRecord]:
-        """The records that raise the last ID of each context beyond those that the source of this copy has given
-        out."""
+        """The records that raise each context's last ID beyond those that this copy's source has assigned."""
         return [
             self.record(
                 "NOOP", qualified_subject(context, LAST_ID), {"id": max(int(now_s) - ID_EPOCH_S, last + MIN_SKIPPED)}
@@ -224,8 +226,8 @@ class SchemaStore:
             {"tenant": "default", "context": subject} if kind == "CONTEXT" else {"subject": subject or None}
         )
         key = {"keytype": kind} | named | ({"version": version, "magic": 1} if kind == "SCHEMA" else {"magic": 0})
-        spelt = self._keys.get((kind, subject, version)) or compact_json(key).encode()
-        return spelt, None if value is None else compact_json(value).encode()
+        encoded_key = self._keys.get((kind, subject, version)) or compact_json(key).encode()
+        return encoded_key, None if value is None else compact_json(value).encode()
 
     def globalizing_records(self) -> list[SchemaRecord]:
         """The records that apply the default context's config and mode to all contexts,
@@ -239,7 +241,7 @@ class SchemaStore:
                 records.append(self.record(kind, GLOBAL, wanted))
         return records
 
-    # ── questions ───────────────────────────────────────────────────────────────────────────────────────────────────
+    # ── queries ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def versions(self, subject: str, deleted: bool = False) -> list[SchemaVersion]:
         """A subject's versions, oldest first. `deleted` includes the soft-deleted ones."""
@@ -260,13 +262,13 @@ class SchemaStore:
         """The versions that a record means by an id or guid.
         Its subject says in which context, unless another context has both."""
         context, bare = context_of(subject)
-        here = self.having(name, context)
-        if context == DEFAULT and not any(each.subject == subject for each in here):
+        in_context = self.having(name, context)
+        if context == DEFAULT and not any(each.subject == subject for each in in_context):
             for other in sorted(self.last_ids.keys() - {DEFAULT}):
-                there = self.having(name, other)
-                if any(isinstance(name, str) or each.subject == qualified_subject(other, bare) for each in there):
-                    return here + there if isinstance(name, str) else there
-        return here
+                in_other = self.having(name, other)
+                if any(isinstance(name, str) or each.subject == qualified_subject(other, bare) for each in in_other):
+                    return in_context + in_other if isinstance(name, str) else in_other
+        return in_context
 
     def unaliased(self, subject: str) -> str:
         """The subject that an alias stands for, or the same one if it is no alias."""
@@ -292,23 +294,29 @@ class SchemaStore:
     def referring(self, targets: Iterable[SchemaVersion]) -> list[SchemaVersion]:
         """The versions that refer to one of these."""
         versions = {(each.subject, each.version) for each in targets}
-        some = (each for each in self.everything() if "references" in each.content)
-        return [each for each in some if any(row[1:] in versions for row in self.referred(each.subject, each.content))]
+        with_references = (each for each in self.everything() if "references" in each.content)
+        return [
+            each
+            for each in with_references
+            if any(row[1:] in versions for row in self.referred(each.subject, each.content))
+        ]
 
     def text(self, subject: str, content: dict[str, Any]) -> SchemaText:
         """A schema with all that it refers to.
 
-        :raises RegistryRefusal: something of that is not there, or it is too much.
+        :raises RegistryRefusal: a reference is missing, or the references exceed the limits.
         """
         imports: dict[str, str] = {}
         entered: set[str] = set()
 
         def gather(subject: str, content: dict[str, Any]) -> None:
-            for name, there, version in self.referred(subject, content):
-                found = self.subjects.get(there, {}).get(version)
+            for name, referenced_subject, version in self.referred(subject, content):
+                found = self.subjects.get(referenced_subject, {}).get(version)
                 if found is None:
                     raise RegistryRefusal(
-                        42201, f"Invalid schema: the referenced version {version} of subject '{there}' does not exist"
+                        42201,
+                        f"Invalid schema: the referenced version {version} of subject '{referenced_subject}' "
+                        "does not exist",
                     )
                 if name not in entered:
                     entered.add(name)
@@ -316,7 +324,7 @@ class SchemaStore:
                         raise RegistryRefusal(
                             42201, f"Invalid schema: it refers to more than {MAX_IMPORTS} others, or 8 MiB"
                         )
-                    gather(there, found.content)
+                    gather(referenced_subject, found.content)
                     imports[name] = found.content["schema"]
 
         gather(subject, content)
