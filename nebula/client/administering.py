@@ -347,11 +347,13 @@ class Administration:
     # Groups.
 
     def _ask_about(self, group: str, begin: Callable[[float], Awaitable[T]], timeout: float | None) -> Awaitable[T]:
-        async def afterwards(deadline: float) -> T:
+        """Run a request about a group, after this client's finished loops over the group have committed and left."""
+
+        async def after_loops_left(deadline: float) -> T:
             await self._core.loops_left(group)
             return await begin(deadline)
 
-        return self._ask(afterwards, timeout)
+        return self._ask(after_loops_left, timeout)
 
     @call
     async def groups(self, *, timeout: float | None = None) -> list[GroupRow]:

@@ -101,13 +101,13 @@ class Block:
     def __call__(self, function: Callable[..., Any]) -> Callable[..., Any]:
         """As a decorator, run each call of a function in this block."""
 
-        def blocking(*args: Any, **more: Any) -> Any:
+        def blocking(*args: Any, **kwargs: Any) -> Any:
             with self:
-                return function(*args, **more)
+                return function(*args, **kwargs)
 
-        async def awaiting(*args: Any, **more: Any) -> Any:
+        async def awaiting(*args: Any, **kwargs: Any) -> Any:
             async with self:
-                return await function(*args, **more)
+                return await function(*args, **kwargs)
 
         return wraps(function)(blocking if self._blocks else awaiting)
 
@@ -123,7 +123,9 @@ class BaseClient(WorkerMethods, JobSteering, Generic[RecordsT, FutureT, BlockT])
     def __repr__(self) -> str:
         cluster = self._host.core.cluster
         known = len(cluster.metadata.nodes)
-        state = "closed" if cluster.closed else format_count(known, "node") if known else "not connected yet"
+        state = format_count(known, "node") if known else "not connected yet"
+        if cluster.closed:
+            state = "closed"
         return f"<{type(self).__name__} {','.join(map(str, cluster.seeds))}, {state}>"
 
     @property
@@ -207,9 +209,9 @@ class BaseClient(WorkerMethods, JobSteering, Generic[RecordsT, FutureT, BlockT])
             try:
                 now_ms = host.core.cluster.environment.wall_ms() + self._clock_ahead_ms
                 name, row = topic_for_schedules(topic), schedule_record(record, at, schedule_id, now_ms, options)
-            except ClientError as wrong:
+            except ClientError as error:
                 if not host.holds_back:  # the error goes to a Deferred, which the program may ignore
-                    host.schedule(host.core.producer.spoil, wrong)
+                    host.schedule(host.core.producer.spoil, error)
                 raise
             return publish(name, row) if span is None else span.until(publish(name, row))
 
@@ -227,12 +229,12 @@ class BaseClient(WorkerMethods, JobSteering, Generic[RecordsT, FutureT, BlockT])
         host = self._host.live
         core = host.core
         if timeout is None and not host.holds_back:
-            return _handed_over(host, partial(host.schedule, core.publisher.publish_now), topic, record)
+            return _submit_record(host, partial(host.schedule, core.publisher.publish_now), topic, record)
         try:
             row = core.producer.prepared(*record)
-        except ClientError as wrong:
+        except ClientError as error:
             if not host.holds_back:  # the error goes to a Deferred, which the program may ignore
-                host.schedule(core.producer.spoil, wrong)
+                host.schedule(core.producer.spoil, error)
             raise
         return host.publish_one(topic, row, None if timeout is None else check_seconds("timeout", timeout))
 
@@ -292,13 +294,13 @@ class BaseClient(WorkerMethods, JobSteering, Generic[RecordsT, FutureT, BlockT])
         if at is not None or schedule_id is not None or cron is not None or zone is not None or every is not None:
             options = RuleOptions(cron, zone, every)
             return self._schedule(
-                topic, record, at, schedule_id, options, partial(_handed_over, host, host.publish_later)
+                topic, record, at, schedule_id, options, partial(_submit_record, host, host.publish_later)
             )
         if self._tracer is None:
-            return _handed_over(host, host.publish_later, topic, record)
+            return _submit_record(host, host.publish_later, topic, record)
         with self._tracer.send(topic, value is None) as span:
             record = key, value, partition, span.headers(headers), timestamp_ms
-            return span.until(_handed_over(host, host.publish_later, topic, record))
+            return span.until(_submit_record(host, host.publish_later, topic, record))
 
     @checked_call
     def transaction(self, records: Any = None, *, timeout: float | None = None) -> BlockT:
@@ -365,15 +367,15 @@ class BaseClient(WorkerMethods, JobSteering, Generic[RecordsT, FutureT, BlockT])
         async def end(error: BaseException | None) -> bool:
             if self._tracer is not None and isinstance(error, Exception):
                 self._tracer.handler_failed(error)
-            verdict = (
+            decision = (
                 end_failed_block(self._core, rules, route, record, error) if isinstance(error, Exception) else None
             )
-            if isinstance(verdict, float):
-                await self._host.sleep(verdict)
-            elif verdict is not None and isinstance(error, Exception):
+            if isinstance(decision, float):
+                await self._host.sleep(decision)
+            elif decision is not None and isinstance(error, Exception):
                 self._host.log_failure(route.notice(record, error, None), error)
-                await self._publish_letter(verdict, record.topic)
-            return verdict is not None
+                await self._publish_letter(decision, record.topic)
+            return decision is not None
 
         return cast(BlockT, Block(self._host, None, end))
 
@@ -408,11 +410,11 @@ class BaseClient(WorkerMethods, JobSteering, Generic[RecordsT, FutureT, BlockT])
 
         :raises nebula.errors.NoSuchTopic: a topic or partition does not exist. In a group, the topic may appear later.
         """
-        given = reading(topic, partition, offset, until, until_end, group, dict(more))
+        options = reading(topic, partition, offset, until, until_end, group, dict(more))
         host = self._host.live
         if group is not None:
             host.delay_exit()
-        return await self._records(host, lambda deadline: host.core.consumer(topic, deadline, given), timeout)
+        return await self._records(host, lambda deadline: host.core.consumer(topic, deadline, options), timeout)
 
     @call
     async def close(self, timeout: float | None = None) -> None:
@@ -468,7 +470,12 @@ class BaseClient(WorkerMethods, JobSteering, Generic[RecordsT, FutureT, BlockT])
             even Protobuf's `Struct` and Avro's unions.
         :raises nebula.errors.RecordSchemaMismatch: a record does not fit; the error names the first one.
         """
-        shape = {"values": values, "types": types, "columns": columns, "on_invalid": _policy(on_invalid, odd)}
+        shape = {
+            "values": values,
+            "types": types,
+            "columns": columns,
+            "on_invalid": _invalid_record_policy(on_invalid, odd),
+        }
         shape |= {"round_fractions": round_fractions, "as_declared": as_declared}
         return await (await self._table(topic, since, until, partitions, timeout, shape))._whole()
 
@@ -496,7 +503,12 @@ class BaseClient(WorkerMethods, JobSteering, Generic[RecordsT, FutureT, BlockT])
             last ones. Where invalid records are no error, this is always done, unless `columns` are stated: a valid
             record must not look invalid.
         """
-        shape = {"values": values, "types": types, "columns": columns, "on_invalid": _policy(on_invalid, odd)}
+        shape = {
+            "values": values,
+            "types": types,
+            "columns": columns,
+            "on_invalid": _invalid_record_policy(on_invalid, odd),
+        }
         shape |= {"round_fractions": round_fractions, "as_declared": as_declared}
         batches = await self._table(topic, since, until, partitions, timeout, shape)
         if thorough or (shape["on_invalid"] != "error" and columns is None):
@@ -514,13 +526,13 @@ class BaseClient(WorkerMethods, JobSteering, Generic[RecordsT, FutureT, BlockT])
         return batches
 
 
-def _policy(on_invalid: str, odd: str | None) -> str:
+def _invalid_record_policy(on_invalid: str, odd: str | None) -> str:
     """The policy for invalid records, given by its current or its former name."""
     conflicts = on_invalid not in ("error", odd)
     return renamed_argument("odd", odd, "on_invalid", on_invalid, since="0.3.0", conflicts=conflicts)
 
 
-def _patience(timeout: Any) -> float | None:
+def _checked_timeout(timeout: Any) -> float | None:
     return None if timeout is None else check_seconds("timeout", timeout)
 
 
@@ -529,11 +541,11 @@ def _publish_rows(
 ) -> Awaitable[list[Published]]:
     publisher = host.core.publisher
     if timeout is None and not host.holds_back:
-        return host.published(lambda _patience: publisher.many_now(topic, rows), None)
-    return host.published(lambda patience: publisher.many(topic, rows, patience), _patience(timeout))
+        return host.published(lambda _timeout_s: publisher.many_now(topic, rows), None)
+    return host.published(lambda timeout_s: publisher.many(topic, rows, timeout_s), _checked_timeout(timeout))
 
 
-def _handed_over(host: ClientHost, accept: Callable[..., object], topic: str, record: tuple[Any, ...]) -> Any:
+def _submit_record(host: ClientHost, accept: Callable[..., object], topic: str, record: tuple[Any, ...]) -> Any:
     """Hand a record to the core and return its future."""
     target, producer = host.target(topic), host.core.producer
     try:
@@ -576,27 +588,28 @@ class TransactionSteps:
     async def end(self, failed: BaseException | None) -> bool:
         """Commit or, if the block has failed, abort."""
         core, reader = self._host.core, self._reader
-        spare = ABORT_S + core.settings.request_timeout  # extra time to learn the outcome after a timeout
+        grace_s = ABORT_S + core.settings.request_timeout  # extra time to learn the outcome after a timeout
 
         async def end(deadline: float) -> None:
             transactions = core.producer.transactions
             assert transactions is not None
             try:
                 if failed is None:
-                    await transactions.commit(core.publisher, reader, deadline - spare)
+                    await transactions.commit(core.publisher, reader, deadline - grace_s)
                 else:
                     await transactions.abort(core.publisher, reader, deadline)
             finally:
                 if reader is not None:
                     reader.leave_transaction()
 
-        patience = (
-            self._timeout + spare if failed is None else ABORT_S if isinstance(failed, Exception) else ABORT_TIMEOUT_S
-        )
+        if failed is None:
+            timeout_s = self._timeout + grace_s
+        else:
+            timeout_s = ABORT_S if isinstance(failed, Exception) else ABORT_TIMEOUT_S
         try:
             if self._host.live is not self._host:
                 raise MadeBeforeFork("only the parent process can end the transaction")
-            await self._host.run(end, patience)
+            await self._host.run(end, timeout_s)
         except ClientError:
             if failed is None:
                 raise  # otherwise the block's own error is more informative

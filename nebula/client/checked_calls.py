@@ -122,7 +122,7 @@ def _names(name: str, value: Any) -> list[str]:
 
 
 def _urls(name: str, value: Any) -> str:
-    """The error does not quote the value, which may hold a password."""
+    """Check a registry's URLs. The error does not quote the value, which may hold a password."""
     if isinstance(value, str) and (not value or all(_is_url(each.strip()) for each in value.split(","))):
         return value
     raise InvalidArgument(
@@ -238,19 +238,21 @@ def checks_itself(method: F) -> F:
 
 
 class _Arguments:
+    """Checks and converts the arguments of calls to one method, according to its annotations."""
+
     def __init__(self, method: Callable[..., Any]) -> None:
-        every = list(inspect.signature(method).parameters.values())[1:]
-        self._checks = {each.name: check_of(each.annotation) for each in every}
-        self._order = [each.name for each in every if each.kind is each.POSITIONAL_OR_KEYWORD]
-        self._rest = next((each.name for each in every if each.kind is each.VAR_POSITIONAL), "")
+        positional = list(inspect.signature(method).parameters.values())[1:]
+        self._checks = {each.name: check_of(each.annotation) for each in positional}
+        self._order = [each.name for each in positional if each.kind is each.POSITIONAL_OR_KEYWORD]
+        self._rest = next((each.name for each in positional if each.kind is each.VAR_POSITIONAL), "")
 
-    def __call__(self, args: tuple[Any, ...], more: dict[str, Any]) -> list[Any]:
+    def __call__(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> list[Any]:
         """Convert the keyword arguments in place, and return the converted positional arguments."""
-        for name, value in more.items():
-            more[name] = self._taken(name, value)
-        return [self._taken(*given) for given in zip(chain(self._order, repeat(self._rest)), args, strict=False)]
+        for name, value in kwargs.items():
+            kwargs[name] = self._convert(name, value)
+        return [self._convert(*given) for given in zip(chain(self._order, repeat(self._rest)), args, strict=False)]
 
-    def _taken(self, name: str, value: Any) -> Any:
+    def _convert(self, name: str, value: Any) -> Any:
         check = self._checks.get(name)
         return value if check is None else check(name, value)
 
@@ -267,18 +269,18 @@ def made(kind: type[T], given: Mapping[str, Any], names: list[str], others: Mapp
     """Create the dataclass `kind` from keyword arguments. `known` are already validated.
 
     :param names: all arguments of the call, for the error.
-    :param others: the arguments of a related method, as for `instead`.
+    :param others: the arguments of a related method, as for `suggest_argument`.
     :raises TypeError: one is unknown; the message suggests a correction.
     :raises nebula.errors.InvalidArgument: one is not valid.
     """
     annotations = {field.name: str(field.type) for field in fields(kind)}  # type: ignore[arg-type]
-    taken = {}
+    checked = {}
     for name, value in given.items():
         if name not in annotations or name in known:
             raise TypeError(f"unknown argument {name!r}: {suggest_argument(name, names, others)}")
         check = check_of(annotations[name])
-        taken[name] = value if check is None else check(name, value)
-    return kind(**known, **taken)
+        checked[name] = value if check is None else check(name, value)
+    return kind(**known, **checked)
 
 
 def checked_call(method: F, run: Callable[[Any], Any] | None = None) -> F:
@@ -286,18 +288,18 @@ def checked_call(method: F, run: Callable[[Any], Any] | None = None) -> F:
     arguments = None if hasattr(method, "checks_itself") else _Arguments(method)
 
     @wraps(method)
-    def call(self: Any, /, *args: Any, **more: Any) -> Any:
+    def call(self: Any, /, *args: Any, **kwargs: Any) -> Any:
         if run is at_once:
             refuse_await(self, method.__name__, sys._getframe(1))
         try:
-            result = method(self, *(args if arguments is None else arguments(args, more)), **more)
+            result = method(self, *(args if arguments is None else arguments(args, kwargs)), **kwargs)
             return result if run is None else run(result)
         except (ClientError, KeyboardInterrupt) as error:
             raise raised_by(self, error)  # noqa: B904  # it is the same error
-        except TypeError as wrong:
-            if wrong.__traceback__ is None or wrong.__traceback__.tb_next is not None:
+        except TypeError as mismatch:
+            if mismatch.__traceback__ is None or mismatch.__traceback__.tb_next is not None:
                 raise
-            raise TypeError(f"{wrong}; {_advice(method, more)}") from None
+            raise TypeError(f"{mismatch}; {_suggest_call(method, kwargs)}") from None
 
     return cast(F, call)
 
@@ -307,27 +309,27 @@ def refuse_await(owner: object, name: str, caller: FrameType) -> None:
     Python itself would raise the error only after a record has been published."""
     if not caller.f_code.co_flags & inspect.CO_COROUTINE:
         return
-    coming = caller.f_code.co_code[caller.f_lasti + 2 : caller.f_lasti + 32 : 2]
-    if next((each for each in coming if opname[each] != "CACHE"), None) == opmap["GET_AWAITABLE"]:
+    next_opcodes = caller.f_code.co_code[caller.f_lasti + 2 : caller.f_lasti + 32 : 2]
+    if next((each for each in next_opcodes if opname[each] != "CACHE"), None) == opmap["GET_AWAITABLE"]:
         hint = "; the asyncio client is nebula.client.aio.Client" if isinstance(owner, Blocks) else ""
         raise TypeError(f"{name} returns its result without `await`{hint}")
 
 
-def _advice(method: Callable[..., Any], more: Mapping[str, Any]) -> str:
+def _suggest_call(method: Callable[..., Any], kwargs: Mapping[str, Any]) -> str:
     """Suggest a correction for a call whose arguments do not match the signature."""
     names = list(inspect.signature(method).parameters)[1:]
-    unknown = next((name for name in more if name not in names), None)
+    unknown = next((name for name in kwargs if name not in names), None)
     return f"call {usage(method)}" if unknown is None else suggest_argument(unknown, names)
 
 
 def usage(method: Callable[..., Any]) -> str:
     """How a method is called, with the arguments up to the last one that it needs: "publish(topic, key, value)"."""
     parameters = inspect.signature(method).parameters.values()
-    every = [each for each in parameters if each.kind is each.POSITIONAL_OR_KEYWORD]
-    while every and every[-1].default not in (every[-1].empty, REQUIRED):
-        every.pop()
+    positional = [each for each in parameters if each.kind is each.POSITIONAL_OR_KEYWORD]
+    while positional and positional[-1].default not in (positional[-1].empty, REQUIRED):
+        positional.pop()
     keywords = [each for each in parameters if each.kind is each.KEYWORD_ONLY and each.default is each.empty]
-    names = [*(each.name for each in every[1:]), *(f"{each.name}=…" for each in keywords)]
+    names = [*(each.name for each in positional[1:]), *(f"{each.name}=…" for each in keywords)]
     return f"{method.__name__}({', '.join(names)})"
 
 
@@ -385,7 +387,7 @@ def implemented_by(function: T) -> Callable[[Any], T]:
 
 
 def at_once(waiting: Awaitable[T]) -> T:
-    """The result of a coroutine that is never suspended: where it waits, it blocks."""
+    """Run a coroutine that never suspends, because it blocks where it waits, and return its result."""
     try:
         next(waiting.__await__())
     except StopIteration as end:
@@ -400,8 +402,8 @@ def not_a_coroutine(wrapper: F, method: Callable[..., Any]) -> F:
     The stand-in has the globals of `method`, so that `typing.get_type_hints` still resolves the annotations.
     """
 
-    def forward(*args: Any, **more: Any) -> Any:
-        return wrapper(*args, **more)
+    def forward(*args: Any, **kwargs: Any) -> Any:
+        return wrapper(*args, **kwargs)
 
     stand_in: Any = FunctionType(forward.__code__, method.__globals__, closure=forward.__closure__)
     update_wrapper(stand_in, method)
@@ -421,9 +423,9 @@ def awaited(method: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any
     begin = checked_call(method)
 
     @wraps(method)
-    async def call(*args: P.args, **more: P.kwargs) -> T:
+    async def call(*args: P.args, **kwargs: P.kwargs) -> T:
         try:
-            return await begin(*args, **more)
+            return await begin(*args, **kwargs)
         except ClientError as error:
             raise raised_by(args[0], error)  # noqa: B904  # it is the same error
 

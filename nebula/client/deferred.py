@@ -80,10 +80,10 @@ P = ParamSpec("P")
 def _started(waiting: Any) -> Deferred[Any]:
     if isinstance(waiting, Deferred):
         return waiting
-    return Deferred.fromCoroutine(waiting).addErrback(_plain)
+    return Deferred.fromCoroutine(waiting).addErrback(_without_client_traceback)
 
 
-def _plain(failure: Failure) -> Failure:
+def _without_client_traceback(failure: Failure) -> Failure:
     return Failure(without_traceback(failure.value)) if isinstance(failure.value, ClientError) else failure
 
 
@@ -177,8 +177,8 @@ class Client(
                 "tls", tls, "a function that returns the TLS options for a host name, such as optionsForClientTLS"
             )
         endpoints = BrokerEndpoints(reactor, tls)
-        addresses, known = cluster(endpoints.to_addresses(brokers), port, seeds, dict(settings))
-        self._host = ReactorHost(reactor, addresses, known, endpoints)
+        addresses, client_settings = cluster(endpoints.to_addresses(brokers), port, seeds, dict(settings))
+        self._host = ReactorHost(reactor, addresses, client_settings, endpoints)
 
     @implemented_by(_publish_later)
     def publish_later(self) -> None: ...  # type: ignore[override]
@@ -464,18 +464,18 @@ def _fire(host: ClientHost, deferred: Deferred[T], promise: Promise[T]) -> None:
 class ReactorLink:
     """The core's connection over a Twisted endpoint."""
 
-    def __init__(self, turns: ReactorHost, address: Address, receiver: Receiver, timeout_s: float) -> None:
-        self._turns = turns
+    def __init__(self, host: ReactorHost, address: Address, receiver: Receiver, timeout_s: float) -> None:
+        self._turns = host
         self._address = address
         self._receiver: Receiver | None = receiver
-        self._tls = turns.secure
-        self._heard = False
+        self._tls = host.secure
+        self._has_received = False
         self._transport: Any = None
         factory = Factory.forProtocol(lambda: LinkProtocol(self))
         factory.noisy = False
-        self._connecting: Deferred[Any] | None = turns.endpoints.connect(address, factory, timeout_s)
+        self._connecting: Deferred[Any] | None = host.endpoints.connect(address, factory, timeout_s)
         # Even an immediate failure is reported asynchronously, as `Network` promises.
-        self._connecting.addErrback(lambda why: turns.reactor.callLater(0, self.lost, why))
+        self._connecting.addErrback(lambda why: host.reactor.callLater(0, self.lost, why))
 
     def made(self, transport: Any) -> None:
         self._connecting = None
@@ -505,7 +505,7 @@ class ReactorLink:
 
     def received(self, data: bytes) -> None:
         if self._receiver is not None:
-            self._heard = True
+            self._has_received = True
             self._turns.update_clock()
             self._receiver.received(data)
             self._turns.turn()
@@ -517,8 +517,8 @@ class ReactorLink:
             receiver.lost(self._cause(why))
             self._turns.turn()
 
-    def _cause(self, why: Failure) -> ClientError:
-        error: Any = why.value
+    def _cause(self, failure: Failure) -> ClientError:
+        error: Any = failure.value
         if isinstance(error, InvalidArgument):
             return error
         if isinstance(error, DNSLookupError):
@@ -532,9 +532,9 @@ class ReactorLink:
         reasons = getattr(error, "reasons", None)
         if reasons:
             return self._cause(reasons[0])
-        handshake = self._tls and not self._heard
+        handshake = self._tls and not self._has_received
         if (
-            why.check("twisted.internet.error.ConnectionDone", "twisted.internet.error.ConnectionLost")
+            failure.check("twisted.internet.error.ConnectionDone", "twisted.internet.error.ConnectionLost")
             and not handshake
         ):
             return ConnectionLost(f"{self._address} closed the connection")

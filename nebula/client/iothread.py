@@ -59,7 +59,7 @@ class IOThread:
     def __init__(self, tls: ssl.SSLContext | None = None, on_start: Callable[[], object] = lambda: None) -> None:
         """`on_start` is called when the thread starts, which is with the first call."""
         self.loop = Loop(time.monotonic())
-        self.loop.on_error, self.loop.new_lock = self._bug, threading.Lock
+        self.loop.on_error, self.loop.new_lock = self._log_bug, threading.Lock
         self.selector: selectors.BaseSelector
         self.turn = threading.Lock()
         """Held during each loop iteration, so that its holder sees the core between iterations."""
@@ -68,8 +68,8 @@ class IOThread:
         self._on_start = on_start
         self.calls: deque[tuple[Callable[..., object], tuple[Any, ...]]] = deque()
         """The submitted calls, with their arguments. Each is removed only after it has run."""
-        self._awake: socket.socket
-        self._waker: socket.socket
+        self._wakeup_reader: socket.socket
+        self._wakeup_writer: socket.socket
         self.read_buffer: memoryview
         """The buffer into which all connections receive. Allocating one of its size takes three system calls."""
         self.lent_sockets: set[socket.socket] = set()
@@ -89,11 +89,11 @@ class IOThread:
         with self._starting:
             if not self._started:
                 self.selector = selectors.DefaultSelector()
-                self._awake, self._waker = socket.socketpair()
-                self._awake.setblocking(False)
-                self._waker.setblocking(False)
-                self.selector.register(self._awake, selectors.EVENT_READ)
-                self.read_buffer = memoryview(bytearray(READ))
+                self._wakeup_reader, self._wakeup_writer = socket.socketpair()
+                self._wakeup_reader.setblocking(False)
+                self._wakeup_writer.setblocking(False)
+                self.selector.register(self._wakeup_reader, selectors.EVENT_READ)
+                self.read_buffer = memoryview(bytearray(MAX_READ_BYTES))
                 self._thread.start()
                 self._started = True
                 self._on_start()
@@ -112,8 +112,8 @@ class IOThread:
     def warn(self, text: str) -> None:
         log.warning("%s", text)
 
-    def resolve(self, address: Address, tell: Callable[[list[Any] | Exception], object]) -> None:
-        look_up(address, lambda found: self.submit(tell, found))
+    def resolve(self, address: Address, on_result: Callable[[list[Any] | Exception], object]) -> None:
+        look_up(address, lambda found: self.submit(on_result, found))
 
     # The interface for other threads.
 
@@ -137,7 +137,7 @@ class IOThread:
         if self._sleeping:
             self._sleeping = False
             try:
-                self._waker.send(b"\0")
+                self._wakeup_writer.send(b"\0")
             except (BlockingIOError, OSError):
                 pass  # a full pipe wakes the thread too; if it is closed, the thread has ended
         return not self._ended
@@ -176,17 +176,15 @@ class IOThread:
         if not self._stopping:
             self._stopping = True
             if self._started:
-                self.submit(int)
+                self.submit(lambda: None)  # wakes the thread
                 if threading.current_thread() is not self._thread:
                     self._thread.join(5)
 
     def leave_to_parent(self) -> list[tuple[Callable[..., object], tuple[Any, ...]]]:
-        """The process has forked, and this is the child: the thread runs in the parent,
-        and so does all that it has begun.
+        """Detach from the parent's thread and connections, in the child after a fork.
 
-        The connections are the parent's too. They are let go here without a word to anybody: the selector is shared
-        with the parent, so nothing may be taken out of it. Returns the calls that were submitted and had not run yet;
-        the parent runs them.
+        The sockets are closed without being shut down or unregistered, because the selector is shared with the parent.
+        Returns the calls that were submitted and had not run yet; the parent runs them.
         """
         self._forked, self.ident = True, None
         if self._started and (keys := self.selector.get_map()) is not None:  # None once the thread has ended
@@ -194,7 +192,7 @@ class IOThread:
                 key.fileobj.close()  # type: ignore[union-attr]  # all are sockets
             for lent in self.lent_sockets:
                 lent.close()
-            self._waker.close()
+            self._wakeup_writer.close()
             self.selector.close()
         return list(self.calls)
 
@@ -222,8 +220,8 @@ class IOThread:
         finally:
             self._ended, self.ident = True, None
             self.selector.close()
-            self._awake.close()
-            self._waker.close()
+            self._wakeup_reader.close()
+            self._wakeup_writer.close()
 
     def _turn(self) -> None:
         loop, calls = self.loop, self.calls
@@ -231,7 +229,9 @@ class IOThread:
         with self.turn:  # a borrower may set a timer
             due = loop.next_time()
         wait = MAX_SLEEP_S if due is None else due - time.monotonic()
-        events = self.selector.select(0 if calls else wait if wait < MAX_SLEEP_S else MAX_SLEEP_S)
+        if wait > MAX_SLEEP_S:
+            wait = MAX_SLEEP_S
+        events = self.selector.select(0 if calls else wait)
         self._sleeping = is_woken = False
         with self.turn:
             loop.now = time.monotonic()
@@ -253,9 +253,9 @@ class IOThread:
                         calls.popleft()
                 loop.run(time.monotonic())
                 if is_woken:  # only now, so that it does not delay the requests
-                    self._awake.recv(256)
-            except Exception as bug:
-                self._bug(bug)
+                    self._wakeup_reader.recv(256)
+            except Exception as error:
+                self._log_bug(error)
         if self._wakeups:
             for wake in self._wakeups:
                 wake()
@@ -267,7 +267,7 @@ class IOThread:
                 del self.short_loans[link]
                 link.take_back()
 
-    def _bug(self, error: BaseException) -> None:
+    def _log_bug(self, error: BaseException) -> None:
         log.error("a bug in the client: %s", error, exc_info=error)
 
 
@@ -279,7 +279,7 @@ def _give_up(started: list[Promise[T]], give_up: Callable[[Promise[T]], object],
 
 # The core's connections in the blocking client: non-blocking sockets with a selector, with or without TLS.
 
-READ = 256 << 10
+MAX_READ_BYTES = 256 << 10
 """The maximum size of one read: a batch or two, and small enough to be fair to other connections."""
 READABLE, WRITABLE = selectors.EVENT_READ, selectors.EVENT_WRITE
 
@@ -305,7 +305,7 @@ class SocketLink:
         self._call: Any = None
         """The function that is registered with the selector for `_mask`."""
         self._closed = False
-        self._timer = thread.loop.at(thread.loop.now + timeout_s, self._too_late)
+        self._timer = thread.loop.at(thread.loop.now + timeout_s, self._on_connect_timeout)
         thread.resolve(address, self._resolved)
 
     # Connecting.
@@ -343,8 +343,8 @@ class SocketLink:
             self._watch(READABLE, self._handshake)
         except ssl.SSLWantWriteError:
             self._watch(WRITABLE, self._handshake)
-        except OSError as failed:
-            self._end(failed)
+        except OSError as error:
+            self._end(error)
         else:
             self._handshaking = False
             self._open()
@@ -354,10 +354,10 @@ class SocketLink:
         self._watch(READABLE, self._ready)
         self._receiver.opened()
 
-    def _too_late(self) -> None:
+    def _on_connect_timeout(self) -> None:
         self._end(ConnectTimeout(f"{self._address} did not accept the connection in time"))
 
-    # Moving bytes.
+    # Reading and writing.
 
     def _ready(self, mask: int) -> None:
         if mask & WRITABLE and not self._closed:
@@ -371,9 +371,9 @@ class SocketLink:
         try:
             # TLS returns one record of up to 16 kB, so it holds back no decrypted bytes that the selector cannot see.
             size = self._socket.recv_into(buffer)
-        except OSError as failed:
-            if not would_block(failed):
-                self._end(failed)
+        except OSError as error:
+            if not would_block(error):
+                self._end(error)
             return
         if size:
             self._receiver.received(buffer[:size])
@@ -399,9 +399,9 @@ class SocketLink:
                     sent -= len(out.popleft())
                 if sent:
                     out[0] = memoryview(out[0])[sent:]
-        except OSError as failed:
-            if not would_block(failed):
-                self._thread.loop.soon(self._end, failed)
+        except OSError as error:
+            if not would_block(error):
+                self._thread.loop.soon(self._end, error)
                 return
         if out or self._mask & WRITABLE:
             self._watch(READABLE | (WRITABLE if out else 0), self._ready)
@@ -480,23 +480,23 @@ class SocketLink:
             self._mask = 0
 
 
-def look_up(address: Address, tell: Any) -> None:
-    """Look up a host and call `tell` with its addresses.
+def look_up(address: Address, on_result: Any) -> None:
+    """Look up a host and call `on_result` with its addresses.
     A name is looked up in a thread of its own, because that may take seconds."""
     flags = socket.AI_NUMERICHOST
     try:
-        tell(socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM, flags=flags))
+        on_result(socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM, flags=flags))
         return
     except (OSError, UnicodeError):
         pass
 
     def ask() -> None:
         try:
-            tell(socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM))
+            on_result(socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM))
         except UnicodeError:
-            tell(socket.gaierror(socket.EAI_NONAME, "invalid host name"))
-        except OSError as failed:
-            tell(failed)
+            on_result(socket.gaierror(socket.EAI_NONAME, "invalid host name"))
+        except OSError as error:
+            on_result(error)
 
     try:
         threading.Thread(target=ask, name="nebula-client-lookup", daemon=True).start()
@@ -523,9 +523,9 @@ class Dialer:
         """`addresses` are those of `getaddrinfo`; `done` gets the connected socket,
         or the last error if none could be reached."""
         self._thread = thread
-        self._left = list(addresses)
+        self._untried = list(addresses)
         self._done = done
-        self._trying: list[socket.socket] = []
+        self._connecting: list[socket.socket] = []
         self._timer: LoopTimer | None = None
         self._error = OSError("it could not be resolved")
         self._next()
@@ -534,12 +534,12 @@ class Dialer:
         """Try one more address."""
         if self._timer is not None:
             self._timer.cancel()
-        while self._left:
-            family, kind, protocol, _name, where = self._left.pop(0)
+        while self._untried:
+            family, kind, protocol, _name, where = self._untried.pop(0)
             try:
                 trying = socket.socket(family, kind, protocol)
-            except OSError as failed:  # this machine has no IPv6, say
-                self._error = failed
+            except OSError as error:  # for example, this machine has no IPv6
+                self._error = error
                 continue
             trying.setblocking(False)
             try:
@@ -547,22 +547,22 @@ class Dialer:
                 trying.connect(where)
             except BlockingIOError:
                 pass
-            except OSError as failed:
+            except OSError as error:
                 trying.close()
-                self._error = failed
+                self._error = error
                 continue
-            self._trying.append(trying)
+            self._connecting.append(trying)
             self._thread.selector.register(trying, selectors.EVENT_WRITE, lambda _mask: self._answered(trying))
-            if self._left:
+            if self._untried:
                 self._timer = self._thread.loop.at(self._thread.loop.now + STAGGER_S, self._next)
             return
-        if not self._trying:
+        if not self._connecting:
             self._done(self._error)
 
     def _answered(self, trying: socket.socket) -> None:
-        if trying not in self._trying:
+        if trying not in self._connecting:
             return  # another was faster, and the selector saw both
-        self._trying.remove(trying)
+        self._connecting.remove(trying)
         self._thread.selector.unregister(trying)
         number = trying.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
         if number:
@@ -577,8 +577,8 @@ class Dialer:
         """Cancel the remaining connection attempts."""
         if self._timer is not None:
             self._timer.cancel()
-        self._left = []
-        for trying in self._trying:
+        self._untried = []
+        for trying in self._connecting:
             self._thread.selector.unregister(trying)
             trying.close()
-        self._trying = []
+        self._connecting = []

@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 log = logging.getLogger("nebula.client")
 ONE_PROCESS = "a transactional_id belongs to one process: create a client with its own id in the child process"
-TOGETHER_S = 1.0
+LOSS_REPORT_DELAY_S = 1.0
 """How long lost records are collected for one line of the log."""
 GRACE = 1.0
 """Extra seconds that a waiting thread allows the core, whose error is more informative than a plain timeout."""
@@ -103,9 +103,9 @@ class ClientSession(ClientHost):
             return await ClientHost.publish_one(self, topic, row, timeout)
         began = time.monotonic()
         outcome = self._direct.publish(topic, row)
-        return (
-            outcome if isinstance(outcome, dict) else await self.published(outcome, timeout, time.monotonic() - began)
-        )
+        if isinstance(outcome, dict):
+            return outcome
+        return await self.published(outcome, timeout, time.monotonic() - began)
 
     async def published(
         self, begin: Callable[[float | None], Promise[T]], timeout: float | None, elapsed: float = 0.0
@@ -116,7 +116,7 @@ class ClientSession(ClientHost):
         give_up = self.core.publisher.give_up
         try:
             return self.thread.wait(
-                partial(begin, None), timeout_s - elapsed, lambda left: left.done or give_up(left, timeout_s)
+                partial(begin, None), timeout_s - elapsed, lambda promise: promise.done or give_up(promise, timeout_s)
             )
         except GaveUp as late:
             raise DeliveryUnknown(f"no acknowledgement within {timeout_s:g} s") from late
@@ -156,7 +156,8 @@ class ClientSession(ClientHost):
         async def wait() -> None:
             lock.acquire()
 
-        (lock := threading.Lock()).acquire()
+        lock = threading.Lock()
+        lock.acquire()
         return lock.release, wait
 
     async def has_input(self, lent: LentSocket, wait_ms: int) -> bool:
@@ -208,7 +209,7 @@ class ClientSession(ClientHost):
                 self.report()
 
     def _report_soon(self) -> None:
-        self.core.loop.at(self.core.loop.now + TOGETHER_S, self.report)
+        self.core.loop.at(self.core.loop.now + LOSS_REPORT_DELAY_S, self.report)
 
     def report(self) -> None:
         """Write to the log how many records were not stored although the program may think so."""
@@ -262,7 +263,7 @@ class ClientSession(ClientHost):
 
 SIGNALS = ("SIGTERM", "SIGHUP")
 """The signals that terminate a process unless it handles them."""
-PAUSED_S = 1.0
+FORK_PAUSE_S = 1.0
 """How long a fork waits for the I/O thread to finish its loop iteration,
 which is short unless a user callback blocks it."""
 STOPPED_S = 5.0
@@ -312,7 +313,7 @@ def closed(session: ClientSession) -> None:
 
 def _before_fork() -> None:
     for session in _own_sessions():
-        if session.thread.turn.acquire(timeout=PAUSED_S):
+        if session.thread.turn.acquire(timeout=FORK_PAUSE_S):
             _paused.append(session)
 
 
@@ -330,7 +331,7 @@ def _after_fork_in_child() -> None:
             leaving.callback(session.leave_to_parent, session in paused)
 
 
-# The end.
+# Exit and signals.
 
 
 def _end() -> None:
@@ -351,19 +352,19 @@ def _close(seconds: float) -> None:
     began = time.monotonic()
     try:
         ends = [session.begin_to_close(seconds) for session in sessions]
-        if not _all_by(ends, began + NOTICE_S):
-            left = format_count(_left(sessions), "record")
+        if not _wait_for_all(ends, began + NOTICE_S):
+            left = format_count(_unacknowledged(sessions), "record")
             log.warning(
                 "the program is exiting; its clients have %g s more to send %s and to leave their groups",
                 seconds - NOTICE_S,
                 left,
             )
-            _all_by(ends, began + seconds)
+            _wait_for_all(ends, began + seconds)
     except KeyboardInterrupt:
         pass
     for session in sessions:
         session.report()
-    lost = _left(sessions)
+    lost = _unacknowledged(sessions)
     if lost:
         log.error(
             "the program exited before the acknowledgement of %s: they may not have been stored",
@@ -371,11 +372,11 @@ def _close(seconds: float) -> None:
         )
 
 
-def _all_by(ends: Iterable[threading.Event], deadline: float) -> bool:
+def _wait_for_all(ends: Iterable[threading.Event], deadline: float) -> bool:
     return all(end.wait(max(0.0, deadline - time.monotonic())) for end in ends)
 
 
-def _left(sessions: Iterable[ClientSession]) -> int:
+def _unacknowledged(sessions: Iterable[ClientSession]) -> int:
     return sum(session.core.left for session in sessions)
 
 

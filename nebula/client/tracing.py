@@ -89,11 +89,11 @@ class SendSpan:
     def with_context(self, headers: Sequence[HeaderPair]) -> Sequence[HeaderPair]:
         """The headers with this span's context. A context that they already have stays, and the span links to it."""
         if any(name in self._replaced for name, _value in headers):
-            given = trace.get_current_span(propagate.extract(_carrier(headers))).get_span_context()
-            if given.is_valid:
-                if given.span_id not in self._linked:
-                    self._linked.add(given.span_id)
-                    self._span.add_link(given)
+            existing = trace.get_current_span(propagate.extract(_carrier(headers))).get_span_context()
+            if existing.is_valid:
+                if existing.span_id not in self._linked:
+                    self._linked.add(existing.span_id)
+                    self._span.add_link(existing)
                 return headers
         return (*(each for each in headers if each[0] not in self._replaced), *self._context)
 
@@ -184,14 +184,16 @@ class ClientTracer:
         tombstone = {"messaging.kafka.message.tombstone": True} if record.value is None else {}
         return attributes | tombstone | self._server(record.topic, record.partition)
 
-    def _start(self, name: str, kind: SpanKind, topic: str | None, attributes: dict[str, Any], **more: Any) -> Span:
+    def _start(
+        self, name: str, kind: SpanKind, topic: str | None, attributes: dict[str, Any], **span_options: Any
+    ) -> Span:
         attributes = self._server(topic, -1) | attributes | self._common
         attributes["messaging.operation.name"] = name
         attributes["messaging.operation.type"] = OPERATION_TYPES.get(name, name)
         if topic is not None:
             attributes["messaging.destination.name"] = topic
         return self._tracer.start_span(
-            name if topic is None else f"{name} {topic}", kind=kind, attributes=attributes, **more
+            name if topic is None else f"{name} {topic}", kind=kind, attributes=attributes, **span_options
         )
 
     def send(self, topic: Any, tombstone: bool = False) -> SendSpan:

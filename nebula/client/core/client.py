@@ -147,15 +147,15 @@ class Consume:
             )
 
     def _check_share(self, topics: Sequence[str]) -> None:
-        """Share groups keep no offsets, and know no members by name."""
-        usual = Consume()
+        """Check the options of a share group, which has no committed offsets and no static members."""
+        defaults = Consume()
         if self.start not in ("earliest", "latest"):
             raise invalid_argument(
                 "offset", self.start, "'earliest' or 'latest' with protocol='share'; reset_group sets other positions"
             )
         for name in ("reset", "auto_commit", "assignors", "instance"):
             value = getattr(self, name)
-            if value != getattr(usual, name):
+            if value != getattr(defaults, name):
                 raise invalid_argument(name, value, "omitted with protocol='share'")
         for topic in topics:
             if is_pattern(topic):
@@ -182,14 +182,14 @@ class Core:
         self._left = 0
         self._consumers = 0
         self._open: list[Consumer] = []
-        self._is_exiting = False
         """Consumers that may still be open."""
+        self._is_exiting = False
         self._sources: list[BufferedSource[Any]] = []
         self._jobs = JobScheduler(self.cluster)
 
     @property
     def left(self) -> int:
-        """How many records are not acknowledged yet or, after the client was closed, were not."""
+        """The number of unacknowledged records. After a close, the number that were unacknowledged then."""
         return self._left if self.cluster.closed else self.publisher.left
 
     @property
@@ -212,9 +212,9 @@ class Core:
         cluster = self.cluster
         if cluster.closed:
             raise ClientClosed()
-        made = Core(self.loop, self._network, cluster.environment, cluster.addresses(), settings)
-        self._siblings = [each for each in self._siblings if not each.cluster.closed] + [made]
-        return made
+        core = Core(self.loop, self._network, cluster.environment, cluster.addresses(), settings)
+        self._siblings = [each for each in self._siblings if not each.cluster.closed] + [core]
+        return core
 
     async def consumer(
         self,
@@ -232,33 +232,33 @@ class Core:
         name = str(self._consumers)
         self._end_dropped(given.group)
         self._open = [each for each in self._open if each.closed is None]
-        made = await self._made(name, topics, deadline, given, queue)
-        if self._is_exiting and made.endless:  # nothing would end its loop
-            made.close()
+        consumer = await self._create_consumer(name, topics, deadline, given, queue)
+        if self._is_exiting and consumer.endless:  # nothing would end its loop
+            consumer.close()
             raise ClientClosed("the program is exiting, so no worker or endless subscription can start")
         if given.give_up is not None or given.end is not None:
-            made.outage.limit = self.settings.timeout if given.give_up is None else given.give_up
-        self._open.append(made)
-        return made
+            consumer.outage.limit = self.settings.timeout if given.give_up is None else given.give_up
+        self._open.append(consumer)
+        return consumer
 
     async def job_source(
-        self, topics: Sequence[str], deadline: float, given: Consume, options: SourceOptions
+        self, topics: Sequence[str], deadline: float, consume_options: Consume, options: SourceOptions
     ) -> GroupSource | QueueSource:
         """The source of the jobs for a worker in a group."""
         if self.cluster.closed:
             raise ClientClosed()
-        consumer = await self.consumer(topics, deadline, given, JobConsumer)
+        consumer = await self.consumer(topics, deadline, consume_options, JobConsumer)
         assert isinstance(consumer, GroupConsumer)
-        made = (
+        source = (
             QueueSource(self.cluster, consumer, options, self._jobs, self.publisher)
             if isinstance(consumer, JobConsumer)
             else GroupSource(self.cluster, consumer, options)
         )
-        self._sources = [*self.sources, made]
-        self.loop.background(self._warn_of_missing(topics))
-        return made
+        self._sources = [*self.sources, source]
+        self.loop.background(self._warn_worker_topics_missing(topics))
+        return source
 
-    async def _warn_of_missing(self, topics: Sequence[str]) -> None:
+    async def _warn_worker_topics_missing(self, topics: Sequence[str]) -> None:
         with suppress(ClientError):
             for name in await self.cluster.missing_topics(list(topics), self.loop.now + self.settings.timeout):
                 self.cluster.environment.warn(f"the topic {name!r} does not exist; the worker waits for it")
@@ -299,56 +299,60 @@ class Core:
                 return consumer, position
         return next((each for each in self._open if any(polled is record for polled in each.batch)), None), None
 
-    async def _made(
-        self, name: str, topics: Sequence[str], deadline: float, given: Consume, queue: type[ShareGroupConsumer]
+    async def _create_consumer(
+        self, name: str, topics: Sequence[str], deadline: float, options: Consume, queue: type[ShareGroupConsumer]
     ) -> Consumer:
-        if given.group is not None:
+        if options.group is not None:
             transactions = self.producer.transactions
-            more: dict[str, Any] = {
-                "instance": given.instance,
-                "start": given.start,
-                "reset": given.reset,
-                "auto_commit": given.auto_commit,
-                "listener": given.listener,
+            group_options: dict[str, Any] = {
+                "instance": options.instance,
+                "start": options.start,
+                "reset": options.reset,
+                "auto_commit": options.auto_commit,
+                "listener": options.listener,
                 "end_earlier": transactions and transactions.end_earlier,
-                "commit_on_close": given.commit_on_close,
+                "commit_on_close": options.commit_on_close,
             }
-            if given.protocol == "classic":
-                return ClassicGroupConsumer(self.cluster, name, given.group, topics, assignors=given.assignors, **more)
-            if given.protocol == "share":
+            if options.protocol == "classic":
+                return ClassicGroupConsumer(
+                    self.cluster, name, options.group, topics, assignors=options.assignors, **group_options
+                )
+            if options.protocol == "share":
                 return queue(
                     self.cluster,
                     name,
-                    given.group,
+                    options.group,
                     topics,
-                    start=given.start,
-                    listener=given.listener,
-                    commit_on_close=given.commit_on_close,
+                    start=options.start,
+                    listener=options.listener,
+                    commit_on_close=options.commit_on_close,
                 )
-            assignor = None if given.assignors == DEFAULT_ASSIGNORS else given.assignors[0]
-            return CoordinatedGroupConsumer(self.cluster, name, given.group, topics, assignor=assignor, **more)
+            assignor = None if options.assignors == DEFAULT_ASSIGNORS else options.assignors[0]
+            return CoordinatedGroupConsumer(
+                self.cluster, name, options.group, topics, assignor=assignor, **group_options
+            )
         partitions: dict[TopicPartition, Start] = {}
         ends: dict[TopicPartition, Start] = {}
         for topic in topics:
-            notice = self.loop.at(self.loop.now + NOTICE_S, self._tell_missing, topic)
+            notice = self.loop.at(self.loop.now + NOTICE_S, self._warn_topic_missing, topic)
             try:
-                known = await self.cluster.topic(topic, deadline, partition=max(given.partitions or (0,)))
+                known = await self.cluster.topic(topic, deadline, partition=max(options.partitions or (0,)))
             finally:
                 notice.cancel()
-            wanted = range(len(known.leaders)) if given.partitions is None else given.partitions
+            wanted = range(len(known.leaders)) if options.partitions is None else options.partitions
             for number in wanted:
                 if not 0 <= number < len(known.leaders):
                     raise NoSuchTopic(f"{topic}-{number}: the topic has {len(known.leaders)} partitions")
-            partitions |= starts_by_partition(given.start, topic, len(known.leaders), wanted, "earliest")
-            if given.end is not None:
-                ends |= starts_by_partition(given.end, topic, len(known.leaders), wanted, "latest")
-        made = Consumer(self.cluster, name)
-        made.assign(partitions, given.reset)
-        if given.end is not None:
-            await made.end_at(ends, deadline)
-        return made
+            partitions |= starts_by_partition(options.start, topic, len(known.leaders), wanted, "earliest")
+            if options.end is not None:
+                ends |= starts_by_partition(options.end, topic, len(known.leaders), wanted, "latest")
+        consumer = Consumer(self.cluster, name)
+        consumer.assign(partitions, options.reset)
+        if options.end is not None:
+            await consumer.end_at(ends, deadline)
+        return consumer
 
-    def _tell_missing(self, topic: str) -> None:
+    def _warn_topic_missing(self, topic: str) -> None:
         if isinstance(self.cluster.not_found.get(topic), NoSuchTopic):
             seconds = self.settings.topic_wait
             self.cluster.environment.warn(
@@ -383,7 +387,7 @@ class Core:
             "endpoint_type": 1,
             "include_fenced_brokers": True,
         }
-        with suppress(NebulaError):  # an older broker does not have this call; then Metadata has to do
+        with suppress(NebulaError):  # an older broker does not have this call; Metadata must suffice
             for row in (await self.cluster.any_node(DESCRIBE_CLUSTER, body, deadline)).body["brokers"]:
                 node = known.get(row["broker_id"]) or Node(row["broker_id"], row["host"], row["port"], False)
                 known[node.id] = node._replace(rack=row["rack"])
@@ -442,9 +446,9 @@ class Core:
 
     async def _flush_and_leave(self, consumers: Sequence[Consumer], deadline: float) -> None:
         flushed = self.loop.spawn(self.publisher.flush(deadline))
-        left = max(0.0, deadline - self.loop.now)
+        remaining_s = max(0.0, deadline - self.loop.now)
         members = [each for each in consumers if isinstance(each, GroupConsumer)]
-        for leaving in [self.loop.spawn(each.leave(left)) for each in members]:
+        for leaving in [self.loop.spawn(each.leave(remaining_s)) for each in members]:
             await leaving
         with suppress(TimedOut):
             await flushed

@@ -150,8 +150,8 @@ class AvroWriter:
                         used -= 1
                     else:
                         put(member, out)
-            except AvroMismatch as wrong:
-                raise wrong.within(f".{name}") from None
+            except AvroMismatch as mismatch:
+                raise mismatch.within(f".{name}") from None
             if used != len(members):
                 if get(BRANCH_KEY, names[0]) not in names:
                     raise AvroMismatch(f" is a {get(BRANCH_KEY)!s:.60}, not a {names[0]}")
@@ -211,12 +211,12 @@ class AvroUnion:
             _put_long(at, out)
             try:
                 self._writers[at](value, out)
-            except AvroMismatch as wrong:
+            except AvroMismatch as mismatch:
                 del out[start:]
-                problems += wrong.problems
+                problems += mismatch.problems
             else:
                 if at in guessed:
-                    self._refuse_twins(value, at, guessed)
+                    self._refuse_ambiguous(value, at, guessed)
                 return
         raise AvroMismatch(*problems or (" should be None",))
 
@@ -237,20 +237,22 @@ class AvroUnion:
             lossy = kind == "double" and issubclass(cls, int)
             as_plain_text = kind == "string" and not logical and not (is_plain and issubclass(cls, str))
             changes_type = (logical and is_plain) or (kind == "map" and is_model)
-            return 3 if kind == "float" else 2 if lossy or as_plain_text or changes_type else 1
+            if kind == "float":
+                return 3
+            return 2 if lossy or as_plain_text or changes_type else 1
 
         possible = (at for at, each in enumerate(branches) if each["type"] != "null" or cls is type(None))
         guessed = [at for at in self._records if at not in preferred] if is_model else []
         return list(dict.fromkeys([*preferred, *sorted(possible, key=rank)])), guessed if guessed[1:] else []
 
-    def _refuse_twins(self, value: Any, chosen: int, records: list[int]) -> None:
+    def _refuse_ambiguous(self, value: Any, chosen: int, records: list[int]) -> None:
         """:raises AvroMismatch: an instance fits a later record at least as well, so the choice would be a guess."""
         for at in (each for each in records if each > chosen):
             try:
                 self._writers[at](value, bytearray())
             except AvroMismatch:
                 continue
-            if self._misfit(value, at) > self._misfit(value, chosen):
+            if self._count_inexact_fields(value, at) > self._count_inexact_fields(value, chosen):
                 continue
             cls = value.cls if isinstance(value, ModelFields) else type(value)
             raise AvroMismatch(
@@ -258,7 +260,7 @@ class AvroUnion:
                 "name the class as its record"
             )
 
-    def _misfit(self, value: Any, at: int) -> int:
+    def _count_inexact_fields(self, value: Any, at: int) -> int:
         """How many fields of a record would get their defaults, or an integer as a floating-point number."""
         members = fields_of(value) or {}
         return sum(
@@ -276,8 +278,8 @@ def _array(schema: Any, put: Write) -> Write:
             for at, each in enumerate(value):
                 try:
                     put(each, out)
-                except AvroMismatch as wrong:
-                    raise wrong.within(f"[{at}]") from None
+                except AvroMismatch as mismatch:
+                    raise mismatch.within(f"[{at}]") from None
         out.append(0)
 
     return write
@@ -308,8 +310,8 @@ def _map(schema: Any, put: Write) -> Write:
                     raise AvroMismatch(f" has the key {key!r:.60}, which should be of type string") from None
                 try:
                     put(each, out)
-                except AvroMismatch as wrong:
-                    raise wrong.within(f"[{key!r}]") from None
+                except AvroMismatch as mismatch:
+                    raise mismatch.within(f"[{key!r}]") from None
             if len(set(map(type, value))) > 1:
                 refuse_conflicts(value)
         out.append(0)
@@ -334,7 +336,8 @@ def _boolean(schema: Any) -> Write:
 
 def _integer(schema: Any) -> Write:
     high = 1 << BITS[schema["type"]] - 1
-    low, unit = -high, TIMESTAMP_UNITS.get(schema.get("logicalType")) if schema["type"] == "long" else None
+    low = -high
+    unit = TIMESTAMP_UNITS.get(schema.get("logicalType")) if schema["type"] == "long" else None
 
     def write(value: Any, out: bytearray) -> None:
         if value.__class__ is not int or not low <= value < high:

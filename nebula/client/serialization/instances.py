@@ -233,7 +233,7 @@ def _build_union(hints: Sequence[Any], plain: Any, path: str, reading: ReadMode)
     """Use the class that the record names.
     Without such a name, use the type that fits best. Of equal ones, use the first, unless they are classes."""
     hints = [each for hint in hints for each in _alternatives(hint)]
-    named = _named(hints, plain)
+    named = _classes_named_by(hints, plain)
     if not named and (float if isinstance(plain, JsonNumber) else type(plain)) in hints:
         return _with_floats(plain)
     candidates = named or [each for each in hints if each is not NoneType]
@@ -252,12 +252,14 @@ def _build_union(hints: Sequence[Any], plain: Any, path: str, reading: ReadMode)
                 errors.append(str(error))
                 continue
             if not named and isinstance(plain, Mapping) and at + 1 < len(candidates):
-                _refuse_twins(hint, candidates[at + 1 :], plain, path, attempt)
+                _refuse_ambiguous(hint, candidates[at + 1 :], plain, path, attempt)
             return found
     raise ValueError("; or ".join(errors))
 
 
-def _refuse_twins(chosen: Any, others: Sequence[Any], plain: Mapping[str, Any], path: str, reading: ReadMode) -> None:
+def _refuse_ambiguous(
+    chosen: Any, others: Sequence[Any], plain: Mapping[str, Any], path: str, reading: ReadMode
+) -> None:
     """:raises ValueError: the record names no class, and a second one fits as well, so the choice would be a guess."""
     name = plain.get(BRANCH_KEY)
     if name is None:  # a dict is the same, whichever type it is read as
@@ -279,8 +281,7 @@ def _is_own_class(hint: Any) -> bool:
 
 
 def _rank(hint: Any, plain: Any) -> tuple[int, ...]:
-    """The lower, the better a type fits.
-    For a record that names its type, a similar name counts too. Last, the types of the fields do."""
+    """A sort key for how well a type fits a value, best first. Ties are decided by the type's name and its fields."""
     if not isinstance(plain, Mapping):
         return _misfit(hint, plain)
     name, known = plain.get(BRANCH_KEY), _field_hints(hint) if isinstance(hint, type) else {}
@@ -289,7 +290,7 @@ def _rank(hint: Any, plain: Any) -> tuple[int, ...]:
     return *_misfit(hint, plain), has_other_name, converted
 
 
-def _named(hints: Sequence[Any], plain: Any) -> list[Any]:
+def _classes_named_by(hints: Sequence[Any], plain: Any) -> list[Any]:
     """The classes that have the name which a record gives for its type."""
     name = plain.get(BRANCH_KEY) if isinstance(plain, Mapping) else None
     return [each for each in hints if isinstance(name, str) and getattr(each, "__name__", "") == short_name(name)]
@@ -366,7 +367,7 @@ def _assigned_fields(cls: Any) -> list[Field[Any]]:
     return [each for each in fields(cls) if not each.init]
 
 
-def _bound(hints: dict[str, Any], cls: Any, arguments: tuple[Any, ...]) -> dict[str, Any]:
+def _bind_type_arguments(hints: dict[str, Any], cls: Any, arguments: tuple[Any, ...]) -> dict[str, Any]:
     """The annotations of a class's fields, with the type arguments of the class and of its generic bases in place of
     their variables."""
     if not hasattr(cls, "__orig_bases__"):
@@ -378,7 +379,7 @@ def _bound(hints: dict[str, Any], cls: Any, arguments: tuple[Any, ...]) -> dict[
         parent = get_origin(base) or base
         if hasattr(parent, "__dataclass_fields__"):
             inherited = {name: hints[name] for name in hints.keys() & _annotations(parent).keys()}
-            bound = _bound(inherited, parent, get_args(_substituted(base, variables))) | bound
+            bound = _bind_type_arguments(inherited, parent, get_args(_substituted(base, variables))) | bound
     return hints | bound
 
 
@@ -398,7 +399,7 @@ def _build_typed_dict(
     A typed dict is only a dict, so a member may be missing. One of another type stays as it is, with a warning."""
     if reading.is_choosing and (missing := cls.__required_keys__ - plain.keys()):
         raise ValueError(f"{path} does not match {cls.__name__}: it lacks {', '.join(sorted(missing))}")
-    found, hints = {}, _bound(_field_hints(cls), cls, arguments)
+    found, hints = {}, _bind_type_arguments(_field_hints(cls), cls, arguments)
     for name, each in plain.items():
         try:
             found[name] = instance_of(hints.get(name, Any), each, f"{path}.{name}", reading)
@@ -443,22 +444,22 @@ def _construct(
     reading: ReadMode,
     root: Slot | None = None,
 ) -> Any:
-    given = {
+    field_values = {
         name: instance_of(hint, plain[name], f"{path}.{name}", reading)
-        for name, hint in _bound(_field_hints(cls), cls, arguments).items()
+        for name, hint in _bind_type_arguments(_field_hints(cls), cls, arguments).items()
         if name in plain
     }
     if root is not None:
-        given = root.prepared(given, path, Conversion.ALL, None)
+        field_values = root.prepared(field_values, path, Conversion.ALL, None)
     try:
-        instance = cls(**given)
+        instance = cls(**field_values)
     except TypeError as error:
         raise ValueError(f"{path} does not match {cls.__name__}: {error}") from None
     for each in _assigned_fields(cls):
         if each.name in plain:
             # The class has a value of its own for a field that cannot be read back, or that is a property.
             with suppress(ValueError, AttributeError):
-                hint = _bound(_annotations(cls), cls, arguments)[each.name]
+                hint = _bind_type_arguments(_annotations(cls), cls, arguments)[each.name]
                 object.__setattr__(instance, each.name, instance_of(hint, plain[each.name], path, reading))
     return instance
 

@@ -33,7 +33,7 @@ from nebula.records.branches import BRANCH_KEY, BranchName, short_name
 from nebula.records.json_text import JsonNumber
 
 CACHED_CLASSES = 256
-"""Number of classes whose fields are remembered."""
+"""The maximum number of classes whose fields are cached."""
 VALIDATOR_ERRORS = ValueError, TypeError, AttributeError, LookupError, ArithmeticError
 """The errors of a validator that gets a value of a type which it does not expect."""
 CoreNode = Mapping[str, Any]
@@ -138,7 +138,7 @@ _json_text = json.JSONEncoder(default=_json_scalar).encode
 
 
 class CoreSchema:
-    """The slots in a class's records, each made once."""
+    """An index of a class's core schema, which creates each `Slot` once."""
 
     def __init__(self, schema: CoreNode) -> None:
         nodes = list(_all_nodes(schema, set(), (*NO_TYPES, "serialization")))
@@ -234,11 +234,9 @@ class Slot:
         """
         if "json" in self._kinds and (convert or isinstance(plain, str)) and self._is_json_field(plain):
             content = self._json_content
-            return (
-                plain
-                if content._is_json_text(plain)
-                else _json_text(content.prepared(plain, path, Conversion.ALL, None))
-            )
+            if content._is_json_text(plain):
+                return plain
+            return _json_text(content.prepared(plain, path, Conversion.ALL, None))
         if isinstance(plain, dict):
             return self._prepared_dict(plain, path, convert, build_named, built)
         if isinstance(plain, list):

@@ -106,17 +106,19 @@ class SchemaRegistrar:
     ) -> Serializer:
         """A serializer for `schema`. The arguments are those of `NebulaClient.serializer`."""
         if isinstance(schema, type) and hasattr(schema, "DESCRIPTOR"):
-            body = self._generated(schema.DESCRIPTOR.file)
+            body = self._generated_schema(schema.DESCRIPTOR.file)
             message = message or schema.DESCRIPTOR.full_name
         elif isinstance(schema, type) and hasattr(schema, "model_json_schema") and kind in (None, "json"):
-            return self._of_model(subject, schema, _checked_references(references), message)
+            return self._model_serializer(subject, schema, _checked_references(references), message)
         else:
             body = {**_schema_body(schema, kind), "references": _checked_references(references)}
         # The writer comes first, so that nothing unusable is registered.
         write = writer_of(self._registry, body, message, self._deadline)
         return Serializer(subject, self._id_of(subject, body), write)
 
-    def _of_model(self, subject: str, model: Any, references: list[Reference], message: str | None) -> Serializer:
+    def _model_serializer(
+        self, subject: str, model: Any, references: list[Reference], message: str | None
+    ) -> Serializer:
         """A serializer for a pydantic model's JSON Schema.
         If the subject refuses that, new optional fields are registered untyped."""
         schema = model.model_json_schema(mode="serialization")
@@ -151,12 +153,12 @@ class SchemaRegistrar:
             return self._registry.register(subject, body, self._deadline)
         return self._registry.look_up(subject, body, self._deadline)[0]
 
-    def _generated(self, file: Any) -> dict[str, Any]:
+    def _generated_schema(self, file: Any) -> dict[str, Any]:
         """The schema of a generated Protobuf file.
         As with Confluent's serializers, each import is a subject named by its path."""
         references = []
         for imported in (each for each in file.dependencies if not each.name.startswith(BUILT_IN_IMPORTS)):
-            body = self._generated(imported)
+            body = self._generated_schema(imported)
             if self._register:
                 self._registry.register(imported.name, body, self._deadline)
             _id, version = self._registry.look_up(imported.name, body, self._deadline)
@@ -213,14 +215,11 @@ def _kind_of(text: str) -> str:
 
 
 def _checked_references(references: Any) -> list[Reference]:
-    def valid(each: Any) -> bool:
-        return isinstance(each, Mapping) and [type(each.get(key)) for key in ("name", "subject", "version")] == [
-            str,
-            str,
-            int,
-        ]
+    def is_valid(each: Any) -> bool:
+        types = {"name": str, "subject": str, "version": int}
+        return isinstance(each, Mapping) and all(type(each.get(key)) is cls for key, cls in types.items())
 
-    if not isinstance(references, Sequence) or not all(map(valid, references)):
+    if not isinstance(references, Sequence) or not all(map(is_valid, references)):
         raise invalid_argument(
             "references", references, "a list such as [{'name': 'shop.Money', 'subject': 'money', 'version': 1}]"
         )

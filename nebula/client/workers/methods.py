@@ -53,17 +53,17 @@ STOP_TIMEOUT_S = 25.0
 """The default time for which a stop waits for running handlers. Kubernetes kills a process after 30 s."""
 
 
-def _check_names(given: Iterable[str], method: Any, more: Iterable[str], others: Mapping[str, str]) -> None:
+def _check_names(given: Iterable[str], method: Any, allowed: Iterable[str], others: Mapping[str, str]) -> None:
     """Check the names of a method's further keyword arguments. `others` has hints for those that belong elsewhere.
 
-    :raises TypeError: one is not in `more`. The message suggests a correction.
+    :raises TypeError: one is not in `allowed`. The message suggests a correction.
     """
     for name in given:
-        if name not in more:
-            own = [
+        if name not in allowed:
+            keyword_names = [
                 each.name for each in inspect.signature(method).parameters.values() if each.kind is each.KEYWORD_ONLY
             ]
-            raise TypeError(f"unknown argument {name!r}: {suggest_argument(name, [*own, *more], others)}")
+            raise TypeError(f"unknown argument {name!r}: {suggest_argument(name, [*keyword_names, *allowed], others)}")
 
 
 def _event_of(deferred: Any) -> threading.Event:
@@ -78,10 +78,10 @@ def _event_of(deferred: Any) -> threading.Event:
     return fired
 
 
-def source_options(given: Consume, options: SourceOptions, stop: Any) -> SourceOptions:
+def source_options(consume_options: Consume, options: SourceOptions, stop: Any) -> SourceOptions:
     """Validate how the arguments of `run` fit together, and complete the options."""
     order = options.order
-    if not given.auto_commit:
+    if not consume_options.auto_commit:
         raise invalid_argument(
             "auto_commit", False, "omitted: a worker commits the records that its handler has finished"
         )
@@ -89,12 +89,12 @@ def source_options(given: Consume, options: SourceOptions, stop: Any) -> SourceO
         stop = _event_of(stop)
     if stop is not None and not callable(getattr(stop, "is_set", None)):
         raise invalid_argument("stop", stop, "a threading.Event, an asyncio.Event or a Deferred")
-    if given.protocol == "share" and order not in ("auto", None):
+    if consume_options.protocol == "share" and order not in ("auto", None):
         raise InvalidArgument("a queue keeps no order: omit order, or use a consumer group")
-    if options.prefetch and given.protocol != "share":
+    if options.prefetch and consume_options.protocol != "share":
         raise InvalidArgument("prefetch is for queues: add protocol='share', or omit it and set buffer")
     if order == "auto":
-        order = None if given.protocol == "share" else "key"
+        order = None if consume_options.protocol == "share" else "key"
     return options._replace(order=order, must_stop=None if stop is None else stop.is_set)
 
 
@@ -241,7 +241,7 @@ class WorkerMethods(LetterMethods):
         :param more: as for `consume`: protocol, assignors, instance, reset … With ``protocol="share"``, it is a queue.
         """
         _check_names(more, WorkerMethods.run, ConsumeArguments.__annotations__, OF_CLIENT)
-        host, given = self._host.live, reading(topic, None, offset, None, False, group, dict(more))
+        host, consume_options = self._host.live, reading(topic, None, offset, None, False, group, dict(more))
         retried = check_error_types("errors", errors)
         rules = RetryRules(retried, tries, *as_converted((pause, retry_for, max_pause, give_up_on)))
         options = SourceOptions(
@@ -249,11 +249,11 @@ class WorkerMethods(LetterMethods):
         )
         options = options._replace(ranks=topic_ranks(topic, topic_order), clock_ahead_ms=lambda: self._clock_ahead_ms)
         decode = partial(SchemaMethods.decode, self)
-        decoding = Handler(handler, into, decode, host, around_attempt, on_dead_letter)
+        wrapped_handler = Handler(handler, into, decode, host, around_attempt, on_dead_letter)
         route = letter_route(dead_letter_topic, topic)
-        attempts = PoolOptions(rules, route, as_converted(time_limit), context == "thread", skip_superseded)
-        pool = self._new_pool(host, decoding, attempts, self._publish_letter, host.tracer(group))
-        await pool.run(topic, given, source_options(given, options, stop))
+        pool_options = PoolOptions(rules, route, as_converted(time_limit), context == "thread", skip_superseded)
+        pool = self._new_pool(host, wrapped_handler, pool_options, self._publish_letter, host.tracer(group))
+        await pool.run(topic, consume_options, source_options(consume_options, options, stop))
 
 
 _checked_run: Any = checked_call(WorkerMethods.run)

@@ -78,7 +78,7 @@ class PoolOptions(NamedTuple):
 
 
 class HandlerPool:
-    """One worker."""
+    """The threads or tasks that call one worker's handler."""
 
     _source: JobSource
     _direct: DirectFetcher | None
@@ -123,7 +123,9 @@ class HandlerPool:
         self._superseded = SupersededOccurrences(lambda: self._environment.wall_ms() + options.clock_ahead_ms())
         host.delay_exit()
         self._source = source = await host.run(
-            lambda deadline: host.core.job_source(topics, deadline, given, options), None, lambda made: made.stop()
+            lambda deadline: host.core.job_source(topics, deadline, given, options),
+            None,
+            lambda created: created.stop(),
         )
         self._direct = DirectFetcher.of(host, source)
         try:
@@ -158,7 +160,7 @@ class HandlerPool:
         context = Context() if self._options.keeps_context else copy_context()
         self._cancels[slot] = context.run(self._host.start, self._work(slot, overdue))
 
-    # The way of a job.
+    # Running a job.
 
     async def _work(self, slot: HandlerSlot, overdue: OverdueJob | None) -> None:
         """Handle one job after the other. `overdue` is from the thread or task that this one replaces."""
@@ -226,7 +228,7 @@ class HandlerPool:
         """Call the handler once, and settle the job. An error that this raises stops the worker."""
         source, time_limit = self._source, self._options.time_limit
         if job.message.topic not in self._topics and self._options.route.is_own_letter(job.message, source.group):
-            source.settle(job, FINISHED)  # a pattern has matched it. It would be set aside again, without end
+            source.settle(job, FINISHED)  # a pattern has matched it. It would be dead-lettered again, without end
             return
         try:
             if time_limit is None:
@@ -251,7 +253,8 @@ class HandlerPool:
         host, source, route, record = self._host, self._source, self._options.route, job.message
         causes = host.is_own_outage(error), is_decoding_error(error, record)
         failed = FailedAttempt(error, *causes, host.now(), self._environment.random(), source.delivery_limit)
-        decision, in_context = decide(self._options.rules, job.history, failed), (hook_context or copy_context()).run
+        decision = decide(self._options.rules, job.history, failed)
+        in_context = (hook_context or copy_context()).run
         if decision is NoRetry.RAISE or source.is_over:
             self._abort(job, JobOutcome.RELEASED, error)
             raise error
@@ -263,20 +266,20 @@ class HandlerPool:
             source.settle(job, decision)
         else:
             in_context(host.log_failure, route.notice(record, error, None), error)
-            await self._set_aside(job, error)
+            await self._dead_letter(job, error)
 
-    async def _set_aside(self, job: FetchedJob[Any], error: Exception) -> None:
+    async def _dead_letter(self, job: FetchedJob[Any], error: Exception) -> None:
         """Make a job a dead letter. It is finished only after `on_dead_letter`, so a crash does not skip that."""
         source, record = self._source, job.message
         letter = self._options.route.letter(record, error, source.group, record.attempt)
-        if not await self._published(letter, record.topic):
+        if not await self._publish_with_retries(letter, record.topic):
             source.settle(job, JobOutcome.RETURNED)
             return
         try:
             await self._handler.report_dead_letter(record, error)
-        except Exception as failed:
+        except Exception as raised:
             where = f"{record.topic}-{record.partition}, offset {record.offset}"
-            self._host.log_failure(f"on_dead_letter has failed for {where}; the dead letter is stored", failed)
+            self._host.log_failure(f"on_dead_letter has failed for {where}; the dead letter is stored", raised)
         source.settle(job, FINISHED)
 
     def _abort(self, job: FetchedJob[Any], outcome: JobOutcome, error: BaseException | None) -> None:
@@ -284,7 +287,7 @@ class HandlerPool:
         self._source.stop(error)
         self._source.settle(job, outcome)
 
-    async def _published(self, letter: dict[str, Any], source: str) -> bool:
+    async def _publish_with_retries(self, letter: dict[str, Any], source: str) -> bool:
         """Publish a dead letter, through any outage. False: the worker is over.
 
         :raises ClientError: the letter is refused.
@@ -293,14 +296,14 @@ class HandlerPool:
             try:
                 await self._publish(letter, source)
                 return True
-            except ClientError as failed:
-                if not is_transient(failed):
+            except ClientError as raised:
+                if not is_transient(raised):
                     self._environment.warn(
                         f"{letter['topic']} has refused a dead letter, so the worker stops and its record "
                         f"stays in {source}"
                     )
                     raise
-                self._environment.warn(f"a dead letter for {letter['topic']} will be sent again: {failed}")
+                self._environment.warn(f"a dead letter for {letter['topic']} will be sent again: {raised}")
                 await self._host.sleep(self._host.core.settings.retry_max)
         return False
 
@@ -319,7 +322,8 @@ class HandlerPool:
             await host.sleep(min(seconds / 10, TIME_LIMIT_CHECK_S))
             overdue = [each for each in overdue if not each.has_ended]
             while handlers < concurrency and len(overdue) < limit:
-                self._source.set_concurrency(handlers := handlers + 1)
+                handlers += 1
+                self._source.set_concurrency(handlers)
                 self._add_handler()
             if not (late := {key: each for key, each in self._timed.copy().items() if host.now() >= each.deadline}):
                 continue
@@ -333,9 +337,11 @@ class HandlerPool:
                 error.__traceback__ = traceback_of(attempt.call, attempt.thread)
                 if self._timed.get((slot, job)) is attempt and self._timed.pop((slot, job), None) is not None:
                     self._cancels.pop(slot, lambda: None)()
-                    overdue += [slot] if host.blocks else []
+                    if host.blocks:
+                        overdue.append(slot)
                     if len(overdue) >= limit:
-                        self._source.set_concurrency(handlers := handlers - 1)
+                        handlers -= 1
+                        self._source.set_concurrency(handlers)
                         counts = {"count": len(overdue), "left": handlers, "concurrency": concurrency}
                         host.log_failure(TOO_MANY_OVERDUE.format(seconds=seconds, **counts), error)
                     self._add_handler(OverdueJob(job, error, slot.hook_context, len(overdue) < limit))

@@ -36,8 +36,8 @@ TOPIC, BROKER, GROUP = 2, 4, 32
 """Kinds of resources that have configs."""
 SET, DELETE, APPEND = 0, 1, 2
 SET_FOR_GROUP = 8
-"""The source of a config."""
-ENDS_S = 3.0
+"""Kafka's config source for a value that is set on the group."""
+OFFSETS_TIMEOUT_S = 3.0
 """Seconds that a description waits for a partition's first and last offset: a little longer than an election.
 Then they are unknown."""
 MISSING_TOPIC_RETRY_S = 0.3
@@ -118,13 +118,13 @@ class TopicCalls:
     async def _existing(self, name: str, deadline: float, operation: str) -> KnownTopic:
         """The current metadata of a topic. An authorization error names `operation`."""
         cluster = self._cluster
-        for look in range(2):
+        for attempt in range(2):
             await cluster.retried("describing a topic", lambda: cluster.refresh([name]), deadline)
             known = cluster.metadata.topics.get(name)
             if known is not None and not known.error:
                 break
             code = known.error if known is not None else errors.UNKNOWN_TOPIC_OR_PARTITION
-            if look or code != errors.UNKNOWN_TOPIC_OR_PARTITION:
+            if attempt or code != errors.UNKNOWN_TOPIC_OR_PARTITION:
                 raise cluster.refusal(code, f"topic {name!r} on {cluster.where()}", operation, "TOPIC", name)
             await cluster.loop.sleep(MISSING_TOPIC_RETRY_S)
         assert known is not None
@@ -133,8 +133,10 @@ class TopicCalls:
     async def describe_many(
         self, names: Iterable[str] | None, deadline: float, internal: bool, offsets: bool
     ) -> list[TopicInfo]:
-        """The topics of these names that there are (None: all),
-        by one request for them and two to each node for offsets."""
+        """Describe the named topics that exist, or all if `names` is None.
+
+        This takes one Metadata request, and two requests to each node for the offsets.
+        """
         cluster = self._cluster
         await cluster.retried("describing topics", lambda: cluster.refresh(None), deadline)
         wanted = None if names is None else {*names}
@@ -180,7 +182,7 @@ class TopicCalls:
         The leaders are asked concurrently, so that one that hangs does not use up the time of the others.
         """
         found: list[dict[TopicPartition, tuple[int, int]]] = [{}, {}]
-        deadline = min(deadline, self._cluster.loop.now + ENDS_S)
+        deadline = min(deadline, self._cluster.loop.now + OFFSETS_TIMEOUT_S)
         by_leader: dict[int, list[TopicPartition]] = {}
         for tp in partitions:
             by_leader.setdefault(self._cluster.metadata.leader(tp), []).append(tp)
@@ -189,8 +191,8 @@ class TopicCalls:
             try:
                 for offsets, end in zip(found, (EARLIEST, LATEST), strict=True):
                     await list_offsets(self._cluster, dict.fromkeys(led, end), deadline, 0, offsets)
-            except ClientError as failed:
-                if not failed.retriable:
+            except ClientError as error:
+                if not error.retriable:
                     raise
 
         for task in [self._cluster.loop.spawn(ask(led)) for led in by_leader.values()]:
@@ -224,11 +226,11 @@ class TopicCalls:
         }
         body: bodies.CreateTopicsRequest = {
             "topics": [row],
-            "timeout_ms": self._patience(deadline),
+            "timeout_ms": self._timeout_ms(deadline),
             "validate_only": False,
         }
         await self.change(apis.CREATE_TOPICS, body, f"creating topic {name!r}", deadline, errors.TOPIC_ALREADY_EXISTS)
-        self._cluster.metadata.topics.pop(name, None)  # what we know may be about a deleted topic of that name
+        self._cluster.metadata.topics.pop(name, None)  # the cached metadata may describe a deleted topic of that name
         await self._cluster.topic(name, deadline)
 
     async def delete(self, name: str, deadline: float) -> None:
@@ -243,10 +245,10 @@ class TopicCalls:
         body: bodies.DeleteTopicsRequest = {
             "topic_names": [name],
             "topics": [row],
-            "timeout_ms": self._patience(deadline),
+            "timeout_ms": self._timeout_ms(deadline),
         }
-        gone = errors.UNKNOWN_TOPIC_OR_PARTITION
-        await self.change(apis.DELETE_TOPICS, body, f"deleting topic {name!r}", deadline, gone)
+        already_deleted = errors.UNKNOWN_TOPIC_OR_PARTITION
+        await self.change(apis.DELETE_TOPICS, body, f"deleting topic {name!r}", deadline, already_deleted)
         self._cluster.metadata.topics.pop(name, None)
 
     async def add_partitions(self, name: str, total: int, deadline: float) -> None:
@@ -255,11 +257,11 @@ class TopicCalls:
         row: bodies.CreatePartitionsRequestTopics = {"name": name, "count": total, "assignments": None}
         body: bodies.CreatePartitionsRequest = {
             "topics": [row],
-            "timeout_ms": self._patience(deadline),
+            "timeout_ms": self._timeout_ms(deadline),
             "validate_only": False,
         }
-        so_many = errors.INVALID_PARTITIONS
-        await self.change(apis.CREATE_PARTITIONS, body, f"adding partitions to {name!r}", deadline, so_many)
+        already_added = errors.INVALID_PARTITIONS
+        await self.change(apis.CREATE_PARTITIONS, body, f"adding partitions to {name!r}", deadline, already_added)
         await self._cluster.refresh([name])
 
     async def delete_records(self, tp: TopicPartition, before: int, deadline: float) -> int:
@@ -267,7 +269,7 @@ class TopicCalls:
         part: bodies.DeleteRecordsRequestPartitions = {"partition_index": tp.partition, "offset": before}
         body: bodies.DeleteRecordsRequest = {
             "topics": [{"name": tp.topic, "partitions": [part]}],
-            "timeout_ms": self._patience(deadline),
+            "timeout_ms": self._timeout_ms(deadline),
         }
 
         async def ask(connection: Connection) -> int:
@@ -420,21 +422,25 @@ class TopicCalls:
         `already` is the error code for "already done". After a lost response, it means that the earlier attempt
         succeeded.
         """
-        cluster, doubt = self._cluster, False
+        cluster, may_have_succeeded = self._cluster, False
 
         async def ask() -> ResponseT:
-            nonlocal doubt
+            nonlocal may_have_succeeded
             causes: dict[Address, ClientError] = {}
             try:
                 response = (await cluster.any_node(api_key, body, deadline, causes=causes)).body
             finally:
-                doubt = doubt or any(isinstance(cause, ConnectionLost | TimedOut) for cause in causes.values())
+                may_have_succeeded = may_have_succeeded or any(
+                    isinstance(cause, ConnectionLost | TimedOut) for cause in causes.values()
+                )
             row: Mapping[str, Any] = next(iter(apis.result_rows(response)), response)
             code = (
                 errors.UNKNOWN_TOPIC_OR_PARTITION if row["error_code"] == errors.UNKNOWN_TOPIC_ID else row["error_code"]
             )
-            doubt = doubt or code == errors.REQUEST_TIMED_OUT  # the controller changed meanwhile
-            if code and not (doubt and code == already):
+            may_have_succeeded = (
+                may_have_succeeded or code == errors.REQUEST_TIMED_OUT
+            )  # the controller changed meanwhile
+            if code and not (may_have_succeeded and code == already):
                 text = row.get("error_message")
                 error = from_kafka(code, what + (f": {text}" if text else ""))
                 raise error if error.retriable and code != errors.UNKNOWN_TOPIC_OR_PARTITION else NotRetried(error)
@@ -442,10 +448,10 @@ class TopicCalls:
 
         try:
             return await cluster.retried(what, ask, deadline)
-        except NotRetried as refused:
-            raise refused.error from None
+        except NotRetried as final:
+            raise final.error from None
 
-    def _patience(self, deadline: float) -> int:
+    def _timeout_ms(self, deadline: float) -> int:
         return int(self._cluster.timeout(deadline) * 1000)
 
 
@@ -485,7 +491,7 @@ def parse_configs(rows: Iterable[bodies.DescribeConfigsResponseConfigs]) -> dict
     }
 
 
-# Moves replicas between nodes, shows how far moves are, and takes nodes off the cluster.
+# Partition reassignments, and the removal of nodes.
 
 
 @fields_in_help
@@ -525,7 +531,7 @@ async def reassign(cluster: Cluster, wanted: Mapping[TopicPartition, Sequence[in
 
 
 async def list_reassignments(cluster: Cluster, deadline: float) -> dict[TopicPartition, Moving]:
-    """The partitions whose replicas are on their way."""
+    """The partition reassignments in progress."""
 
     async def ask() -> dict[TopicPartition, Moving]:
         request: bodies.ListPartitionReassignmentsRequest = {"timeout_ms": 30_000, "topics": None}
@@ -545,7 +551,7 @@ async def list_reassignments(cluster: Cluster, deadline: float) -> dict[TopicPar
 
 
 async def unregister(cluster: Cluster, node: int, deadline: float) -> None:
-    """Take a node off the cluster permanently. :raises ClientError: it runs, or has replicas still."""
+    """Remove a node from the cluster permanently. :raises ClientError: it is running, or still has replicas."""
 
     async def ask() -> None:
         request: bodies.UnregisterBrokerRequest = {"broker_id": node}
@@ -751,8 +757,7 @@ class UserCalls:
         return sorted(found)
 
     async def set_password(self, name: str, password: str, new_salt: bytes, deadline: float) -> None:
-        """Make a user, or give one another password; for all mechanisms.
-        Kafka takes one change of a user in a request.
+        """Create a user or change a password, with one request per mechanism, because Kafka allows no more.
 
         A user keeps the current salt, without which a node could not tell the previous password from a guess.
         """
@@ -782,7 +787,7 @@ class UserCalls:
         return {mechanism: salt for mechanism, salt in salts.items() if len(salt) >= MIN_KEPT_SALT_BYTES}
 
     async def remove(self, name: str, deadline: float) -> bool:
-        """Take all passwords of a user away. False: there is no such user."""
+        """Delete all credentials of a user. Return False if there is no such user."""
         found = next((user for user in await self.all(deadline) if user.name == name), None)
         if found is None:
             return False

@@ -133,7 +133,7 @@ class GroupReset(dict[TopicPartition, int]):
     """A queue's jobs before the target that wait in its retry topic, and will not run. `skipped` omits them."""
 
 
-def _listed(response: bodies.ListGroupsResponse) -> set[GroupRow]:
+def _group_rows(response: bodies.ListGroupsResponse) -> set[GroupRow]:
     return {
         GroupRow(row["group_id"], row.get("group_state", ""), row["protocol_type"], row.get("group_type", "").lower())
         for row in response["groups"]
@@ -155,8 +155,8 @@ class GroupCalls:
         for node, address in cluster.metadata.nodes.items():
             try:
                 rows |= await self._of_node(node, deadline, LOADING_S)
-            except ClientError as failed:
-                failures[address] = failed
+            except ClientError as error:
+                failures[address] = error
         if failures and len(failures) == len(cluster.metadata.nodes):
             raise cluster.unreachable_error(failures)
         return sorted(rows)
@@ -177,9 +177,8 @@ class GroupCalls:
             ]:
                 raise NotLeader(f"{', '.join(dead)}: no leader")
             found: dict[str, GroupRow] = {}
-            for node in set(
-                leaders.get(GROUP_TOPICS[0]) or cluster.metadata.nodes
-            ):  # the topic may be hidden from this user
+            # The offsets topic may be hidden from this user.
+            for node in set(leaders.get(GROUP_TOPICS[0]) or cluster.metadata.nodes):
                 found |= {row.name: row for row in await self._of_node(node, deadline)}
             return sorted(found.values())
 
@@ -196,16 +195,18 @@ class GroupCalls:
             await cluster.loop.sleep(POLL_S)
         if response["error_code"]:
             raise from_kafka(response["error_code"], f"listing groups of node {node}")
-        return _listed(response)
+        return _group_rows(response)
 
     async def describe(self, name: str, deadline: float) -> GroupInfo:
         """A group's state and members. :raises InvalidGroup: there is no such group."""
         request: bodies.DescribeGroupsRequest = {"groups": [name]}
-        row = await self._ask(name, apis.DESCRIBE_GROUPS, request, lambda it: it["groups"][0], deadline)
-        if row["group_state"] == DEAD:  # perhaps its coordinator assigns, and this call does not know it
-            for each in _listed(await self._ask(name, apis.LIST_GROUPS, ALL_GROUPS, lambda it: it, deadline)):
+        row = await self._ask(name, apis.DESCRIBE_GROUPS, request, lambda response: response["groups"][0], deadline)
+        if row["group_state"] == DEAD:  # DescribeGroups does not know groups with server-side assignment
+            for each in _group_rows(
+                await self._ask(name, apis.LIST_GROUPS, ALL_GROUPS, lambda response: response, deadline)
+            ):
                 if each.name == name and each.state != DEAD:
-                    return await self._coordinated(each, deadline)
+                    return await self._describe_coordinated(each, deadline)
             raise InvalidGroup(f"there is no group {name!r}")
         members = [
             MemberInfo(
@@ -219,21 +220,25 @@ class GroupCalls:
         ]
         return GroupInfo(name, row["group_state"], row["protocol_type"], row["protocol_data"], members)
 
-    async def _coordinated(self, group: GroupRow, deadline: float) -> GroupInfo:
+    async def _describe_coordinated(self, group: GroupRow, deadline: float) -> GroupInfo:
         name = group.name
         found = GroupInfo(name, group.state, group.kind, "", [], group.protocol)
         body: bodies.ConsumerGroupDescribeRequest = {"group_ids": [name], "include_authorized_operations": False}
         if group.protocol == "consumer":
-            consumer = await self._ask(name, apis.DESCRIBE_COORDINATED, body, lambda it: it["groups"][0], deadline)
+            consumer = await self._ask(
+                name, apis.DESCRIBE_COORDINATED, body, lambda response: response["groups"][0], deadline
+            )
             state, epoch = consumer["group_state"], consumer["group_epoch"]
             members, assignor = _consumer_members(consumer), consumer["assignor_name"]
         elif group.protocol == "share":
-            share = await self._ask(name, apis.DESCRIBE_SHARE, body, lambda it: it["groups"][0], deadline)
+            share = await self._ask(name, apis.DESCRIBE_SHARE, body, lambda response: response["groups"][0], deadline)
             state, epoch = share["group_state"], share["group_epoch"]
             members, assignor = _share_members(share), share["assignor_name"]
         elif group.protocol == "streams":
             request: bodies.StreamsGroupDescribeRequest = {"group_ids": [name], "include_authorized_operations": False}
-            streams = await self._ask(name, apis.DESCRIBE_STREAMS, request, lambda it: it["groups"][0], deadline)
+            streams = await self._ask(
+                name, apis.DESCRIBE_STREAMS, request, lambda response: response["groups"][0], deadline
+            )
             state, epoch = streams["group_state"], streams["group_epoch"]
             members, assignor = _streams_members(streams), streams.get("assignor_name") or ""
         else:
@@ -271,14 +276,14 @@ class GroupCalls:
                 "instance_id": member.instance,
                 "rebalance_timeout_ms": -1,
             }
-            await self._ask(name, apis.GROUP_HEARTBEAT, consumer, lambda it: it, deadline)
+            await self._ask(name, apis.GROUP_HEARTBEAT, consumer, lambda response: response, deadline)
         elif protocol == "share":
             share: bodies.ShareGroupHeartbeatRequest = {
                 "group_id": name,
                 "member_id": member.id,
                 "member_epoch": LEAVES,
             }
-            await self._ask(name, apis.SHARE_HEARTBEAT, share, lambda it: it, deadline)
+            await self._ask(name, apis.SHARE_HEARTBEAT, share, lambda response: response, deadline)
         elif protocol == "streams":
             streams: bodies.StreamsGroupHeartbeatRequest = {
                 "group_id": name,
@@ -287,7 +292,7 @@ class GroupCalls:
                 "instance_id": member.instance,
                 "rebalance_timeout_ms": -1,
             }
-            await self._ask(name, apis.STREAMS_HEARTBEAT, streams, lambda it: it, deadline)
+            await self._ask(name, apis.STREAMS_HEARTBEAT, streams, lambda response: response, deadline)
         else:
             row: bodies.LeaveGroupRequestMembers = {
                 "member_id": member.id,
@@ -295,7 +300,7 @@ class GroupCalls:
                 "reason": "removed by an administrator",
             }
             request: bodies.LeaveGroupRequest = {"group_id": name, "member_id": member.id, "members": [row]}
-            await self._ask(name, apis.LEAVE_GROUP, request, lambda it: it["members"][0], deadline)
+            await self._ask(name, apis.LEAVE_GROUP, request, lambda response: response["members"][0], deadline)
 
     async def portrait(self, name: str, deadline: float) -> dict[str, Any] | None:
         """The coordinator's description of the group (`nebula.cluster.groups.description`);
@@ -305,9 +310,9 @@ class GroupCalls:
             "include_synonyms": False,
         }
         try:
-            row = await self._ask(name, apis.DESCRIBE_CONFIGS, body, lambda it: it["results"][0], deadline)
-        except ClientError as refused:
-            if refused.kafka_code is None or refused.retriable:
+            row = await self._ask(name, apis.DESCRIBE_CONFIGS, body, lambda response: response["results"][0], deadline)
+        except ClientError as error:
+            if error.kafka_code is None or error.retriable:
                 raise
             return None
         found = {config["name"]: config["value"] for config in row["configs"]}
@@ -318,24 +323,24 @@ class GroupCalls:
         try:
             found = await fetch_committed(NonMemberCoordinator(self._cluster, name), None, deadline, stable=False)
         except InvalidGroup:
-            if not await self._is_shared(name, deadline):
+            if not await self._is_share_group(name, deadline):
                 raise
         else:
             # For a share group, Kafka responds with no offsets and no error.
-            if found or not await self._is_shared(name, deadline):
+            if found or not await self._is_share_group(name, deadline):
                 return {tp: each for tp, each in found.items() if each.offset >= 0}
         shared = await self.share_offsets(name, deadline)
         return {tp: CommittedOffset(first) for tp, (first, _lag) in shared.items()}
 
-    async def _is_shared(self, name: str, deadline: float) -> bool:
+    async def _is_share_group(self, name: str, deadline: float) -> bool:
         """Whether a share group with this name exists."""
         body: bodies.ShareGroupDescribeRequest = {"group_ids": [name], "include_authorized_operations": False}
         try:
-            await self._ask(name, apis.DESCRIBE_SHARE, body, lambda it: it["groups"][0], deadline)
+            await self._ask(name, apis.DESCRIBE_SHARE, body, lambda response: response["groups"][0], deadline)
         except (InvalidGroup, UnsupportedByBroker):
             return False
-        except ClientError as refused:
-            if refused.kafka_code != TOPIC_AUTHORIZATION_FAILED:  # only a share group's members cause this error
+        except ClientError as error:
+            if error.kafka_code != TOPIC_AUTHORIZATION_FAILED:  # only a share group's members cause this error
                 raise
         return True
 
@@ -343,7 +348,7 @@ class GroupCalls:
         """:raises InvalidGroup: there is no share group of this name. :raises UnsupportedByBroker: none can pause."""
         if await cluster_level(self._cluster, deadline) < QUEUE_LIMITS:
             raise UnsupportedByBroker(f"pauses need Nebula's cluster level {QUEUE_LIMITS}, of release 0.7")
-        if not await self._is_shared(name, deadline):
+        if not await self._is_share_group(name, deadline):
             await self.describe(name, deadline)
             raise InvalidGroup(f"group {name!r} is not a queue (a share group). To pause it, stop its members")
 
@@ -351,7 +356,9 @@ class GroupCalls:
         """Where a share group is in each partition, and how many records it has not settled there.
         The first partition of its retry topic also counts the scheduled retries."""
         body: bodies.DescribeShareGroupOffsetsRequest = {"groups": [{"group_id": name, "topics": None}]}
-        response = await self._ask(name, apis.DESCRIBE_SHARE_OFFSETS, body, lambda it: it["groups"][0], deadline)
+        response = await self._ask(
+            name, apis.DESCRIBE_SHARE_OFFSETS, body, lambda response: response["groups"][0], deadline
+        )
         return {
             TopicPartition(topic["topic_name"], row["partition_index"]): (row["start_offset"], row.get("lag", -1))
             for topic in response["topics"]
@@ -370,7 +377,9 @@ class GroupCalls:
         body: bodies.DescribeShareGroupOffsetsRequest = {
             "groups": [{"group_id": name, "topics": [], "retries_before": rows, "all_retries": offsets is None}]
         }
-        response = await self._ask(name, apis.DESCRIBE_SHARE_OFFSETS, body, lambda it: it["groups"][0], deadline)
+        response = await self._ask(
+            name, apis.DESCRIBE_SHARE_OFFSETS, body, lambda response: response["groups"][0], deadline
+        )
         return response.get("retries", 0)
 
     async def retry_topic_status(self, name: str, topics: Sequence[str], request: int, deadline: float) -> int:
@@ -380,7 +389,9 @@ class GroupCalls:
             "topics": [{"topic_name": topic, "partitions": []} for topic in topics],
             "retry_topic": request,
         }
-        return (await self._ask(name, apis.ALTER_SHARE_OFFSETS, body, lambda it: it, deadline)).get("retry_topic", 0)
+        return (await self._ask(name, apis.ALTER_SHARE_OFFSETS, body, lambda response: response, deadline)).get(
+            "retry_topic", 0
+        )
 
     async def share_states(self, name: str, deadline: float) -> dict[TopicPartition, tuple[int, bytes | None]]:
         """A share group's start offset in each partition, and the packed state of later records; None if the broker
@@ -388,7 +399,9 @@ class GroupCalls:
         body: bodies.DescribeShareGroupOffsetsRequest = {
             "groups": [{"group_id": name, "topics": None, "with_spans": True}]
         }
-        response = await self._ask(name, apis.DESCRIBE_SHARE_OFFSETS, body, lambda it: it["groups"][0], deadline)
+        response = await self._ask(
+            name, apis.DESCRIBE_SHARE_OFFSETS, body, lambda response: response["groups"][0], deadline
+        )
         return {
             TopicPartition(topic["topic_name"], row["partition_index"]): (
                 row["start_offset"],
@@ -433,9 +446,11 @@ class GroupCalls:
         records_ends: dict[TopicPartition, int] = {}
         ends = await list_ends(cluster, {*committed, *readers, *unstarted}, deadline, records_ends)
         records_ends = ends | records_ends
-        late = [tp for tp in ends if tp in unstarted or (tp in committed and committed[tp].offset < records_ends[tp])]
-        late = [tp for tp in late if tp not in shared]
-        starts = await list_offsets(cluster, dict.fromkeys(late, EARLIEST), deadline) if late else {}
+        lagging = [
+            tp for tp in ends if tp in unstarted or (tp in committed and committed[tp].offset < records_ends[tp])
+        ]
+        lagging = [tp for tp in lagging if tp not in shared]
+        starts = await list_offsets(cluster, dict.fromkeys(lagging, EARLIEST), deadline) if lagging else {}
         rows, due = [], {}
         for tp in sorted(ends):
             commit, end = committed.get(tp, CommittedOffset(-1)), records_ends[tp]
@@ -444,7 +459,10 @@ class GroupCalls:
                 lag = max(0, end - max(commit.offset, starts[tp][0]) - progress.finished)
                 offset = progress.next_due
             else:
-                lag = shared[tp][1] if tp in shared else 0 if tp in committed else -1
+                if tp in shared:
+                    _start, lag = shared[tp]
+                else:
+                    lag = 0 if tp in committed else -1
                 offset = end - lag
                 if tp in shared and tp.topic == retry_topic(name):  # its lag includes retries without an offset
                     offset = commit.offset
@@ -458,8 +476,10 @@ class GroupCalls:
         cluster, topics = self._cluster, {tp.topic for tp in committed}
         if topics:
             await cluster.retried("listing topics", lambda: cluster.refresh(topics), deadline)
-        every = {TopicPartition(name, index) for name in topics for index in range(cluster.metadata.partitions(name))}
-        return every.difference(committed)
+        all_partitions = {
+            TopicPartition(name, index) for name in topics for index in range(cluster.metadata.partitions(name))
+        }
+        return all_partitions.difference(committed)
 
     async def _with_seconds(self, rows: list[Lag], due: Mapping[TopicPartition, int], deadline: float) -> list[Lag]:
         """Add how long the records at `due` have waited. The partitions furthest behind are asked about first."""
@@ -503,7 +523,7 @@ class GroupCalls:
         if not starts and named:
             raise InvalidArgument(f"the position {to!r} has no offset for the partitions {partitions}")
         targets = await offsets_at(cluster, starts, deadline)
-        is_shared = await self._is_shared(name, deadline)
+        is_shared = await self._is_share_group(name, deadline)
         plans = await self._plan_reset(name, is_shared, targets, to not in ("earliest", "latest"), deadline)
         retries = await self.retries_before(name, targets, deadline) if is_shared else 0
         if is_shared and not dry:
@@ -552,7 +572,7 @@ class GroupCalls:
                 for topic, tps in apis.by_topic(plans)
             ],
         }
-        response = await self._ask(name, apis.ALTER_SHARE_OFFSETS, request, lambda it: it, deadline)
+        response = await self._ask(name, apis.ALTER_SHARE_OFFSETS, request, lambda response: response, deadline)
         for row in (row for topic in response["responses"] for row in topic["partitions"] if row["error_code"]):
             raise from_kafka(row["error_code"], f"group {name!r}: {row['error_message'] or 'rejected'}")
 
@@ -562,15 +582,15 @@ class GroupCalls:
         """Commit offsets for a consumer group without members. :raises GroupNotEmpty: it has members."""
         coordinator = NonMemberCoordinator(self._cluster, name)
 
-        async def once() -> None:
+        async def attempt() -> None:
             try:
                 await commit(coordinator, wanted, deadline, tags=dict.fromkeys(wanted, RESET_TAGS))
-            except ClientError as failed:
-                if type(failed).__name__ in ("UnknownMember", "RebalanceInProgress"):
-                    raise GroupNotEmpty(f"group {name!r} has members", kafka_code=failed.kafka_code) from failed
+            except ClientError as error:
+                if type(error).__name__ in ("UnknownMember", "RebalanceInProgress"):
+                    raise GroupNotEmpty(f"group {name!r} has members", kafka_code=error.kafka_code) from error
                 raise
 
-        await self._cluster.retried(f"setting offsets of group {name!r}", once, deadline)
+        await self._cluster.retried(f"setting offsets of group {name!r}", attempt, deadline)
 
     async def delete(self, name: str, deadline: float) -> None:
         """Delete a group and its offsets.
@@ -578,12 +598,14 @@ class GroupCalls:
         :raises GroupNotEmpty: it has members.
         :raises InvalidGroup: there is none.
         """
-        doubts: list[ClientError] = []
+        retried_errors: list[ClientError] = []
         try:
             request: bodies.DeleteGroupsRequest = {"groups_names": [name]}
-            await self._ask(name, apis.DELETE_GROUPS, request, lambda it: it["results"][0], deadline, doubts)
+            await self._ask(
+                name, apis.DELETE_GROUPS, request, lambda response: response["results"][0], deadline, retried_errors
+            )
         except InvalidGroup:
-            if not doubts:  # with doubts, an earlier attempt deleted it and its response was lost
+            if not retried_errors:  # after a retry, an earlier attempt deleted it and its response was lost
                 raise
 
     async def delete_offsets(self, name: str, partitions: Sequence[TopicPartition], deadline: float) -> None:
@@ -595,7 +617,7 @@ class GroupCalls:
                 for topic, tps in apis.by_topic(partitions)
             ],
         }
-        response = await self._ask(name, apis.OFFSET_DELETE, request, lambda it: it, deadline)
+        response = await self._ask(name, apis.OFFSET_DELETE, request, lambda response: response, deadline)
         for topic in response["topics"]:
             for row in topic["partitions"]:
                 if row["error_code"]:
@@ -608,10 +630,10 @@ class GroupCalls:
         body: RequestT,
         row_of: Callable[[ResponseT], RowT],
         deadline: float,
-        doubts: list[ClientError] | None = None,
+        retried_errors: list[ClientError] | None = None,
     ) -> RowT:
         """Query the coordinator, with retries. Returns the part of the response that `row_of` selects.
-        `doubts` collects retried errors."""
+        `retried_errors` collects retried errors."""
         if not name:
             raise InvalidGroup("the group id must not be empty")
         coordinator = NonMemberCoordinator(self._cluster, name)
@@ -626,9 +648,9 @@ class GroupCalls:
                     reason = f": {text}" if is_about_shares and (text := row.get("error_message")) else ""
                     coordinator.refused(code, " reads a topic that this user may not describe" if is_hidden else reason)
                 return row
-            except ClientError as failed:
-                if failed.retriable and doubts is not None:
-                    doubts.append(failed)
+            except ClientError as error:
+                if error.retriable and retried_errors is not None:
+                    retried_errors.append(error)
                 raise
 
         found = await self._cluster.retried(f"describing group {name!r}", ask, deadline)
@@ -644,8 +666,8 @@ def _assignment(kind: str, data: Any) -> list[TopicPartition]:
         return []
 
 
-# Groups whose coordinator assigns, as seen from outside:
-# consumers of KIP-848, share groups (KIP-932) and Kafka Streams (KIP-1071).
+# The members of groups with server-side assignment: consumers of KIP-848, share groups (KIP-932) and Kafka Streams
+# (KIP-1071).
 #
 # Each kind has a description and a heartbeat of its own. They have most fields in common.
 

@@ -1,7 +1,7 @@
-"""Which transactions are open, whose they are, and where readers wait for them; and how to abort one (KIP-664).
+"""Lists open transactions, with their producers and first offsets, and aborts them (KIP-664).
 
-Two sides know of a transaction: the coordinator of its transactional id,
-and the leader of each partition that has records of it. One that only partitions know of hangs: nobody will end it.
+Two sides know of a transaction: the coordinator of its transactional ID, and the leader of each partition that has its
+records. A transaction that only partitions know of is *hanging*: nothing will ever end it.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ class OpenTransaction(NamedTuple):
     """The coordinator's epoch, which is needed to abort a hanging transaction."""
 
 
-class Beginning(NamedTuple):
+class PartitionTransaction(NamedTuple):
     """A transaction as one partition knows it."""
 
     tp: TopicPartition
@@ -73,17 +73,17 @@ async def open_transactions(cluster: Cluster, deadline: float, topic: str | None
     async def ask() -> list[OpenTransaction]:
         await cluster.refresh(None if topic is None else [topic, COORDINATORS])
         names = cluster.metadata.topics if topic is None else [topic]
-        began = await _began(cluster, _led(cluster, names), deadline)
-        unseen = topic is not None and -1 in _leaders(cluster, topic)
-        if topic is not None and not began and not unseen:
+        by_producer = await _open_in_partitions(cluster, _partitions_by_leader(cluster, names), deadline)
+        has_offline_partition = topic is not None and -1 in _leaders(cluster, topic)
+        if topic is not None and not by_producer and not has_offline_partition:
             return []
         coordinators = _leaders(cluster, COORDINATORS)
-        known = await _coordinated(cluster, deadline, began)
-        lost = [_hanging(producer, rows) for producer, rows in began.items() if producer not in known]
+        known = await _open_at_coordinators(cluster, deadline, by_producer)
+        uncoordinated = [_hanging(producer, rows) for producer, rows in by_producer.items() if producer not in known]
         now_ms, complete = cluster.environment.wall_ms(), -1 not in coordinators
-        quiet = [each for each in lost if complete and now_ms - each.since_ms >= QUIET_MS]
+        candidates = [each for each in uncoordinated if complete and now_ms - each.since_ms >= QUIET_MS]
         # A transaction may have ended before its coordinator was asked, and its records may have old timestamps.
-        hanging = await _still_open(cluster, quiet, deadline)
+        hanging = await _still_open(cluster, candidates, deadline)
         if hanging and _leaders(cluster, COORDINATORS) != coordinators:
             raise from_kafka(errors.NOT_COORDINATOR, "a transaction coordinator has moved")
         if hanging:
@@ -93,7 +93,8 @@ async def open_transactions(cluster: Cluster, deadline: float, topic: str | None
             found = [
                 each
                 for each in found
-                if each.producer_id in began or (unseen and any(tp.topic == topic for tp in each.partitions))
+                if each.producer_id in by_producer
+                or (has_offline_partition and any(tp.topic == topic for tp in each.partitions))
             ]
         if not found and not complete:
             raise from_kafka(errors.COORDINATOR_NOT_AVAILABLE, f"a partition of {COORDINATORS} has no leader")
@@ -107,7 +108,7 @@ def _leaders(cluster: Cluster, topic: str) -> list[int]:
     return [] if known is None or known.error else list(known.leaders)
 
 
-def _led(cluster: Cluster, topics: Iterable[str]) -> dict[int, list[TopicPartition]]:
+def _partitions_by_leader(cluster: Cluster, topics: Iterable[str]) -> dict[int, list[TopicPartition]]:
     """The partitions of these topics, grouped by leader. Partitions without a leader are omitted."""
     led: dict[int, list[TopicPartition]] = {}
     for name in sorted(topics):
@@ -117,35 +118,37 @@ def _led(cluster: Cluster, topics: Iterable[str]) -> dict[int, list[TopicPartiti
     return led
 
 
-async def _began(cluster: Cluster, led: dict[int, list[TopicPartition]], deadline: float) -> dict[int, list[Beginning]]:
+async def _open_in_partitions(
+    cluster: Cluster, led: dict[int, list[TopicPartition]], deadline: float
+) -> dict[int, list[PartitionTransaction]]:
     """The partitions that have an open transaction, by producer ID."""
-    began: dict[int, list[Beginning]] = {}
+    by_producer: dict[int, list[PartitionTransaction]] = {}
     for leader, partitions in led.items():
         groups = [
             partitions[first : first + PARTITIONS_PER_REQUEST]
             for first in range(0, len(partitions), PARTITIONS_PER_REQUEST)
         ]
         while groups:
-            asked = groups.pop()
+            requested = groups.pop()
             request: bodies.DescribeProducersRequest = {
                 "topics": [
                     {"name": topic, "partition_indexes": [tp.partition for tp in tps]}
-                    for topic, tps in apis.by_topic(asked)
+                    for topic, tps in apis.by_topic(requested)
                 ]
             }
             response = await cluster.node(leader).call(apis.DESCRIBE_PRODUCERS, request, cluster.timeout(deadline))
             for topic in response.body["topics"]:
                 for row in topic["partitions"]:
                     tp = TopicPartition(topic["name"], row["partition_index"])
-                    if row["error_code"] == errors.INVALID_REQUEST and len(asked) > 1:
+                    if row["error_code"] == errors.INVALID_REQUEST and len(requested) > 1:
                         groups.append([tp])  # a combined response would be too large
                     elif row["error_code"]:
                         text = f"describing the producers of {tp}: {row['error_message'] or ''}".removesuffix(": ")
                         raise from_kafka(row["error_code"], text)
                     for each in row["active_producers"]:
                         if each["current_txn_start_offset"] >= 0:
-                            began.setdefault(each["producer_id"], []).append(_beginning(tp, each))
-    return began
+                            by_producer.setdefault(each["producer_id"], []).append(_partition_transaction(tp, each))
+    return by_producer
 
 
 async def _still_open(cluster: Cluster, listed: list[OpenTransaction], deadline: float) -> list[OpenTransaction]:
@@ -156,10 +159,12 @@ async def _still_open(cluster: Cluster, listed: list[OpenTransaction], deadline:
     await cluster.refresh([*topics, COORDINATORS])
     if any(-1 in _leaders(cluster, tp.topic)[tp.partition :][:1] for each in listed for tp in each.partitions):
         raise from_kafka(errors.LEADER_NOT_AVAILABLE, "a partition with an open transaction has no leader")
-    began, found = await _began(cluster, _led(cluster, topics), deadline), []
+    by_producer, found = await _open_in_partitions(cluster, _partitions_by_leader(cluster, topics), deadline), []
     for each in listed:
         same = {
-            row.tp: row.first for row in began.get(each.producer_id, ()) if each.partitions.get(row.tp) == row.first
+            row.tp: row.first
+            for row in by_producer.get(each.producer_id, ())
+            if each.partitions.get(row.tp) == row.first
         }
         if same:
             found.append(each._replace(partitions=same))
@@ -175,14 +180,16 @@ async def _check_sees_all(cluster: Cluster, deadline: float) -> None:
         raise cluster.refusal(code, "checking whether a transaction hangs", "DESCRIBE", "TRANSACTIONAL_ID", "*")
 
 
-def _beginning(tp: TopicPartition, row: bodies.DescribeProducersResponseActiveProducers) -> Beginning:
-    return Beginning(
+def _partition_transaction(
+    tp: TopicPartition, row: bodies.DescribeProducersResponseActiveProducers
+) -> PartitionTransaction:
+    return PartitionTransaction(
         tp, row["current_txn_start_offset"], row["producer_epoch"], row["last_timestamp"], row["coordinator_epoch"]
     )
 
 
-async def _coordinated(
-    cluster: Cluster, deadline: float, began: dict[int, list[Beginning]]
+async def _open_at_coordinators(
+    cluster: Cluster, deadline: float, by_producer: dict[int, list[PartitionTransaction]]
 ) -> dict[int, OpenTransaction]:
     """The open transactions that the coordinators know, by producer ID."""
     found: dict[int, OpenTransaction] = {}
@@ -201,7 +208,7 @@ async def _coordinated(
                 raise from_kafka(row["error_code"], f"describing the transaction of {row['transactional_id']!r}")
             if row["error_code"] or row["transaction_state"] not in OPEN:
                 continue  # it is over by now
-            first = {each.tp: each.first for each in began.get(row["producer_id"], ())}
+            first = {each.tp: each.first for each in by_producer.get(row["producer_id"], ())}
             partitions = [
                 TopicPartition(topic["topic"], index) for topic in row["topics"] for index in topic["partitions"]
             ]
@@ -217,38 +224,40 @@ async def _coordinated(
     return found
 
 
-def _hanging(producer_id: int, rows: list[Beginning]) -> OpenTransaction:
+def _hanging(producer_id: int, rows: list[PartitionTransaction]) -> OpenTransaction:
     return OpenTransaction(
-        "",
-        HANGING,
-        producer_id,
-        max(each.epoch for each in rows),
-        max(each.last_ms for each in rows),
-        -1,
-        {each.tp: each.first for each in rows},
-        max(0, *(each.coordinator_epoch for each in rows)),
+        name="",
+        state=HANGING,
+        producer_id=producer_id,
+        producer_epoch=max(each.epoch for each in rows),
+        since_ms=max(each.last_ms for each in rows),
+        timeout_ms=-1,
+        partitions={each.tp: each.first for each in rows},
+        coordinator_epoch=max(0, *(each.coordinator_epoch for each in rows)),
     )
 
 
-async def abort_transaction(cluster: Cluster, given: OpenTransaction, deadline: float) -> None:
+async def abort_transaction(cluster: Cluster, transaction: OpenTransaction, deadline: float) -> None:
     """Abort a transaction and fence its producer.
     For a hanging transaction, write an abort marker to each of its partitions.
 
     :raises InvalidArgument: the transaction is committed, or has ended in some other way since it was listed.
     """
-    if given.state != HANGING:
-        return await _take_over(cluster, given, deadline)
+    if transaction.state != HANGING:
+        return await _take_over(cluster, transaction, deadline)
     # A marker ends whichever transaction of the producer is open, even one that its coordinator is about to commit.
-    left = await cluster.retried("checking a transaction", lambda: _still_open(cluster, [given], deadline), deadline)
-    if not left:
-        raise InvalidArgument(f"the transaction of producer {given.producer_id} has ended, and was not aborted")
-    for tp in left[0].partitions:
+    still_open = await cluster.retried(
+        "checking a transaction", lambda: _still_open(cluster, [transaction], deadline), deadline
+    )
+    if not still_open:
+        raise InvalidArgument(f"the transaction of producer {transaction.producer_id} has ended, and was not aborted")
+    for tp in still_open[0].partitions:
         marker: bodies.WriteTxnMarkersRequestMarkers = {
-            "producer_id": given.producer_id,
-            "producer_epoch": given.producer_epoch,
+            "producer_id": transaction.producer_id,
+            "producer_epoch": transaction.producer_epoch,
             "transaction_result": False,
             "topics": [{"name": tp.topic, "partition_indexes": [tp.partition]}],
-            "coordinator_epoch": given.coordinator_epoch,
+            "coordinator_epoch": transaction.coordinator_epoch,
         }
 
         async def end(
@@ -267,10 +276,10 @@ async def abort_transaction(cluster: Cluster, given: OpenTransaction, deadline: 
         await cluster.leader_call(tp, end, deadline)
 
 
-async def _take_over(cluster: Cluster, given: OpenTransaction, deadline: float) -> None:
-    """Take the transactional id over.
+async def _take_over(cluster: Cluster, transaction: OpenTransaction, deadline: float) -> None:
+    """Abort a transaction by taking over its transactional ID.
     That succeeds after a commit too, so the coordinator must first report the abort."""
-    coordinator, name, is_aborted = TransactionalIdCoordinator(cluster, given.name), given.name, False
+    coordinator, name, is_aborted = TransactionalIdCoordinator(cluster, transaction.name), transaction.name, False
     body: bodies.InitProducerIdRequest = {
         "transactional_id": name,
         "producer_id": -1,
@@ -282,13 +291,13 @@ async def _take_over(cluster: Cluster, given: OpenTransaction, deadline: float) 
     async def attempt() -> None:
         nonlocal is_aborted
         if not is_aborted:
-            asked: bodies.DescribeTransactionsRequest = {"transactional_ids": [name]}
-            response = await coordinator.call("main", apis.DESCRIBE_TRANSACTIONS, asked, cluster.timeout(deadline))
+            request: bodies.DescribeTransactionsRequest = {"transactional_ids": [name]}
+            response = await coordinator.call("main", apis.DESCRIBE_TRANSACTIONS, request, cluster.timeout(deadline))
             row = response["transaction_states"][0]
             if row["error_code"]:
                 coordinator.refused(row["error_code"])
             state = row["transaction_state"]
-            if row["transaction_start_time_ms"] != given.since_ms or state not in ("Ongoing", *ABORTED):
+            if row["transaction_start_time_ms"] != transaction.since_ms or state not in ("Ongoing", *ABORTED):
                 raise InvalidArgument(too_late)
             is_aborted = state in ABORTED
         # For an open transaction, this request begins the abort and gets a retriable error.

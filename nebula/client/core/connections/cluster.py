@@ -1,5 +1,4 @@
-"""The client's view of a cluster: connections by node and purpose, metadata from any node,
-and retries until a deadline."""
+"""The client's view of a cluster: connections by node and purpose, cached metadata, and retries until a deadline."""
 
 from __future__ import annotations
 
@@ -41,6 +40,7 @@ from nebula.records.schedules import target_of
 from nebula.wire.errors import (
     CLUSTER_AUTHORIZATION_FAILED,
     GROUP_AUTHORIZATION_FAILED,
+    LEADER_NOT_AVAILABLE,
     NOT_CONTROLLER,
     TOPIC_AUTHORIZATION_FAILED,
     TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
@@ -61,9 +61,9 @@ T = TypeVar("T")
 ConnectionKey = tuple[Address, str]
 PULSE = "pulse"
 """The name of the connections that only test whether a node is alive."""
-NAMED = 5
-"""Addresses that an error names; of more it gives the number."""
-LACKS = frozenset((
+MAX_NAMED_ADDRESSES = 5
+"""The maximum number of addresses that an error lists. It counts the rest."""
+AUTHORIZATION_ERRORS = frozenset((
     TOPIC_AUTHORIZATION_FAILED, GROUP_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED,
     TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
 ))  # fmt: skip
@@ -101,9 +101,9 @@ class Cluster:
         self._refused: dict[Address, tuple[float, ClientError]] = {}
         """Addresses that could not be reached: until when they are avoided, and why.
         At most one for each known address."""
-        self._doubted: dict[Address, bool] = {}
+        self._suspected: dict[Address, bool] = {}
         """Nodes with an overdue response, by address. True if a new connection got no response either."""
-        self._asking: dict[tuple[str, ...] | None, Promise[None]] = {}
+        self._refreshes: dict[tuple[str, ...] | None, Promise[None]] = {}
         self.met = False
         """Whether any node has ever responded."""
         self._sasl_versions: SaslVersions | None = None
@@ -132,10 +132,16 @@ class Cluster:
         if found is None or found.closed is not None:
             settings = replace(self.settings, client_id=self.member_name) if member else self.settings
             found = Connection(
-                self.loop, self._network, address, settings, self._late, lambda: self.met, self._sasl_versions
+                self.loop,
+                self._network,
+                address,
+                settings,
+                self._on_late_response,
+                lambda: self.met,
+                self._sasl_versions,
             )
             self._connections[address, purpose] = found
-            found.ready.then(partial(self._tried, found))
+            found.ready.then(partial(self._on_connect_result, found))
         return found
 
     def connections(self, purpose: str) -> list[Connection]:
@@ -143,8 +149,10 @@ class Cluster:
         return [each for key, each in self._connections.items() if key[1] == purpose]
 
     def name_process(self, host: str, process: int) -> None:
-        """Members whose program has chosen no client id say where they run.
-        Other requests keep the id, for quotas go by it."""
+        """Add the host and process ID to the client ID of group members, unless the program has chosen an ID.
+
+        Other requests keep the plain ID, because quotas apply to it.
+        """
         if self.settings.client_id == Settings().client_id:
             self.member_name = f"{self.settings.client_id}@{host}:{process}"
 
@@ -154,7 +162,7 @@ class Cluster:
         for key in [key for key in self._connections if key[1] in unused]:
             self._connections.pop(key).close()
 
-    def _tried(self, connection: Connection, ready: Promise[None]) -> None:
+    def _on_connect_result(self, connection: Connection, ready: Promise[None]) -> None:
         address, error = connection.address, ready.error
         self._sasl_versions = connection.sasl_versions if error is None else None
         if isinstance(error, ClientError):
@@ -162,38 +170,38 @@ class Cluster:
         else:
             self._refused.pop(address, None)
             self.met = True
-        self._doubted.pop(address, None)
+        self._suspected.pop(address, None)
 
     def hangs(self, address: Address) -> bool:
         """Whether the node accepts connections but does not respond."""
-        return self._doubted.get(address, False)
+        return self._suspected.get(address, False)
 
-    def _late(self, connection: Connection) -> None:
+    def _on_late_response(self, connection: Connection) -> None:
         """Handle an overdue response.
         A new connection tests whether the node hangs: one that is merely busy would respond there."""
         address = connection.address
         if not connection.ready.done:
-            self._give_up(address)
-        elif address not in self._doubted:
-            self._doubted[address] = False
+            self._disconnect_hung(address)
+        elif address not in self._suspected:
+            self._suspected[address] = False
             pulse = self.connection(address, PULSE)
             pulse.ready.then(lambda _made: pulse.close())
             self.loop.background(self._ask_others(address))
 
     async def _ask_others(self, address: Address) -> None:
         """Refresh metadata while it is not known whether a node hangs: its partitions may already have new leaders."""
-        while self._doubted.get(address) is False and not self.closed:
+        while self._suspected.get(address) is False and not self.closed:
             with suppress(ClientError):
                 await self.refresh(self._used)
             await self.loop.sleep(self.settings.stall_timeout / 4)
 
-    def _give_up(self, address: Address) -> None:
+    def _disconnect_hung(self, address: Address) -> None:
         """Close a hung node's connections, so that callers try other nodes.
         Connections that received data recently stay open."""
-        self._doubted[address] = True
-        lately = self.loop.now - self.settings.stall_timeout
-        for (where, _purpose), each in list(self._connections.items()):
-            if where == address and each.ready.done and each.heard_at <= lately:
+        self._suspected[address] = True
+        silent_since = self.loop.now - self.settings.stall_timeout
+        for (each_address, _purpose), each in list(self._connections.items()):
+            if each_address == address and each.ready.done and each.heard_at <= silent_since:
                 each.close(NodeSilent(f"{address} has stopped responding"))
         for call in self.on_metadata:
             call()
@@ -211,18 +219,20 @@ class Cluster:
 
         :param first: the id of a node that comes before all others, if it is known.
         """
-        every = list(dict.fromkeys([*self.metadata.nodes.values(), *self.seeds]))
+        known = list(dict.fromkeys([*self.metadata.nodes.values(), *self.seeds]))
         preferred = self.metadata.nodes.get(first)
 
         def rank(address: Address) -> tuple[int, float]:
             live = self._connections.get((address, "main"))
-            usable = live is not None and live.usable and address not in self._doubted
-            avoided = address in self._doubted or self._refused.get(address, (0.0, None))[0] > self.loop.now
+            usable = live is not None and live.usable and address not in self._suspected
+            avoided = address in self._suspected or self._refused.get(address, (0.0, None))[0] > self.loop.now
             if address == preferred and (usable or not avoided):
                 return -1, 0.0
-            return (0 if usable else 2 if avoided else 1), self.environment.random()
+            if usable:
+                return 0, self.environment.random()
+            return (2 if avoided else 1), self.environment.random()
 
-        return sorted(every, key=rank)
+        return sorted(known, key=rank)
 
     async def any_node(
         self,
@@ -239,7 +249,7 @@ class Cluster:
         :raises NoNodeAvailable: no address did; the message lists the reasons.
         :raises ClientError: all failed for the same reason.
         """
-        causes, moved = {} if causes is None else causes, False
+        causes, has_controller_moved = {} if causes is None else causes, False
         for address in self.addresses(self.metadata.controller if api_key in CONTROLLED else -1):
             if self.loop.now >= deadline:
                 break
@@ -247,21 +257,24 @@ class Cluster:
                 timeout = self.timeout(deadline)
                 response = await self.connection(address).call(api_key, body, timeout, highest)
                 if api_key in CONTROLLED and _not_controller(response.body):
-                    moved, causes[address] = True, ControllerUnavailable(f"{address} is not the controller")
+                    has_controller_moved, causes[address] = (
+                        True,
+                        ControllerUnavailable(f"{address} is not the controller"),
+                    )
                 elif useful(response.body):
                     return response
                 else:
-                    causes[address] = await self._unready(address, timeout)
-            except ClientError as failed:
-                if isinstance(failed, CancelledByCaller | ClientClosed):
+                    causes[address] = await self._not_ready_error(address, timeout)
+            except ClientError as error:
+                if isinstance(error, CancelledByCaller | ClientClosed):
                     raise
-                causes[address] = failed
-        if moved:  # the next try begins with the new one
+                causes[address] = error
+        if has_controller_moved:  # the next try begins with the new one
             with suppress(ClientError):
                 await self.refresh([])
         raise self.unreachable_error(causes)
 
-    async def _unready(self, address: Address, timeout: float) -> ClientError:
+    async def _not_ready_error(self, address: Address, timeout: float) -> ClientError:
         """Ask a node why it has no cluster yet. It may be waiting for its peers at its first start."""
         body: bodies.DescribeClusterRequest = {
             "include_cluster_authorized_operations": False,
@@ -289,7 +302,7 @@ class Cluster:
         kinds = {type(error) for error in causes.values()}
         if len(kinds) == 1:
             (kind,) = kinds
-            return kind(_together(causes)) if issubclass(kind, ConnectError) else next(iter(causes.values()))
+            return kind(_merge_error_texts(causes)) if issubclass(kind, ConnectError) else next(iter(causes.values()))
         listed = "; ".join(f"{type(error).__name__}: {error.text or error.what}" for error in causes.values())
         return NoNodeAvailable(f"no node could be reached ({listed or 'no time was left'})")
 
@@ -304,7 +317,7 @@ class Cluster:
         :raises TimedOut: no attempt succeeded in time; the last error is in the message and is the cause.
         """
         backoff = Backoff(self.settings, self.environment)
-        began, patience = self.loop.now, self.settings.first_contact
+        began, first_contact_s = self.loop.now, self.settings.first_contact
         while True:
             try:
                 return await attempt()
@@ -313,10 +326,10 @@ class Cluster:
                     raise
                 pause = backoff.next()
                 limit = deadline
-                # The first try may fail because this process stood still.
+                # The first try may fail because this process was paused.
                 # A node that accepts connections gets more time: it may be busy.
-                if not self.met and (backoff.failures > 1 or not patience):
-                    limit = min(deadline, began + patience * (2 if isinstance(failed, TimedOut) else 1))
+                if not self.met and (backoff.failures > 1 or not first_contact_s):
+                    limit = min(deadline, began + first_contact_s * (2 if isinstance(failed, TimedOut) else 1))
                 if self.loop.now + pause >= limit:
                     if isinstance(failed, TimedOut | ConnectError) or backoff.failures == 1:
                         raise
@@ -330,11 +343,11 @@ class Cluster:
     def refresh(self, topics: Iterable[str] | None, create: bool = False) -> Promise[None]:
         """Ask for the metadata of topics (None: all). Calls for the same topics share one request."""
         names = None if topics is None else tuple(sorted({*topics}))
-        running = self._asking.get(names)
+        running = self._refreshes.get(names)
         if running is None:
             task = self.loop.spawn(self._refresh(names, create))
-            running = self._asking[names] = task
-            task.then(lambda _task: self._asking.pop(names, None))
+            running = self._refreshes[names] = task
+            task.then(lambda _task: self._refreshes.pop(names, None))
         return running
 
     async def _refresh(self, names: tuple[str, ...] | None, create: bool) -> None:
@@ -377,10 +390,10 @@ class Cluster:
         """The exception for an error code in a response.
         For an authorization failure, it names the missing permission."""
         user = self.settings.user
-        lacks = user and code in LACKS
+        is_denied = user and code in AUTHORIZATION_ERRORS
         if resource == "TOPIC":
             name = target_of(name) or name  # a schedule topic has the ACLs of its target
-        return from_kafka(code, denial_message(user, operation, resource, name) if lacks else what)
+        return from_kafka(code, denial_message(user, operation, resource, name) if is_denied else what)
 
     async def missing_topics(self, names: list[str], deadline: float) -> list[str]:
         """Return the topics among `names` that do not exist now. No topic is created."""
@@ -398,27 +411,32 @@ class Cluster:
 
         If this client does not know the `partition`, it refreshes the metadata once, in case the partition is new.
         """
-        patience = min(deadline, self.loop.now + self.settings.topic_wait)
-        asked = False
+        give_up_at = min(deadline, self.loop.now + self.settings.topic_wait)
+        has_refreshed = False
 
         async def ask() -> KnownTopic:
-            nonlocal asked
+            nonlocal has_refreshed
             known = self.metadata.topics.get(name)
-            if known is not None and not known.error and known.leaders and (asked or partition < len(known.leaders)):
+            if (
+                known is not None
+                and not known.error
+                and known.leaders
+                and (has_refreshed or partition < len(known.leaders))
+            ):
                 return known
             await self.refresh([name], create)
-            asked = True
+            has_refreshed = True
             known = self.metadata.topics.get(name)
             if known is not None and not known.error and known.leaders:
                 return known
             code = known.error if known is not None and known.error else UNKNOWN_TOPIC_OR_PARTITION
             where = f"topic {name!r} on {self.where()}"
             error = self.refusal(code, where, "WRITE" if create else "READ", "TOPIC", name)
-            if code == UNKNOWN_TOPIC_OR_PARTITION and self.loop.now >= patience:
+            if code == UNKNOWN_TOPIC_OR_PARTITION and self.loop.now >= give_up_at:
                 raise NotRetried(error)
             raise error
 
-        async def noted() -> KnownTopic:
+        async def attempt() -> KnownTopic:
             try:
                 return await ask()
             except ClientError as failed:
@@ -426,12 +444,12 @@ class Cluster:
                 raise
 
         try:
-            return await self.retried(f"finding topic {name!r}", noted, deadline)
-        except NotRetried as gone:
-            raise gone.error from None
-        except TimedOut as late:
-            if isinstance(late.__cause__, NoSuchTopic):  # more informative than the timeout
-                raise late.__cause__ from None
+            return await self.retried(f"finding topic {name!r}", attempt, deadline)
+        except NotRetried as final:
+            raise final.error from None
+        except TimedOut as timed_out:
+            if isinstance(timed_out.__cause__, NoSuchTopic):  # more informative than the timeout
+                raise timed_out.__cause__ from None
             raise
         finally:
             self.not_found.pop(name, None)
@@ -446,19 +464,21 @@ class Cluster:
         async def ask() -> int:
             topic = await self.topic(tp.topic, deadline, partition=tp.partition)
             if tp.partition >= len(topic.leaders) or tp.partition < 0:
-                raise NotRetried(from_kafka(3, f"{tp}: the topic has {len(topic.leaders)} partitions"))
+                raise NotRetried(
+                    from_kafka(UNKNOWN_TOPIC_OR_PARTITION, f"{tp}: the topic has {len(topic.leaders)} partitions")
+                )
             leader = self.metadata.leader(tp)
             if leader < 0:
                 await self.refresh([tp.topic])
                 leader = self.metadata.leader(tp)
             if leader < 0:
-                raise from_kafka(5, f"{tp} has no leader right now")
+                raise from_kafka(LEADER_NOT_AVAILABLE, f"{tp} has no leader right now")
             return leader
 
         try:
             return await self.retried(f"finding the leader of {tp}", ask, deadline)
-        except NotRetried as gone:
-            raise gone.error from None
+        except NotRetried as final:
+            raise final.error from None
 
     async def leader_call(
         self, tp: TopicPartition, attempt: Callable[[Connection], Awaitable[T]], deadline: float
@@ -466,16 +486,16 @@ class Cluster:
         """Call `attempt` with a connection to the partition's leader, with retries.
         After a failure the leader is looked up again."""
 
-        async def once() -> T:
+        async def call_leader() -> T:
             leader = await self.leader(tp, deadline)
             try:
                 return await attempt(self.node(leader))
-            except ClientError as failed:
-                if failed.retriable:
+            except ClientError as error:
+                if error.retriable:
                     self.metadata.lost(tp)
                 raise
 
-        return await self.retried(f"sending a request to the leader of {tp}", once, deadline)
+        return await self.retried(f"sending a request to the leader of {tp}", call_leader, deadline)
 
     def close(self) -> None:
         """Close every connection; requests that wait fail with `ClientClosed`."""
@@ -495,15 +515,15 @@ def _not_controller(body: Mapping[str, Any]) -> bool:
     return any(row.get("error_code") == NOT_CONTROLLER for row in (body, *result_rows(body)))
 
 
-def _together(causes: dict[Address, ClientError]) -> str:
+def _merge_error_texts(causes: dict[Address, ClientError]) -> str:
     """Combine the errors of several addresses into one message, merging them if they failed in the same way."""
     named = [str(address) for address in sorted(causes)]
     forms = {error.text.replace(str(address), "{}") for address, error in causes.items()}
     if len(forms) > 1 or "{}" not in (form := next(iter(forms))):
         return "; ".join(dict.fromkeys(error.text for error in causes.values()))
-    more = [f"{len(named) - NAMED} more"] if len(named) > NAMED else []
-    *most, last = [*named[:NAMED], *more]
-    return form.replace("{}", f"{', '.join(most)} and {last}" if most else last)
+    more = [f"{len(named) - MAX_NAMED_ADDRESSES} more"] if len(named) > MAX_NAMED_ADDRESSES else []
+    *others, last = [*named[:MAX_NAMED_ADDRESSES], *more]
+    return form.replace("{}", f"{', '.join(others)} and {last}" if others else last)
 
 
 class NotRetried(Exception):
@@ -523,6 +543,8 @@ def has_nodes(body: bodies.MetadataResponse) -> bool:
 
 
 class KnownTopic:
+    """The cached metadata of one topic. The lists have an item for each partition."""
+
     __slots__ = ("error", "id", "internal", "isr", "leaders", "name", "replicas", "terms")
 
     def __init__(self, row: bodies.MetadataResponseTopics) -> None:
@@ -542,7 +564,7 @@ class KnownTopic:
         we know (KIP-320).
 
         Before Kafka 2.8 topics have no ids. There a lower term may also mean that the topic was deleted and made again.
-        So a leader that was lost is not missed for the sake of its term.
+        So without an ID, a newer term is kept only while its leader is known.
         """
         if old.id == self.id:
             same = any(self.id)
@@ -598,7 +620,7 @@ class Metadata:
         return known.terms[tp.partition] if known is not None and tp.partition < len(known.terms) else -1
 
     def hint(self, tp: TopicPartition, row: RowWithLeader) -> bool:
-        """Learn the new leader from a refusal that names it (KIP-951). Was it new to us?"""
+        """Learn the new leader from a refusal that names it (KIP-951). Return whether it was new."""
         named = row.get("current_leader") or {}
         known = self.topics.get(tp.topic)
         leader, term = named.get("leader_id", -1), named.get("leader_epoch", -1)

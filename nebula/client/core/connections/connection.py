@@ -119,9 +119,9 @@ class Connection:
         self._network = network
         self._settings = settings
         self._on_late = on_late
-        self._met = met
-        self._quiet = 0
-        """Checks in a row that found nothing new."""
+        self._has_reached_cluster = met
+        self._silent_checks = 0
+        """The number of consecutive checks since the last received data."""
         self._waits_until = 0.0
         """The time of the first check after a fetch that may wait for long; 0 after another request."""
         self._wire = ClientConnection(settings.client_id, "nebula", __version__)
@@ -135,16 +135,16 @@ class Connection:
         """The results of `version`, while the connection is usable."""
         self.unconfirmed_bytes = 0
         """The bytes of batches with acks=0 since the sender last checked that the node has read them."""
-        self._first = b""
+        self._first_bytes = b""
         self._opened = False
         self._open_to_calls = False
         """Whether version negotiation and authentication are complete."""
-        self._served = False
+        self._has_responded = False
         """Whether the node has responded to a request."""
-        self._login: LoopTimer | None = None
-        self._made_by = loop.now + settings.connect_timeout * 2
+        self._reauthentication: LoopTimer | None = None
+        self._connect_deadline = loop.now + settings.connect_timeout * 2
         self._timer: LoopTimer | None = None
-        self._look_later(self._made_by)
+        self._schedule_check(self._connect_deadline)
         self.link: Link = network.connect(address, self, settings.connect_timeout)
 
     @property
@@ -155,7 +155,7 @@ class Connection:
     @property
     def late(self) -> bool:
         """Whether a response is pending and the node has been silent for `stall_timeout`."""
-        return self._quiet >= STALL_CHECKS
+        return self._silent_checks >= STALL_CHECKS
 
     @property
     def features(self) -> dict[str, int]:
@@ -198,9 +198,9 @@ class Connection:
             await self._ready_within(timeout)
         if self.muted_until > self._loop.now:
             if self.muted_until >= deadline:
-                left = self.muted_until - self._loop.now
+                remaining_s = self.muted_until - self._loop.now
                 raise TimedOut(
-                    f"{self.address} is throttling this client for {left:.1f} s, because it is over its quota"
+                    f"{self.address} is throttling this client for {remaining_s:.1f} s, because it is over its quota"
                 )
             await self._loop.sleep(self.muted_until - self._loop.now)
         return await self.send(api_key, body, max(0.001, deadline - self._loop.now), highest)
@@ -238,8 +238,8 @@ class Connection:
         except NebulaError as refused:
             promise.reject(refused)
             return promise
-        except (TypeError, ValueError, LookupError, AttributeError, struct.error) as wrong:
-            promise.reject(InvalidRequest(f"the request cannot be encoded: {wrong}"))
+        except (TypeError, ValueError, LookupError, AttributeError, struct.error) as error:
+            promise.reject(InvalidRequest(f"the request cannot be encoded: {error}"))
             return promise
         self._add_waiter(promise, api_key, timeout, body.get("max_wait_ms", 0) / 1000)
         self.link.write(chunks)
@@ -263,7 +263,7 @@ class Connection:
         promise.api_key, promise.deadline = api_key, self._loop.now + timeout
         self._waiters.append(promise)
         if self._timer is None:
-            self._look_later(self._loop.now + timeout, self._waits_until)
+            self._schedule_check(self._loop.now + timeout, self._waits_until)
 
     def send_next_jobs(
         self, must_store: bool, max_jobs: int, accepted: list[AcceptedRange], pending: PendingNextJobs
@@ -272,12 +272,12 @@ class Connection:
         pending.deadline = self._loop.now + self._settings.request_timeout
         self._waiters.append(pending)
         if self._timer is None:
-            self._look_later(pending.deadline)
+            self._schedule_check(pending.deadline)
         self.link.write(self._wire.send_next_jobs(must_store, max_jobs, accepted, pending))
 
     def _expect_response(self, wait_s: float) -> None:
         """Begin to count the node's silence. A fetch that may wait for longer than a stall counts from its end."""
-        self._quiet, stall_s = 0, self._settings.stall_timeout
+        self._silent_checks, stall_s = 0, self._settings.stall_timeout
         if self._waits_until and self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -319,33 +319,39 @@ class Connection:
     def received(self, data: Buffer) -> None:
         if self.closed is not None:
             return
-        self.heard_at, self._quiet = self._loop.now, 0
-        if len(self._first) < 8:
-            self._first += data[:8]
+        self.heard_at, self._silent_checks = self._loop.now, 0
+        if len(self._first_bytes) < 8:
+            self._first_bytes += data[:8]
         try:
             for frame in self._wire.reader.feed(data):
-                self._frame(frame)
+                self._handle_frame(frame)
         except DecodeError as bad:
-            self.close(self._what_it_is(bad))
+            self.close(self._protocol_error(bad))
 
     def lost(self, error: Exception) -> None:
         if self.closed is not None:
             return
         if not isinstance(error, ClientError):
             error = ConnectionLost(f"{self.address}: {error}")
-        if isinstance(error, PlainTextExpected) and self._met():  # the cluster speaks TLS: this node was just stopped
+        if (
+            isinstance(error, PlainTextExpected) and self._has_reached_cluster()
+        ):  # the cluster speaks TLS: this node was just stopped
             error = ConnectionLost(f"{self.address} closed the connection during the TLS handshake")
-        silent = self._opened and not self._first and isinstance(error, ConnectionLost)
+        silent = self._opened and not self._first_bytes and isinstance(error, ConnectionLost)
         if silent:
             error = NotKafka(f"{self.address} closed the connection without a response")
         self.closed = error
         self._versions.clear()
-        for timer in (self._timer, self._login):
+        for timer in (self._timer, self._reauthentication):
             if timer is not None:
                 timer.cancel()
-        if self._open_to_calls and not (self._served or wanted(self._settings)) and isinstance(error, ConnectionLost):
-            asked = AuthenticationProbe(self._loop, self._network, self.address)
-            asked.answer.then(
+        if (
+            self._open_to_calls
+            and not (self._has_responded or wanted(self._settings))
+            and isinstance(error, ConnectionLost)
+        ):
+            authentication_probe = AuthenticationProbe(self._loop, self._network, self.address)
+            authentication_probe.answer.then(
                 lambda wants: self._end(AuthenticationRequired(str(self.address)) if wants.value() else error)
             )
             return
@@ -367,7 +373,7 @@ class Connection:
         self.closed = TLSExpected(f"{self.address} speaks TLS") if speaks_tls else error
         self.ready.reject(self.closed)
 
-    def _frame(self, frame: memoryview) -> None:
+    def _handle_frame(self, frame: memoryview) -> None:
         result = self._wire.receive(frame)
         if isinstance(result, list):
             self.link.write(result)
@@ -376,7 +382,7 @@ class Connection:
                 self._timer.cancel()
                 self._timer = None
             if self._authenticates_at_once:
-                self._look_later(self._loop.now + self._settings.request_timeout)
+                self._schedule_check(self._loop.now + self._settings.request_timeout)
             elif wanted(self._settings):
                 self._authenticate()
             else:
@@ -385,7 +391,7 @@ class Connection:
         else:
             promise, version, body = result
             self._waiters.popleft()
-            self._served = True
+            self._has_responded = True
             if body.get("throttle_time_ms", 0) > 0:
                 self._mute(body["throttle_time_ms"] / 1000)
             promise.resolve(tuple.__new__(NodeResponse, (version, body)))
@@ -413,7 +419,7 @@ class Connection:
             self._open_to_calls = True
             self.ready.resolve(None)
             if login.value():
-                self._login = self._loop.at(self._loop.now + login.value() * RENEWED, self._reauthenticate)
+                self._reauthentication = self._loop.at(self._loop.now + login.value() * RENEWED, self._reauthenticate)
 
         is_pipelined = self._authenticates_at_once or bool(self.sasl_versions)
         self._loop.spawn(authenticate(self._settings, self._network.secure, ask, is_pipelined)).then(done)
@@ -425,8 +431,8 @@ class Connection:
         else:
             self.recall().then(lambda _returned: self._authenticate())
 
-    def _look_later(self, due: float, first: float = 0.0) -> None:
-        """Look before `due`, but not before `first`."""
+    def _schedule_check(self, due: float, first: float = 0.0) -> None:
+        """Schedule `_check_timeouts` for `due` at the latest, and otherwise not before `first`."""
         soon = max(first, self._loop.now + self._settings.stall_timeout / STALL_CHECKS)
         self._timer = self._loop.at(min(due, soon), self._check_timeouts)
 
@@ -439,31 +445,31 @@ class Connection:
             for waiter in self._waiters:
                 waiter.deadline += max(0.0, self._loop.now - timer.when)
         if self.muted_until > self._loop.now:  # its silence means nothing
-            self._quiet = 0
-            self._look_later(self._waiters[0].deadline, self.muted_until)
+            self._silent_checks = 0
+            self._schedule_check(self._waiters[0].deadline, self.muted_until)
             return
         if self._waits_until > self._loop.now and self._waiters[0].deadline > self._loop.now:
-            self._look_later(self._waiters[0].deadline, self._waits_until)
+            self._schedule_check(self._waiters[0].deadline, self._waits_until)
             return
-        due = self._waiters[0].deadline if self._wire.ready else self._made_by
+        due = self._waiters[0].deadline if self._wire.ready else self._connect_deadline
         if due <= self._loop.now:
             if self._wire.ready:
                 self.close(TimedOut(f"{self.address} did not respond to API {self._waiters[0].api_key} in time"))
             else:
                 self.close(NodeSilent(f"{self.address} accepts connections but does not respond"))
             return
-        self._quiet += 1
-        if self._quiet >= STALL_CHECKS and not self._quiet & (self._quiet - 1):
+        self._silent_checks += 1
+        if self._silent_checks >= STALL_CHECKS and not self._silent_checks & (self._silent_checks - 1):  # a power of 2
             self._on_late(self)
         if self.closed is None:
-            self._look_later(due)
+            self._schedule_check(due)
 
-    def _what_it_is(self, bad: DecodeError) -> ClientError:
+    def _protocol_error(self, bad: DecodeError) -> ClientError:
         """The error for bytes that cannot be decoded. The first bytes show what kind of server responded."""
         if not self._wire.ready:
-            if self._first.startswith(TLS_ALERT):
+            if self._first_bytes.startswith(TLS_ALERT):
                 return TLSExpected(f"{self.address} speaks TLS")
-            if self._first.startswith(b"HTTP"):
+            if self._first_bytes.startswith(b"HTTP"):
                 return HTTPPort(f"{self.address} speaks HTTP")
             return NotKafka(f"{self.address} responded with data that is not the Kafka protocol ({bad})")
         return ConnectionLost(f"{self.address} sent a response that cannot be decoded ({bad})")
@@ -513,8 +519,8 @@ async def authenticate(settings: Settings, secure: bool, ask: SaslCall, is_pipel
     if chosen["error_code"] == errors.ILLEGAL_SASL_STATE:
         raise AuthenticationDisabled(kafka_code=errors.ILLEGAL_SASL_STATE)
     if chosen["error_code"]:
-        there = ", ".join(chosen["mechanisms"]) or "none"
-        raise from_kafka(chosen["error_code"], f"the broker does not support {mechanism}; it supports {there}")
+        supported = ", ".join(chosen["mechanisms"]) or "none"
+        raise from_kafka(chosen["error_code"], f"the broker does not support {mechanism}; it supports {supported}")
     pending = first or send_token(next(tokens))
     while True:
         response = (await pending).body
@@ -543,9 +549,9 @@ def _scram(settings: Settings) -> SaslTokens:
                 f"the broker requires {client.iterations} iterations; the maximum is {MAX_ITERATIONS}"
             )
         client.set_server_final((yield client.get_client_final().encode()).decode())
-    except (ScramException, UnicodeDecodeError) as wrong:
+    except (ScramException, UnicodeDecodeError) as error:
         raise AuthenticationFailed(
-            f"the broker could not prove that it knows the password, or the user name is invalid: {wrong}"
+            f"the broker could not prove that it knows the password, or the user name is invalid: {error}"
         ) from None
 
 

@@ -43,31 +43,30 @@ def one_by_one(consumer: Consumer, records: list[Message]) -> Iterator[Message]:
     May be called from another thread than the core's, because it only sets numbers.
     """
     positions: Mapping[tuple[str, int], ReadPosition] = dict(consumer.positions)  # type: ignore[arg-type]  # they equal tuples
-    tokens = {tp: each.token for tp, each in positions.items()}
+    tokens = {tp: position.token for tp, position in positions.items()}
     for record in records:
         tp = record[0], record[1]
-        each = positions.get(tp)
-        if each is None or each.token != tokens[tp]:
+        position = positions.get(tp)
+        if position is None or position.token != tokens[tp]:
             continue
         offset = record.offset
-        each.tries, again = 0, True
+        position.tries, again = 0, True
         while again:
-            with each.lock:
-                if offset >= each.limit:
+            with position.lock:
+                if offset >= position.limit:
                     break
-                each.given, each.handed = record, offset + 1
+                position.given, position.handed = record, offset + 1
             yield record
             consumer.came_back = True
-            again, each.again = each.again and each.token == tokens[tp], False
+            again, position.again = position.again and position.token == tokens[tp], False
         else:
-            if each.token == tokens[tp]:
-                each.done = offset + 1
-        each.given = None
+            if position.token == tokens[tp]:
+                position.done = offset + 1
+        position.given = None
 
 
 class Consumer:
-    """Reads partitions. `poll` returns the records that are there, without waiting;
-    `wait` gives a promise that there are some."""
+    """Reads partitions. `poll` returns the fetched records without waiting, and `wait` waits until there are some."""
 
     def __init__(self, cluster: Cluster, name: str) -> None:
         self._cluster = cluster
@@ -95,10 +94,9 @@ class Consumer:
         """The thread that has last asked for records, if the program has any."""
         self._warned_of_timeout = False
         self.loop_over = False
-        """The program has waited for records in vain, and has asked for nothing since."""
+        """Whether the program's last wait for records has timed out."""
         self.dropped = False
-        """The program has let go of its iterator, as a loop does at its end, and cannot read on.
-        Set from any thread."""
+        """Whether the program has dropped its iterator, as a loop does at its end. Set from any thread."""
 
     @property
     def positions(self) -> dict[TopicPartition, ReadPosition]:
@@ -188,22 +186,21 @@ class Consumer:
                     raise self._deliver_error(each, each.error)
         return records
 
-    def _deliver_error(self, each: ReadPosition, error: ClientError) -> ClientError:
-        """The program gets an error now.
-        If it polls again, the partition is tried again, unless only a seek can help."""
+    def _deliver_error(self, position: ReadPosition, error: ClientError) -> ClientError:
+        """Return an error for the program. The partition is retried at the next poll, unless only a seek can help."""
         if not isinstance(error, OffsetOutOfRange | CorruptRecords):
-            each.error, each.not_before = None, self._loop.now + self._cluster.settings.retry_max
+            position.error, position.not_before = None, self._loop.now + self._cluster.settings.retry_max
             self._fetcher.pump_soon()
         return error
 
-    def _take(self, each: ReadPosition, records: list[Message], max_records: int, mark: bool) -> None:
+    def _take(self, position: ReadPosition, records: list[Message], max_records: int, mark: bool) -> None:
         """Add a partition's records. An iterator gets those of one response, which is as far as `take_back` reaches."""
         try:
-            records += each.take(max_records - len(records), mark)
-            while mark and each.has_records and len(records) < max_records:
-                records += each.take(max_records - len(records), mark)
+            records += position.take(max_records - len(records), mark)
+            while mark and position.has_records and len(records) < max_records:
+                records += position.take(max_records - len(records), mark)
         except CorruptRecords as corrupt:
-            each.error = corrupt
+            position.error = corrupt
 
     def _check(self) -> None:
         if self.closed is not None:
@@ -217,7 +214,9 @@ class Consumer:
         promise: Promise[None] = self._loop.promise()
         if self.closed is not None:
             promise.reject(self.closed)
-        elif self.error is not None or any(p.has_records or p.error is not None for p in self.positions.values()):
+        elif self.error is not None or any(
+            each.has_records or each.error is not None for each in self.positions.values()
+        ):
             promise.resolve(None)
         else:
             self._waiting.append(promise)
@@ -265,14 +264,16 @@ class Consumer:
             )
 
     def _loop_ends(self, polls: bool) -> None:
-        """No record has come for as long as the program waits, and it has processed all others.
-        One that `polls` may well ask again."""
+        """Record that the program's wait has timed out, and that it has processed all earlier records.
+
+        A program that `polls` may still ask again.
+        """
         self.loop_over = True
         for each in self.positions.values():
             each.done = each.handed
 
     def give_back(self, records: list[Message]) -> None:
-        """Read these records again: they came just as the program stopped waiting for them, and it has not got them."""
+        """Read these records again, because they arrived just as the program stopped waiting for them."""
         first: dict[TopicPartition, Message] = {}
         last = {TopicPartition(record.topic, record.partition): record for record in records}
         for record in reversed(records):
@@ -297,12 +298,12 @@ class Consumer:
         self.error = error
         self._wake()
 
-    # The end.
+    # Bounded reading, and closing.
 
     async def end_at(self, ends: Mapping[TopicPartition, Start], deadline: float) -> None:
         """Stop reading there, or at the present end of a partition that does not reach so far.
 
-        :raises OffsetOutOfRange: reading would begin behind the present end.
+        :raises OffsetOutOfRange: reading would begin after the present end.
         """
         isolation = 1 if self._cluster.settings.isolation == "read_committed" else 0
         found = await offsets_at(self._cluster, ends, deadline, isolation)
@@ -350,19 +351,19 @@ class Fetcher:
 
     It reads from leaders or, if the client has a rack, from replicas in that rack.
 
-    It keeps `positions` filled with records. `news` is called when one has records or an error, and failures are
+    It keeps `positions` filled with records. `on_records` is called when one has records or an error, and failures are
     reported to `outage`.
     """
 
-    def __init__(self, cluster: Cluster, name: str, news: Callable[[], None], outage: Outage) -> None:
+    def __init__(self, cluster: Cluster, name: str, on_records: Callable[[], None], outage: Outage) -> None:
         self._cluster = cluster
         self._loop = cluster.loop
         self._settings = cluster.settings
-        self._news = news
+        self._on_records = on_records
         self._outage = outage
         self._purposes = [f"fetch {name} {number}" for number in range(FETCH_CONNECTIONS)]
         self._busy: set[tuple[int, str]] = set()
-        self._asked = False
+        self._is_pump_scheduled = False
         self._alarm = Alarm(cluster.loop, self.pump_soon)
         self._resolving = False
         self._refreshing = False
@@ -375,8 +376,8 @@ class Fetcher:
 
     def pump_soon(self) -> None:
         """Schedule the possible fetches, once per loop iteration."""
-        if not self._asked and not self.closed:
-            self._asked = True
+        if not self._is_pump_scheduled and not self.closed:
+            self._is_pump_scheduled = True
             self._loop.soon(self._pump)
 
     def close(self) -> None:
@@ -386,13 +387,13 @@ class Fetcher:
     # Sending fetches.
 
     def _pump(self) -> None:
-        self._asked = False
+        self._is_pump_scheduled = False
         if self.closed or self._cluster.closed:
             return
         now, wake = self._loop.now, float("inf")
-        room = self._settings.read_ahead_bytes - sum(each.held for each in self.positions.values())
+        free_bytes = self._settings.read_ahead_bytes - sum(each.held for each in self.positions.values())
         by_node: dict[int, list[ReadPosition]] = {}
-        unknown = False
+        lacks_leader = False
         for each in self.positions.values():
             if (
                 each.error is not None
@@ -409,24 +410,24 @@ class Fetcher:
                 each.is_recreated = each.fetching = True  # until the partition's first and last offset are known
                 self._loop.background(self._out_of_range(each, each.token))
             elif (node := self._source(each.tp)) < 0:
-                unknown = True
-            elif each.held < self._settings.partition_fetch_bytes and (room > 0 or not each.held):
+                lacks_leader = True
+            elif each.held < self._settings.partition_fetch_bytes and (free_bytes > 0 or not each.held):
                 by_node.setdefault(node, []).append(each)
         for node, positions in by_node.items():
             self._fetch(node, positions)
-        if unknown:
+        if lacks_leader:
             self._refresh_soon()
         self._alarm.at(wake)
 
-    def _is_recreated(self, each: ReadPosition) -> bool:
+    def _is_recreated(self, position: ReadPosition) -> bool:
         """Whether another topic has the name of the one that was read.
         If nothing of that was read, the new one is read instead."""
         metadata = self._cluster.metadata
-        if metadata.topic_id(each.tp.topic) in (b"", each.topic_id(metadata)):
+        if metadata.topic_id(position.tp.topic) in (b"", position.topic_id(metadata)):
             return False
-        if not each.fetch_at:
-            each.forget_source()
-        return each.fetch_at > 0
+        if not position.fetch_at:
+            position.forget_source()
+        return position.fetch_at > 0
 
     def _source(self, tp: TopicPartition) -> int:
         """The node to read a partition from; negative if its leader is not known."""
@@ -439,9 +440,9 @@ class Fetcher:
             self._busy.add((node, purpose))
             for each in positions:
                 each.fetching = True
-            self._loop.background(self._one_fetch(node, purpose, positions))
+            self._loop.background(self._run_fetch(node, purpose, positions))
 
-    async def _one_fetch(self, node: int, purpose: str, positions: list[ReadPosition]) -> None:
+    async def _run_fetch(self, node: int, purpose: str, positions: list[ReadPosition]) -> None:
         tokens = [each.token for each in positions]
         try:
             connection = self._cluster.node(node, purpose)
@@ -450,9 +451,9 @@ class Fetcher:
             cluster_id = self._cluster.metadata.cluster_id
             ids = {each: each.topic_id(self._cluster.metadata) for each in positions}
             response = await self._ask(connection, ids)
-        except ClientError as failed:
+        except ClientError as error:
             for each in positions:
-                self._passed(each, failed)
+                self._handle_failure(each, error)
         else:
             self._take(response, dict(zip(positions, tokens, strict=True)), cluster_id, ids)
         finally:
@@ -484,7 +485,7 @@ class Fetcher:
         if response.body.get("error_code"):
             error = from_kafka(response.body["error_code"], "fetching")
             for each in tokens:
-                self._passed(each, error)
+                self._handle_failure(each, error)
             return
         for topic in response.body["responses"]:
             for row in topic["partitions"]:
@@ -492,82 +493,81 @@ class Fetcher:
                 if found is not None and found.token == tokens[found]:
                     if not topic.get("topic") and not row["error_code"]:
                         found.source = cluster_id, ids[found]
-                    self._one_row(found, row)
-        self._news()
+                    self._handle_partition(found, row)
+        self._on_records()
 
-    def _one_row(self, each: ReadPosition, row: bodies.FetchResponsePartitions) -> None:
+    def _handle_partition(self, position: ReadPosition, row: bodies.FetchResponsePartitions) -> None:
         code = row["error_code"]
-        if code and self._nearby.failed(each.tp):
+        if code and self._nearby.failed(position.tp):
             return
         if code == errors.NONE:
             nearby = row["preferred_read_replica"]
             if nearby != NOBODY:  # one that has just joined may not be known here yet: then the leader has to serve
-                self._nearby.named(each.tp, nearby if nearby in self._cluster.metadata.nodes else NOBODY)
-            self._outage.answers(each.tp)
-            each.high, each.low, each.failures = row["high_watermark"], row.get("log_start_offset", -1), 0
+                self._nearby.named(position.tp, nearby if nearby in self._cluster.metadata.nodes else NOBODY)
+            self._outage.answers(position.tp)
+            position.high, position.low, position.failures = row["high_watermark"], row.get("log_start_offset", -1), 0
             try:
-                has_batches = each.fetched(fetched_records(row), row.get("aborted_transactions") or [])
-                each.is_drained = 0 <= each.high <= each.fetch_at or not (has_batches or nearby != NOBODY)
+                has_batches = position.fetched(fetched_records(row), row.get("aborted_transactions") or [])
+                position.is_drained = 0 <= position.high <= position.fetch_at or not (has_batches or nearby != NOBODY)
             except InvalidBatch as bad:
-                self._fail(each, CorruptRecords(f"{each.tp} at offset {each.fetch_at}: {bad}"))
+                self._fail(position, CorruptRecords(f"{position.tp} at offset {position.fetch_at}: {bad}"))
         elif code == errors.OFFSET_OUT_OF_RANGE:
-            each.fetching = True  # until the partition's first and last offset are known
-            self._loop.background(self._out_of_range(each, each.token))
+            position.fetching = True  # until the partition's first and last offset are known
+            self._loop.background(self._out_of_range(position, position.token))
         else:
-            error = self._cluster.refusal(code, f"fetching from {each.tp}", "READ", "TOPIC", each.tp.topic)
-            hinted = self._cluster.metadata.hint(each.tp, row)
+            error = self._cluster.refusal(code, f"fetching from {position.tp}", "READ", "TOPIC", position.tp.topic)
+            hinted = self._cluster.metadata.hint(position.tp, row)
             if code == errors.CORRUPT_MESSAGE:
-                self._fail(each, error)
+                self._fail(position, error)
             elif not hinted:
-                self._passed(each, error)
+                self._handle_failure(position, error)
 
-    def _fail(self, each: ReadPosition, error: ClientError) -> None:
-        each.error = error
-        self._news()
+    def _fail(self, position: ReadPosition, error: ClientError) -> None:
+        position.error = error
+        self._on_records()
 
-    def _passed(self, each: ReadPosition, error: ClientError) -> None:
-        """Fetching failed. If a retry may help, do it after a pause, perhaps at another node.
-        Otherwise the program has to know.
+    def _handle_failure(self, position: ReadPosition, error: ClientError) -> None:
+        """Handle a failed fetch: retry after a pause, perhaps at another node, or else pass the error to the program.
 
-        A broker's failure without a reason passes: Kafka's own consumer fetches again too.
+        As in Kafka's own consumer, an unknown server error is retried.
         """
-        if self._nearby.failed(each.tp):
+        if self._nearby.failed(position.tp):
             return
         if not error.retriable and not isinstance(error, ServerError):
-            self._fail(each, error)
+            self._fail(position, error)
             return
-        self._cluster.metadata.lost(each.tp)
-        each.not_before = self._loop.now + pause(self._settings, self._cluster.environment, each.failures)
-        each.failures += 1
-        self._outage.failed(each.tp, error)
+        self._cluster.metadata.lost(position.tp)
+        position.not_before = self._loop.now + pause(self._settings, self._cluster.environment, position.failures)
+        position.failures += 1
+        self._outage.failed(position.tp, error)
 
-    async def _out_of_range(self, each: ReadPosition, token: int) -> None:
+    async def _out_of_range(self, position: ReadPosition, token: int) -> None:
         """Handle an offset that is out of range: continue at one end of the partition, or report its bounds."""
         low = high = -1
         deadline = self._loop.now + self._settings.request_timeout
         try:
-            low = (await list_offsets(self._cluster, {each.tp: EARLIEST}, deadline))[each.tp][0]
-            high = (await list_offsets(self._cluster, {each.tp: LATEST}, deadline, self._isolation))[each.tp][0]
+            low = (await list_offsets(self._cluster, {position.tp: EARLIEST}, deadline))[position.tp][0]
+            high = (await list_offsets(self._cluster, {position.tp: LATEST}, deadline, self._isolation))[position.tp][0]
         except ClientError:
             pass  # the ends stay unknown, but the position is wrong anyway
         finally:
-            each.fetching = False
-        if each.token == token and (each.is_recreated or not low <= each.fetch_at <= high):
+            position.fetching = False
+        if position.token == token and (position.is_recreated or not low <= position.fetch_at <= high):
             if self.reset is not None:
-                each.seek(self.reset)
-                each.forget_source()
-            elif each.is_recreated:
+                position.seek(self.reset)
+                position.forget_source()
+            elif position.is_recreated:
                 text = (
-                    f"the topic of {each.tp} was deleted and created again, and offset {each.fetch_at} belongs "
+                    f"the topic of {position.tp} was deleted and created again, and offset {position.fetch_at} belongs "
                     "to the old one"
                 )
-                self._fail(each, OffsetOutOfRange(text, low=low, high=high, kafka_code=errors.OFFSET_OUT_OF_RANGE))
+                self._fail(position, OffsetOutOfRange(text, low=low, high=high, kafka_code=errors.OFFSET_OUT_OF_RANGE))
             else:
                 text = (
-                    f"{each.tp} has the offsets {low} to {high}, which do not include "
-                    f"{each.fetch_at}{time_hint(each.fetch_at)}"
+                    f"{position.tp} has the offsets {low} to {high}, which do not include "
+                    f"{position.fetch_at}{time_hint(position.fetch_at)}"
                 )
-                self._fail(each, OffsetOutOfRange(text, low=low, high=high, kafka_code=errors.OFFSET_OUT_OF_RANGE))
+                self._fail(position, OffsetOutOfRange(text, low=low, high=high, kafka_code=errors.OFFSET_OUT_OF_RANGE))
         self.pump_soon()
 
     # Starts given by name or time, and unknown leaders.
@@ -578,23 +578,29 @@ class Fetcher:
             self._loop.background(self._resolve())
 
     async def _resolve(self) -> None:
-        todo = {p: p.token for p in self.positions.values() if p.fetch_at < 0 and p.error is None}
+        unresolved = {
+            position: position.token
+            for position in self.positions.values()
+            if position.fetch_at < 0 and position.error is None
+        }
         deadline = self._loop.now + min(self._settings.timeout, NOTICE_S)
         found: dict[TopicPartition, int] = {}
         error: ClientError | None = None
         try:
-            await offsets_at(self._cluster, {each.tp: each.start for each in todo}, deadline, self._isolation, found)
-        except ClientError as failed:
-            error = failed
+            await offsets_at(
+                self._cluster, {each.tp: each.start for each in unresolved}, deadline, self._isolation, found
+            )
+        except ClientError as raised:
+            error = raised
         finally:
-            for each, token in todo.items():
+            for each, token in unresolved.items():
                 if each.token == token and each.tp in found:
                     each.resolved(found[each.tp])
                 elif each.token == token and error is not None:
-                    self._passed(each, error)
+                    self._handle_failure(each, error)
             self._resolving = False
             self.pump_soon()
-            self._news()
+            self._on_records()
 
     def _refresh_soon(self) -> None:
         if not self._refreshing:
@@ -612,10 +618,10 @@ class Fetcher:
                     await self._cluster.refresh({tp.topic for tp in self._leaderless()})
                 except ClientError as failed:
                     error = failed
-                lost = self._leaderless()
-                for tp in lost:
+                leaderless = self._leaderless()
+                for tp in leaderless:
                     self._outage.failed(tp, error or self._why_leaderless(tp))
-                if lost:
+                if leaderless:
                     await self._loop.sleep(pause(self._settings, self._cluster.environment, failures))
                     failures += 1
                 self.pump_soon()
@@ -640,11 +646,11 @@ class NearbyReplicas:
     """Tracks the replicas in the client's rack that serve fetches instead of the leader (KIP-392).
     A leader names such a replica in a response without records."""
 
-    def __init__(self, loop: Loop, rack: str, lasts_s: float) -> None:
-        """:param lasts_s: seconds after which the leader is asked again."""
+    def __init__(self, loop: Loop, rack: str, max_age_s: float) -> None:
+        """:param max_age_s: seconds after which the leader is asked again."""
         self._loop = loop
         self._rack = rack
-        self._lasts_s = lasts_s
+        self._max_age_s = max_age_s
         self._serving: dict[TopicPartition, tuple[int, float]] = {}
         """Each partition's serving node and its expiry time. `NOBODY` means that the leader must serve it."""
 
@@ -662,10 +668,13 @@ class NearbyReplicas:
     def named(self, tp: TopicPartition, node: int) -> None:
         """Record a leader's preferred read replica.
         `NOBODY` means that the replica is unusable, so the leader must serve the partition."""
-        self._serving[tp] = node, self._loop.now + self._lasts_s
+        self._serving[tp] = node, self._loop.now + self._max_age_s
 
     def failed(self, tp: TopicPartition) -> bool:
-        """Reading has failed. True: not at the leader, which will be read from now."""
+        """Record a failed fetch.
+
+        Return whether it went to a nearby replica, in which case the leader serves from now.
+        """
         if self.serving(tp) == NOBODY:
             return False
         self._serving[tp] = NOBODY, self._loop.now + AVOIDED_S

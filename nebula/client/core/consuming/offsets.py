@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 EXISTENCE_CHECK_S = 3.0
 """Seconds before checking again whether a partition still exists: a little longer than an election."""
-ANSWER = 1 << 20
+MAX_RESPONSE_BYTES = 1 << 20
 """The maximum size of a fetch response."""
 OffsetAndTime = tuple[int, int]
 """An offset, and the timestamp of its record. Both are -1 if no record is that late."""
@@ -51,30 +51,30 @@ async def list_offsets(
     """
     known: dict[TopicPartition, OffsetAndTime] = {} if found is None else found
 
-    async def once() -> None:
+    async def attempt() -> None:
         by_leader: dict[int, list[TopicPartition]] = {}
         for tp in wanted:
             if tp not in known:
                 by_leader.setdefault(cluster.metadata.leader(tp), []).append(tp)
-        lost = by_leader.pop(-1, [])
-        asks = [
+        leaderless = by_leader.pop(-1, [])
+        requests = [
             _ask(cluster, leader, {tp: wanted[tp] for tp in partitions}, deadline, isolation, known, records_ends)
             for leader, partitions in by_leader.items()
         ]
-        for failed in await cluster.loop.gather(asks):
+        for failed in await cluster.loop.gather(requests):
             if failed is not None:
                 raise failed
-        if lost and not await_topics:
-            await _require_topics(cluster, {tp.topic for tp in lost})
-        for tp in lost:  # last, so that the other partitions need not wait for these elections
+        if leaderless and not await_topics:
+            await _require_topics(cluster, {tp.topic for tp in leaderless})
+        for tp in leaderless:  # last, so that the other partitions need not wait for these elections
             await cluster.leader(tp, deadline)
-        if lost:
-            await once()
+        if leaderless:
+            await attempt()
 
     try:
-        await cluster.retried("listing offsets", once, deadline)
-    except NotRetried as gone:
-        raise gone.error from None
+        await cluster.retried("listing offsets", attempt, deadline)
+    except NotRetried as final:
+        raise final.error from None
     return known
 
 
@@ -125,7 +125,7 @@ class ClusterLookup:
         size = cluster.settings.partition_fetch_bytes
         body = fetch_body({tp: offset}, size, size, self._isolation)
         try:
-            return await _fetched(cluster, tp, body, cluster.loop.now + self._fetch_timeout_s)
+            return await _fetch_from_leader(cluster, tp, body, cluster.loop.now + self._fetch_timeout_s)
         except OffsetOutOfRange:
             return None
 
@@ -143,12 +143,12 @@ class ClusterLookup:
 
 def fetch_body(
     wanted: Mapping[TopicPartition, int],
-    part: int,
+    partition_bytes: int,
     max_bytes: int,
     isolation: int = 0,
     ids: Mapping[TopicPartition, bytes] | None = None,
 ) -> bodies.FetchRequest:
-    """A fetch that does not wait, for `part` bytes from each of these offsets, and `max_bytes` in all."""
+    """A fetch that does not wait, for `partition_bytes` bytes from each of these offsets, and `max_bytes` in all."""
     return {
         "max_wait_ms": 0,
         "min_bytes": 1,
@@ -161,7 +161,8 @@ def fetch_body(
                 "topic": topic,
                 "topic_id": topic_id,
                 "partitions": [
-                    {"partition": tp.partition, "fetch_offset": wanted[tp], "partition_max_bytes": part} for tp in tps
+                    {"partition": tp.partition, "fetch_offset": wanted[tp], "partition_max_bytes": partition_bytes}
+                    for tp in tps
                 ],
             }
             for (topic, topic_id), tps in by_topic_id(wanted, ids)
@@ -184,14 +185,14 @@ async def ends(
     wanted, found = sorted(set(partitions)), dict[TopicPartition, OffsetAndTime]()
     while True:
         if wanted:
-            await cluster.retried("listing topics", lambda: cluster.refresh({p.topic for p in wanted}), deadline)
-        there = {tp: LATEST for tp in wanted if tp.partition < cluster.metadata.partitions(tp.topic)}
+            await cluster.retried("listing topics", lambda: cluster.refresh({each.topic for each in wanted}), deadline)
+        existing = {tp: LATEST for tp in wanted if tp.partition < cluster.metadata.partitions(tp.topic)}
         try:
             until = min(deadline, cluster.loop.now + EXISTENCE_CHECK_S)
-            await list_offsets(cluster, there, until, found=found, records_ends=records_ends)
-            return {tp: found[tp][0] for tp in there}
-        except ClientError as failed:  # one may have been deleted just now: then it is not asked about again
-            if not failed.retriable or cluster.loop.now >= deadline:
+            await list_offsets(cluster, existing, until, found=found, records_ends=records_ends)
+            return {tp: found[tp][0] for tp in existing}
+        except ClientError as error:  # one may have been deleted just now: then it is not asked about again
+            if not error.retriable or cluster.loop.now >= deadline:
                 raise
 
 
@@ -204,7 +205,7 @@ async def _ask(
     found: dict[TopicPartition, OffsetAndTime],
     records_ends: dict[TopicPartition, Offset] | None,
 ) -> ClientError | None:
-    """Send one request. Returns an error that a retry may cure; raises any other."""
+    """Send one request. Returns an error that a retry may fix; raises any other."""
     body: bodies.ListOffsetsRequest = {
         "replica_id": -1,
         "isolation_level": isolation,
@@ -242,7 +243,7 @@ async def _ask(
 # Reads the timestamps of records at given offsets, to tell how long they have waited.
 # It uses Fetch, which every broker has.
 
-PART = 64 << 10
+MAX_PARTITION_BYTES = 64 << 10
 """The maximum bytes per partition in a response, enough for typical batches.
 A larger batch is sent whole if it comes first."""
 BUDGET = 16 << 20
@@ -265,27 +266,29 @@ async def timestamps(
             by_leader.setdefault(leader, {})[tp] = offset
     found: dict[TopicPartition, int] = {}
 
-    async def fetch_from(leader: int, left: dict[TopicPartition, int]) -> None:
+    async def fetch_from(leader: int, remaining: dict[TopicPartition, int]) -> None:
         budget = BUDGET
-        while left and budget > 0 and cluster.loop.now < deadline:
+        while remaining and budget > 0 and cluster.loop.now < deadline:
             try:
                 response = (
-                    await cluster.node(leader).call(FETCH, fetch_body(left, PART, ANSWER), cluster.timeout(deadline))
+                    await cluster.node(leader).call(
+                        FETCH, fetch_body(remaining, MAX_PARTITION_BYTES, MAX_RESPONSE_BYTES), cluster.timeout(deadline)
+                    )
                 ).body
             except ClientError:
                 break
-            times, skipped, size = _times(response, left, cluster.environment.wall_ms())
+            times, skipped, size = _parse_timestamps(response, remaining, cluster.environment.wall_ms())
             if not times and not skipped:
                 break
             found.update((tp, when) for tp, when in times.items() if when >= 0)
-            left = {tp: skipped.get(tp, offset) for tp, offset in left.items() if tp not in times}
+            remaining = {tp: skipped.get(tp, offset) for tp, offset in remaining.items() if tp not in times}
             budget -= size
 
-    await cluster.loop.gather([fetch_from(leader, left) for leader, left in by_leader.items()])
+    await cluster.loop.gather([fetch_from(leader, remaining) for leader, remaining in by_leader.items()])
     return found
 
 
-def _times(
+def _parse_timestamps(
     response: bodies.FetchResponse, wanted: Mapping[TopicPartition, int], now_ms: int
 ) -> tuple[dict[TopicPartition, int], dict[TopicPartition, Offset], int]:
     """The timestamps in a response (-1 for errors), the next offsets of the partitions whose batches had no record,
@@ -298,10 +301,10 @@ def _times(
             if row["error_code"]:
                 times[tp] = -1
                 continue
-            whole, end = measure_whole_batches(data)
-            if (first := _first_timestamp(data[:whole], wanted[tp], tp)) is not None:
+            complete_bytes, end = measure_whole_batches(data)
+            if (first := _first_timestamp(data[:complete_bytes], wanted[tp], tp)) is not None:
                 times[tp] = first
-            elif whole and end >= row["high_watermark"]:
+            elif complete_bytes and end >= row["high_watermark"]:
                 times[tp] = now_ms
             elif end > wanted[tp]:
                 skipped[tp] = end
@@ -342,13 +345,15 @@ async def fetch_batches(
     :raises ClientError: no batch came before the deadline.
     """
     body = fetch_body({tp: offset}, size, size, isolation) | {"max_wait_ms": 500}
-    while not (found := await _fetched(cluster, tp, body, deadline)).data:  # a new leader, or a quota
+    while not (found := await _fetch_from_leader(cluster, tp, body, deadline)).data:  # a new leader, or a quota
         if cluster.loop.now >= deadline:
             raise TimedOut(f"{tp} returned no records from offset {offset}")
     return found
 
 
-async def _fetched(cluster: Cluster, tp: TopicPartition, body: bodies.FetchRequest, deadline: float) -> Fetched:
+async def _fetch_from_leader(
+    cluster: Cluster, tp: TopicPartition, body: bodies.FetchRequest, deadline: float
+) -> Fetched:
     async def ask(connection: Connection) -> Fetched:
         response = (await connection.call(FETCH, body, cluster.settings.request_timeout)).body
         for topic in response["responses"]:

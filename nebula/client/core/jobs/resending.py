@@ -76,7 +76,7 @@ class ReturningLetter(NamedTuple):
 
     letter: Message
     topic: str | None = None
-    """The topic to send the record to; None if it is no dead letter, or its job is gone."""
+    """The topic to send the record to; None if it is not a dead letter, or its job is gone."""
     row: tuple[Any, ...] = ()
 
 
@@ -135,7 +135,7 @@ class Resend:
         """Publishes the records. It is a core of its own, except in a dry run."""
         self._access = dict.fromkeys(allowed, WriterAccess.WRITE)
         self._sent = Counter[str | None]()
-        self._is_careful = False
+        self._sends_singly = False
         """Whether each letter is sent alone."""
         self._batches: dict[TopicPartition, dict[int, Message]] = {}
         """The records of the last batch that was read of each origin, by offset. The oldest origin is first."""
@@ -164,7 +164,7 @@ class Resend:
                     if not self._progress[tp].has_space:
                         raise InvalidRequest(f"nothing was sent from {self._topic}: {TOO_MANY_SELECTIONS}")
                     reader.seek(tp, self._progress[tp].start)
-            reader.pause((), False)
+            reader.pause((), paused=False)
             while not reader.at_end:
                 await self._next_letters(reader, dry)
             if self._sent and not dry and (transactions := self._writer.producer.transactions) is not None:
@@ -189,10 +189,10 @@ class Resend:
             await transactions.commit(self._writer.publisher, None, self._deadline)
         except (CancelledByCaller, ClientClosed):
             raise
-        except ClientError as failed:
+        except ClientError as error:
             self._core.cluster.environment.warn(
                 f"resending {self._topic} without transactions, so an interruption or a second resend can repeat "
-                f"records: {failed}"
+                f"records: {error}"
             )
             self._writer.close()
             self._writer = self._core.sibling(
@@ -205,9 +205,9 @@ class Resend:
             await transactions.wait_for_markers(self._deadline)
         except (CancelledByCaller, ClientClosed):
             raise
-        except ClientError as failed:
+        except ClientError as error:
             self._core.cluster.environment.warn(
-                f"the dead letters of {self._topic} are resent, but may not be readable yet: {failed}"
+                f"the dead letters of {self._topic} are resent, but may not be readable yet: {error}"
             )
 
     async def _next_letters(self, reader: Consumer, dry: bool) -> None:
@@ -242,8 +242,8 @@ class Resend:
     ) -> None:
         """:param ends: the offsets to commit with the last letter."""
         while letters or ends:
-            known = (at for at, each in enumerate(letters) if each.topic and each.topic not in self._sent)
-            count = 1 if self._is_careful else max(1, next(known, len(letters)))
+            new_topic_indexes = (at for at, each in enumerate(letters) if each.topic and each.topic not in self._sent)
+            count = 1 if self._sends_singly else max(1, next(new_topic_indexes, len(letters)))
             part, rest = letters[:count], letters[count:]
             offsets = ResendOffsets(
                 self._coordinator, self._commits(_offsets_after(part) | ({} if rest else dict(ends)))
@@ -251,11 +251,11 @@ class Resend:
             await transactions.begin(self._deadline)
             try:
                 await self._publish(part)
-            except ClientError as failed:
+            except ClientError as error:
                 await transactions.abort(self._writer.publisher, None, self._core.loop.now + ABORT_S)
-                if len(part) == 1 or failed.retriable or isinstance(failed, ProducerFenced | TransactionUnknown):
+                if len(part) == 1 or error.retriable or isinstance(error, ProducerFenced | TransactionUnknown):
                     raise
-                self._is_careful = True
+                self._sends_singly = True
                 continue
             await transactions.commit(self._writer.publisher, offsets, self._deadline)
             self._sent.update(each.topic for each in part)
@@ -278,13 +278,16 @@ class Resend:
         writer, by_topic = self._writer, dict[str, list[tuple[Any, ...]]]()
         for _letter, topic, row in letters:
             if topic is not None:
+                key, value, headers, partition = row
                 count = len((await writer.cluster.topic(topic, self._deadline, create=True)).leaders)
-                by_topic.setdefault(topic, []).append((*row[:3], None, row[3] if (row[3] or 0) < count else None))
+                by_topic.setdefault(topic, []).append(
+                    (key, value, headers, None, partition if (partition or 0) < count else None)
+                )
         rows = writer.producer.prepared_rows
         for each in [writer.publisher.many(topic, rows(records), self._seconds) for topic, records in by_topic.items()]:
             await each
 
-    # What a letter stands for.
+    # The original record of a letter.
 
     def _redirected(self, found: ReturningLetter) -> ReturningLetter:
         if self._to is None or found.topic is None:
@@ -295,7 +298,7 @@ class Resend:
         return found._replace(topic=self._to, row=(key, value, headers, None))
 
     async def _returning(self, letter: Message) -> ReturningLetter:
-        """:raises NotAuthorised: a writer of the dead letter topic may have made the letter up."""
+        """:raises NotAuthorised: a writer of the dead letter topic may have forged the letter."""
         origin = origin_of(letter.key, letter.value, letter.headers)
         if origin is None:
             return ReturningLetter(letter)

@@ -1,5 +1,4 @@
-"""A member of a group with the classic protocol, in which one member computes the assignment and all rejoin
-at each rebalance."""
+"""A member of a classic group, in which the leader computes the assignment and all rejoin at each rebalance."""
 
 from __future__ import annotations
 
@@ -49,14 +48,14 @@ class ClassicGroupConsumer(GroupConsumer):
         *,
         assignors: Sequence[str] = DEFAULT_ASSIGNORS,
         instance: str | None = None,
-        **given: Any,
+        **options: Any,
     ) -> None:
         coordinator = Coordinator(cluster, group, name, commits=True)
         membership = GroupMembership(cluster, coordinator, topics, assignors, instance)
         self._counts: dict[str, int] | None = None
         """How many partitions each topic has, if this member leads the group."""
         self._count_at = 0.0
-        super().__init__(cluster, name, coordinator, membership, **given)
+        super().__init__(cluster, name, coordinator, membership, **options)
 
     def _interval(self) -> float:
         """Seconds between heartbeats."""
@@ -66,7 +65,7 @@ class ClassicGroupConsumer(GroupConsumer):
         while self.closed is None and not self._cluster.closed:
             try:
                 if self._idle_too_long():
-                    await self._give_up_slow()
+                    await self._leave_until_polled()
                 while not self._stable:
                     await self._rebalance()
                     self._answers()
@@ -76,10 +75,10 @@ class ClassicGroupConsumer(GroupConsumer):
                     await self._beat()
             except CancelledByCaller:
                 raise
-            except ClientError as failed:
+            except ClientError as error:
                 if self.closed is not None or self._cluster.closed:
                     return
-                await self._handle_error(failed)
+                await self._handle_error(error)
 
     async def _handle_error(self, failed: ClientError) -> None:
         if isinstance(failed, RebalanceInProgress) and not is_lost(failed):
@@ -120,16 +119,16 @@ class ClassicGroupConsumer(GroupConsumer):
             self._counts = None
         self._count_at = self._loop.now + RECOUNT_MISSING
         self._beat_at = self._loop.now
-        mine = set(joined.assignment)
-        fresh = [tp for tp in joined.assignment if tp not in self.positions]
-        starts = await self._with_heartbeats(self._starts(fresh)) if fresh else {}
-        lost = [each for tp, each in self.positions.items() if tp not in mine]
+        assigned = set(joined.assignment)
+        added = [tp for tp in joined.assignment if tp not in self.positions]
+        starts = await self._with_heartbeats(self._starts(added)) if added else {}
+        lost = [each for tp, each in self.positions.items() if tp not in assigned]
         if lost:
             await self._with_heartbeats(self._hand_over(lost), finish=True)
         self._take_over(joined.assignment, starts)
         # Partitions that a cooperative member gave up are assigned in one more rebalance.
         self._stable = eager or not lost
-        self._notify_listener(fresh, [tp for tp in owned if tp not in mine])
+        self._notify_listener(added, [tp for tp in owned if tp not in assigned])
 
     async def _with_heartbeats(self, step: Coroutine[Any, None, T], finish: bool = False) -> T:
         """Run a step of a rebalance that may take longer than a session,
@@ -138,32 +137,32 @@ class ClassicGroupConsumer(GroupConsumer):
         :param finish: only the loss of the membership interrupts the step.
         :raises ClientError: the step has failed; or the group wants another rebalance, or has removed this member.
         """
-        asked = self._loop.spawn(step)
+        task = self._loop.spawn(step)
         try:
-            while not asked.done:
-                rest = self._loop.sleep(self._interval())
-                asked.then(lambda _asked, rest=rest: rest.resolve(None))  # type: ignore[misc]
-                await rest
-                if not asked.done:
-                    await self._beat_while_waiting(finish)
-            return asked.value()
+            while not task.done:
+                pause = self._loop.sleep(self._interval())
+                task.then(lambda _task, pause=pause: pause.resolve(None))  # type: ignore[misc]
+                await pause
+                if not task.done:
+                    await self._heartbeat_while_waiting(finish)
+            return task.value()
         finally:
-            asked.cancel()
+            task.cancel()
 
-    async def _beat_while_waiting(self, finish: bool) -> None:
+    async def _heartbeat_while_waiting(self, finish: bool) -> None:
         try:
             await self.membership.heartbeat()
             self._beat_at = self._loop.now
-        except ClientError as failed:
-            interrupts = not failed.retriable or isinstance(failed, RebalanceInProgress)
-            if is_lost(failed) or isinstance(failed, CancelledByCaller) or (interrupts and not finish):
+        except ClientError as error:
+            interrupts = not error.retriable or isinstance(error, RebalanceInProgress)
+            if is_lost(error) or isinstance(error, CancelledByCaller) or (interrupts and not finish):
                 raise
 
 
 # A group's membership protocol: JoinGroup, SyncGroup with the leader's assignment, Heartbeat and LeaveGroup.
 
-KIND = "consumer"
-SPARE = 5.0
+PROTOCOL_TYPE = "consumer"
+JOIN_GRACE_S = 5.0
 """Seconds added to the rebalance timeout for the timeout of a JoinGroup or SyncGroup."""
 
 
@@ -219,9 +218,9 @@ class GroupMembership:
     async def join(self, owned: AssignedPartitions) -> GroupAssignment:
         """Take part in one rebalance. :raises ClientError: it has to be repeated, or is refused permanently."""
         settings = self._cluster.settings
-        mine = TopicSubscription(self.topics, owned, self.generation)
+        subscription = TopicSubscription(self.topics, owned, self.generation)
         protocols: list[bodies.JoinGroupRequestProtocols] = [
-            {"name": name, "metadata": encode_subscription(mine, name)} for name in self.assignors
+            {"name": name, "metadata": encode_subscription(subscription, name)} for name in self.assignors
         ]
         body: bodies.JoinGroupRequest = {
             "group_id": self._coordinator.group,
@@ -229,15 +228,15 @@ class GroupMembership:
             "rebalance_timeout_ms": int(settings.rebalance_timeout * 1000),
             "member_id": self.member,
             "group_instance_id": self.instance,
-            "protocol_type": KIND,
+            "protocol_type": PROTOCOL_TYPE,
             "protocols": protocols,
         }
-        response = await self._call(JOIN_GROUP, body, settings.rebalance_timeout + SPARE, raises=False)
+        response = await self._call(JOIN_GROUP, body, settings.rebalance_timeout + JOIN_GRACE_S, raises=False)
         code = response["error_code"]
         if code == errors.MEMBER_ID_REQUIRED:  # the broker wants a second JoinGroup with this id (KIP-394)
             self.member = response["member_id"]
             request: bodies.JoinGroupRequest = {**body, "member_id": self.member}
-            response = await self._call(JOIN_GROUP, request, settings.rebalance_timeout + SPARE)
+            response = await self._call(JOIN_GROUP, request, settings.rebalance_timeout + JOIN_GRACE_S)
         elif code:
             self._coordinator.refused(code)
         self.member, self.generation = response["member_id"], response["generation_id"]
@@ -245,7 +244,7 @@ class GroupMembership:
         counts: dict[str, int] | None = None
         parts: Mapping[str, AssignedPartitions] = {}
         if response["leader"] == self.member:
-            counts, parts = await self._hand_out(response["members"], assignor)
+            counts, parts = await self._compute_assignment(response["members"], assignor)
         return await self._sync(assignor, counts, parts)
 
     async def _sync(
@@ -256,25 +255,25 @@ class GroupMembership:
         ]
         body: bodies.SyncGroupRequest = {
             **self._identity(),
-            "protocol_type": KIND,
+            "protocol_type": PROTOCOL_TYPE,
             "protocol_name": assignor,
             "assignments": rows,
         }
-        response = await self._call(SYNC_GROUP, body, self._cluster.settings.rebalance_timeout + SPARE)
+        response = await self._call(SYNC_GROUP, body, self._cluster.settings.rebalance_timeout + JOIN_GRACE_S)
         return GroupAssignment(self.generation, assignor, decode_assignment(memoryview(response["assignment"])), counts)
 
-    async def _hand_out(
+    async def _compute_assignment(
         self, members: Sequence[bodies.JoinGroupResponseMembers], assignor: str
     ) -> tuple[dict[str, int], dict[str, AssignedPartitions]]:
         """The leader's task: count the partitions and run the assignor."""
         if assignor not in ASSIGNORS:
             raise InconsistentGroup(f"the group chose {assignor!r}, which this member did not offer")
-        wanted = {
+        subscriptions = {
             row["member_id"]: decode_subscription(memoryview(row["metadata"]), assignor, row.get("group_instance_id"))
             for row in members
         }
-        counts = await self.count({topic for each in wanted.values() for topic in each.topics})
-        return counts, ASSIGNORS[assignor](counts, wanted)
+        counts = await self.count({topic for each in subscriptions.values() for topic in each.topics})
+        return counts, ASSIGNORS[assignor](counts, subscriptions)
 
     async def count(self, topics: set[str]) -> dict[str, int]:
         """How many partitions each topic has. Topics that do not exist (yet) are left out."""
@@ -319,7 +318,7 @@ class GroupMembership:
         try:
             connection = await self._coordinator.connection("group", deadline)
             return (await connection.call(api_key, body, timeout)).body
-        except ClientError as failed:
-            if failed.retriable and failed.kafka_code is None:
+        except ClientError as error:
+            if error.retriable and error.kafka_code is None:
                 self._coordinator.forget()
             raise

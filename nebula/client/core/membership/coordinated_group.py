@@ -1,5 +1,4 @@
-"""A group member with the consumer protocol (KIP-848): the coordinator computes the assignment and sends it in
-heartbeat responses.
+"""A group member with the consumer protocol (KIP-848), in which heartbeat responses carry the assignment.
 
 The member converges on its assignment in steps, while heartbeats continue and the other partitions are read:
 
@@ -88,9 +87,9 @@ class CoordinatedMembership:
         self._heartbeat = heartbeat
         self._cluster = cluster
         self.coordinator = coordinator
-        self._whole = True
+        self._needs_full_heartbeat = True
         """Whether the next heartbeat must include all fields, because a response may have been lost."""
-        self._heard_of = False
+        self._has_sent_heartbeat = False
         """Whether anything was sent. If so, the group may know this member even though no response came."""
 
     @property
@@ -99,16 +98,16 @@ class CoordinatedMembership:
 
     def forget(self) -> None:
         """The group does not know this member any more. The next heartbeat joins again."""
-        self.generation, self._whole, self._heard_of = JOINS, True, False
+        self.generation, self._needs_full_heartbeat, self._has_sent_heartbeat = JOINS, True, False
 
     def add_topic(self, topic: str) -> None:
         """Subscribe to one more topic with the next heartbeat."""
         if topic not in self.topics:
-            self.topics, self._whole = sorted([*self.topics, topic]), True
+            self.topics, self._needs_full_heartbeat = sorted([*self.topics, topic]), True
 
     def repeat_subscription(self) -> None:
         """Send the subscription with the next heartbeat, also if another heartbeat is in flight."""
-        self.topics, self._whole = [*self.topics], True  # `beat` compares the lists by identity
+        self.topics, self._needs_full_heartbeat = [*self.topics], True  # `beat` compares the lists by identity
 
     async def beat(self, owned: Iterable[IdentifiedPartition] | None) -> frozenset[IdentifiedPartition] | None:
         """Send a heartbeat, which joins the group if necessary. Returns the new assignment, or None if it is unchanged.
@@ -116,19 +115,20 @@ class CoordinatedMembership:
         :param owned: the partitions that the member reads now; None if they are unchanged.
         :raises ClientError: the member was removed or refused, or the coordinator does not respond.
         """
-        joins, whole, topics = not self.joined, self._whole, self.topics
-        self._whole = self._heard_of = True
+        joins, is_full, topics = not self.joined, self._needs_full_heartbeat, self.topics
+        self._needs_full_heartbeat = self._has_sent_heartbeat = True
+        owned_rows = None if joins or owned is None else _by_topic(owned)
         body: bodies.ConsumerGroupHeartbeatRequest = {
             **self._identity(self.generation),
-            "rebalance_timeout_ms": int(self._cluster.settings.rebalance_timeout * 1000) if whole else -1,
-            "subscribed_topic_names": topics if whole else None,
-            "subscribed_topic_regex": self.pattern if whole and self.pattern else None,
-            "server_assignor": self._assignor if whole else None,
-            "topic_partitions": [] if joins else None if owned is None else _by_topic(owned),
+            "rebalance_timeout_ms": int(self._cluster.settings.rebalance_timeout * 1000) if is_full else -1,
+            "subscribed_topic_names": topics if is_full else None,
+            "subscribed_topic_regex": self.pattern if is_full and self.pattern else None,
+            "server_assignor": self._assignor if is_full else None,
+            "topic_partitions": [] if joins else owned_rows,
         }
         response = await self._call(body, self._cluster.settings.request_timeout)
         self.generation, self.interval = response["member_epoch"], response["heartbeat_interval_ms"] / 1000
-        self.member, self._whole = response["member_id"] or self.member, topics is not self.topics
+        self.member, self._needs_full_heartbeat = response["member_id"] or self.member, topics is not self.topics
         if response["assignment"] is None:
             return None
         rows = response["assignment"]["topic_partitions"]
@@ -138,7 +138,7 @@ class CoordinatedMembership:
 
     async def leave(self) -> None:
         """Leave the group. A static member is expected back: its partitions wait for it until its session is over."""
-        if not self._heard_of:
+        if not self._has_sent_heartbeat:
             return
         body = self._identity(LEAVES if self.instance is None else PAUSES)
         self.forget()
@@ -244,20 +244,20 @@ class CoordinatedGroupConsumer(GroupConsumer):
         assignor: str | None = None,
         instance: str | None = None,
         membership: CoordinatedMembership | None = None,
-        **given: Any,
+        **options: Any,
     ) -> None:
         """:param membership: replaces the default one, for another kind of group."""
         if membership is None:
             coordinator = Coordinator(cluster, group, name, commits=True)
             membership = CoordinatedMembership(cluster, coordinator, topics, assignor, instance)
-        self._goal = IdentifiedPartitions()
+        self._target = IdentifiedPartitions()
         """The target assignment."""
         self._reads: dict[IdentifiedPartition, TopicPartition] = {}
         """The partitions currently being read."""
         self._confirmed: IdentifiedPartitions | None = None
         """The assignment last confirmed to the coordinator; None if it may have received none."""
         self._beat_due = 0.0
-        self._rest: Promise[None] | None = None
+        self._sleep: Promise[None] | None = None
         """The pause before the next heartbeat."""
         self._moving: Task[None] | None = None
         """The task that reconciles the member's partitions with its assignment."""
@@ -265,14 +265,14 @@ class CoordinatedGroupConsumer(GroupConsumer):
         """Since when another member has this one's instance id."""
         self._has_warned_of_kind = False
         """Whether the log says that the group is of another kind."""
-        super().__init__(cluster, name, membership.coordinator, membership, **given)
+        super().__init__(cluster, name, membership.coordinator, membership, **options)
 
     async def _live(self) -> None:
         self._loop.background(self._watch_missing_topics())
         while self.closed is None and not self._cluster.closed:
             try:
                 if self._idle_too_long():
-                    await self._give_up_slow()
+                    await self._leave_until_polled()
                 if self._loop.now >= self._beat_due:
                     await self._beat()
                 await self._commit_when_due()
@@ -312,10 +312,10 @@ class CoordinatedGroupConsumer(GroupConsumer):
                 self._beat_soon()
 
     async def _pause(self) -> None:
-        """Rest until there is something to do."""
+        """Sleep until a heartbeat or a commit is due."""
         due = min(self._beat_due, self._commit_at) if self._auto_commit else self._beat_due
         if due > self._loop.now:
-            self._rest = rest = self._loop.promise()
+            self._sleep = rest = self._loop.promise()
             timer = self._loop.at(due, rest.resolve, None)
             await rest
             timer.cancel()
@@ -323,8 +323,8 @@ class CoordinatedGroupConsumer(GroupConsumer):
     def _beat_soon(self) -> None:
         """Send the next heartbeat immediately."""
         self._beat_due = 0.0
-        if self._rest is not None:
-            self._rest.resolve(None)
+        if self._sleep is not None:
+            self._sleep.resolve(None)
 
     async def _beat(self) -> None:
         owned = IdentifiedPartitions(self._reads)
@@ -335,14 +335,14 @@ class CoordinatedGroupConsumer(GroupConsumer):
         self._beat_due = min(self._beat_due, self._loop.now + self.membership.interval)
         self._answers()
         if assignment is not None:
-            self._goal = assignment
+            self._target = assignment
             self._move_soon()
 
     async def _handle_error(self, failed: ClientError) -> None:
         self._confirmed = None
         if failed.kafka_code == GROUP_ID_NOT_FOUND and not self.membership.joined:
             failed = await self._refusal_to_join(failed, await self._has_other_type(failed))
-        if isinstance(failed, InstanceInUse) and self._may_be_over():
+        if isinstance(failed, InstanceInUse) and self._may_be_predecessor():
             await self._loop.sleep(self._cluster.settings.retry_max)
         else:
             await super()._handle_error(failed)
@@ -388,7 +388,7 @@ class CoordinatedGroupConsumer(GroupConsumer):
         self.membership.repeat_subscription()
         self._beat_soon()
 
-    def _may_be_over(self) -> bool:
+    def _may_be_predecessor(self) -> bool:
         """Whether the member that holds this instance ID may be a killed predecessor, whose session expires soon."""
         now = self._loop.now
         if self._refused_since is None:
@@ -402,16 +402,16 @@ class CoordinatedGroupConsumer(GroupConsumer):
     # Reconciling the assignment.
 
     def _move_soon(self) -> None:
-        if self._goal != self._reads.keys() and (self._moving is None or self._moving.done):
+        if self._target != self._reads.keys() and (self._moving is None or self._moving.done):
             self._moving = self._loop.background(self._move())
 
     async def _move(self) -> None:
-        """Go to the goal, which may change meanwhile."""
+        """Reconcile the member's partitions with the target assignment, which may change meanwhile."""
         self.rebalances += 1
-        while self._goal != self._reads.keys() and self.closed is None:
+        while self._target != self._reads.keys() and self.closed is None:
             try:
-                if self._reads.keys() - self._goal:
-                    await self._give_up()
+                if self._reads.keys() - self._target:
+                    await self._revoke_unassigned()
                 elif not await self._take_new():
                     await self._loop.sleep(UNNAMED_S)
             except (CancelledByCaller, ClientClosed):
@@ -423,38 +423,38 @@ class CoordinatedGroupConsumer(GroupConsumer):
                     self.fail(failed)
                 await self._loop.sleep(self._cluster.settings.retry_max)
 
-    async def _give_up(self) -> None:
+    async def _revoke_unassigned(self) -> None:
         """Revoke the partitions that are no longer assigned, and report that to the coordinator."""
-        leaving = sorted(self._reads[tp] for tp in self._reads.keys() - self._goal)
+        leaving = sorted(self._reads[tp] for tp in self._reads.keys() - self._target)
         await self._hand_over([self.positions[tp] for tp in leaving if tp in self.positions])
-        gone = sorted(set(leaving) & set(self._reads.values()))  # if the goal has changed, `_move` takes another step
+        gone = sorted(set(leaving) & set(self._reads.values()))  # if the target has changed, `_move` takes another step
         self._read({each: tp for each, tp in self._reads.items() if tp not in gone}, {})
         self._notify_listener([], gone)
         self._beat_soon()
 
     async def _take_new(self) -> bool:
         """Start reading newly assigned partitions whose topic names are known. Returns whether there were any."""
-        goal = self._goal
-        names = await names_of(self._cluster, {tp.topic_id for tp in goal})
-        fresh = {
+        target = self._target
+        names = await names_of(self._cluster, {tp.topic_id for tp in target})
+        added = {
             tp: TopicPartition(names[tp.topic_id], tp.partition)
-            for tp in sorted(goal - self._reads.keys())
+            for tp in sorted(target - self._reads.keys())
             if tp.topic_id in names
         }
-        starts = await self._starts(sorted(fresh.values())) if fresh else {}
-        if goal is not self._goal:
-            return True  # look again
-        self._read({**self._reads, **fresh}, starts)
-        self._notify_listener(sorted(fresh.values()), [])
+        starts = await self._starts(sorted(added.values())) if added else {}
+        if target is not self._target:
+            return True  # the target has changed meanwhile
+        self._read({**self._reads, **added}, starts)
+        self._notify_listener(sorted(added.values()), [])
         self._beat_soon()
-        return bool(fresh)
+        return bool(added)
 
     def _read(self, partitions: dict[IdentifiedPartition, TopicPartition], starts: dict[TopicPartition, Any]) -> None:
         self._reads = partitions
         self._take_over(list(partitions.values()), starts)
 
     def _lose(self) -> None:
-        self._goal, self._reads, self._confirmed = IdentifiedPartitions(), {}, None
+        self._target, self._reads, self._confirmed = IdentifiedPartitions(), {}, None
         super()._lose()
         self._beat_soon()
 

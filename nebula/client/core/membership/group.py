@@ -1,13 +1,11 @@
-"""A consumer in a group: it joins, sends heartbeats, commits,
-and gives partitions up and takes them without the program's help.
+"""A consumer in a group: it joins, sends heartbeats, commits and rebalances without the program's help.
 
 All this runs in the core, so a program that is busy with a record misses no heartbeat and causes no rebalance. When a
 rebalance takes a partition away, the program gets no more of its records. The partition moves once the program has
 finished those that it has, so that two members never work on one key. Only a program that exceeds `DRAIN_SHARE` of the
 rebalance timeout overlaps with the next member.
 
-Here is what members of both protocols do.
-`classic_group` and `coordinated_group` have what differs: how they learn what to read.
+This module has the parts that both protocols share. `classic_group` and `coordinated_group` get the assignments.
 """
 
 from __future__ import annotations
@@ -52,8 +50,7 @@ DRAIN_SHARE = 0.75
 """The share of the rebalance timeout for which a rebalance waits for the program.
 The rest is for the commit and for rejoining."""
 DROP_S, REST_S = 0.05, 2.0
-"""Seconds after the end of its loop until a member leaves:
-if the program has let go of it, and if it may still begin another loop."""
+"""Seconds from the end of its loop until a member leaves: if the program has dropped it, and if it has not."""
 TOPIC_CHECK_INTERVAL_S = 0.5
 """Seconds between checks of whether a subscribed topic has been created."""
 RETURN_S = 10.0
@@ -154,8 +151,8 @@ class GroupConsumer(Consumer):
         self._transaction_over: Promise[None] | None = None
         """A rebalance waits for this."""
         self._polls = False
-        self._after_loop = Alarm(self._loop, self._loop_stays_over)
-        self._rested = False
+        self._after_loop = Alarm(self._loop, self._check_loop_dropped)
+        self._left_while_idle = False
         """Whether the consumer left the group after its loop ended, and has not read since."""
         self._leaving: Promise[None] | None = None
         self._backoff = Backoff(cluster.settings, cluster.environment)
@@ -170,7 +167,7 @@ class GroupConsumer(Consumer):
     def is_drained(self) -> bool:
         return self._stable and super().is_drained
 
-    # The member's life.
+    # Joining and heartbeats.
 
     async def _live(self) -> None:
         """Join, send heartbeats and follow the group's assignment, until the consumer is closed."""
@@ -208,17 +205,17 @@ class GroupConsumer(Consumer):
     def _idle_too_long(self) -> bool:
         if self.came_back:
             self.came_back, self.polled_at = False, self._loop.now
-        limit = REST_S if self._may_rest() else self._cluster.settings.max_poll_interval
+        limit = REST_S if self._may_leave_while_idle() else self._cluster.settings.max_poll_interval
         late = self._loop.now - self.polled_at >= limit
         return late and self.worker is None and not self._waiting and self.membership.joined
 
-    async def _give_up_slow(self) -> None:
+    async def _leave_until_polled(self) -> None:
         """Leave the group until the program polls again."""
-        rests = self._rested = self._may_rest()
+        is_idle = self._left_while_idle = self._may_leave_while_idle()
         await self._commit_done(LAST_COMMIT)
         await self.membership.leave()
         self._lose()
-        if rests:
+        if is_idle:
             while self.loop_over and self.closed is None:
                 self.leave_if_dropped()
                 await self._loop.sleep(4 * DROP_S)
@@ -237,7 +234,7 @@ class GroupConsumer(Consumer):
         self._polls = polls
         self._after_loop.at(self._loop.now + DROP_S)
 
-    def _loop_stays_over(self) -> None:
+    def _check_loop_dropped(self) -> None:
         self.leave_if_dropped()
 
     def leave_if_dropped(self) -> Promise[None] | None:
@@ -246,19 +243,19 @@ class GroupConsumer(Consumer):
             self._leaving = self._loop.background(self.leave(self._cluster.settings.timeout))
         return self._leaving
 
-    def _may_rest(self) -> bool:
+    def _may_leave_while_idle(self) -> bool:
         """Whether the member can leave until the program reads again, and then continue as if it had stayed."""
         if not self.loop_over or self.dropped:
             return self.loop_over
         stays = self._polls or self.membership.instance is not None or any(p.paused for p in self.positions.values())
-        return not stays and (self._auto_commit or not self._todo(done=False))
+        return not stays and (self._auto_commit or not self._pending_commits(done=False))
 
     async def records(self, max_records: int, timeout: float | None, mark: bool = True) -> list[Message]:
         """Like `Consumer.records`, except that a short timeout does not end the loop while the member
         rejoins its group."""
         self.loop_over, self.polled_at = False, self._loop.now
-        rested, self._rested, until = self._rested, False, self._loop.now + RETURN_S
-        while rested and not mark and not self.positions and self.closed is None and self._loop.now < until:
+        has_left, self._left_while_idle, until = self._left_while_idle, False, self._loop.now + RETURN_S
+        while has_left and not mark and not self.positions and self.closed is None and self._loop.now < until:
             await self._loop.sleep(DROP_S)
         return await super().records(max_records, timeout, mark)
 
@@ -283,13 +280,13 @@ class GroupConsumer(Consumer):
             each.revoke()
         if self.worker is not None:
             self.worker.revoke(reads)
-        patience = DRAIN_SHARE * self._cluster.settings.rebalance_timeout
-        deadline = self._loop.now + patience
+        max_wait_s = DRAIN_SHARE * self._cluster.settings.rebalance_timeout
+        deadline = self._loop.now + max_wait_s
         while self.closed is None and (busy := self._busy(reads)):
             if self._loop.now >= deadline:
                 self._cluster.environment.warn(
                     f"{self._name} rebalances, and records of {busy[0].tp} are still being handled after "
-                    f"{patience:g} s. "
+                    f"{max_wait_s:g} s. "
                     "Another member may now handle them too. If handlers need that long, raise rebalance_timeout"
                 )
                 return
@@ -307,8 +304,8 @@ class GroupConsumer(Consumer):
         if self._listener is not None and (assigned or revoked):
             try:
                 self._listener(assigned, revoked)
-            except Exception as bug:
-                self._loop.on_error(bug)
+            except Exception as error:
+                self._loop.on_error(error)
 
     async def _starts(self, partitions: Sequence[TopicPartition]) -> dict[TopicPartition, Start]:
         deadline = self._loop.now + self._cluster.settings.timeout
@@ -345,20 +342,19 @@ class GroupConsumer(Consumer):
 
     # Commits.
 
-    def _todo(self, done: bool) -> dict[TopicPartition, CommittedOffset]:
+    def _pending_commits(self, done: bool) -> dict[TopicPartition, CommittedOffset]:
         """The offsets to commit: those that have changed since the last commit."""
         if self.worker is not None:
             return self.worker.uncommitted()
-        todo = {}
+        commits = {}
         for tp, each in self.positions.items():
-            if each.is_recreated or (
-                done and each.past_end
-            ):  # the next member would skip the new records before this offset
+            # With such a commit, the next member would skip the new records before its offset.
+            if each.is_recreated or (done and each.past_end):
                 continue
             offset = each.done if done else each.handed
             if offset >= 0 and self._committed.get(tp, -1) != offset:
-                todo[tp] = CommittedOffset(offset)
-        return todo
+                commits[tp] = CommittedOffset(offset)
+        return commits
 
     def wait(self) -> Promise[None]:
         """Like `Consumer.wait`. With auto_commit, the processed records are committed soon."""
@@ -379,12 +375,12 @@ class GroupConsumer(Consumer):
     async def _commit_done(self, timeout: float) -> None:
         """Commit the processed records, with auto_commit.
         A failure is ignored: the next commit has the same offsets."""
-        todo = self._todo(done=True) if self._auto_commit else {}
-        if todo:
+        commits = self._pending_commits(done=True) if self._auto_commit else {}
+        if commits:
             try:
-                await self._commit(todo, self._loop.now + timeout)
-            except ClientError as failed:
-                if type(failed).__name__ in ("ClientClosed", "CancelledByCaller"):
+                await self._commit(commits, self._loop.now + timeout)
+            except ClientError as error:
+                if type(error).__name__ in ("ClientClosed", "CancelledByCaller"):
                     raise
 
     async def _commit_last(self, timeout: float) -> None:
@@ -394,35 +390,35 @@ class GroupConsumer(Consumer):
             await self._commit_done(timeout)
             return
         deadline = self._loop.now + self._cluster.settings.request_timeout
-        while (todo := self.worker.uncommitted()) and self.closed is None:
+        while (commits := self.worker.uncommitted()) and self.closed is None:
             try:
-                await self._commit(todo, deadline)
+                await self._commit(commits, deadline)
                 return
             except (CancelledByCaller, ClientClosed):
                 raise
-            except ClientError as failed:
-                if self._loop.now >= deadline or not failed.retriable:
+            except ClientError as error:
+                if self._loop.now >= deadline or not error.retriable:
                     self._cluster.environment.warn(
-                        f"{self._name} may get finished records again: the commit failed. {failed}"
+                        f"{self._name} may get finished records again: the commit failed. {error}"
                     )
                     return
             await self._loop.sleep(2 * DROP_S)
 
-    async def _commit(self, todo: Mapping[TopicPartition, CommittedOffset], deadline: float) -> None:
+    async def _commit(self, commits: Mapping[TopicPartition, CommittedOffset], deadline: float) -> None:
         member = self.membership
         identity = member.generation, member.member, member.instance
         metadata = self._cluster.metadata
-        ids = {tp: self.positions[tp].topic_id(metadata) if tp in self.positions else b"" for tp in todo}
+        ids = {tp: self.positions[tp].topic_id(metadata) if tp in self.positions else b"" for tp in commits}
         try:
-            await commit(self.coordinator, todo, deadline, *identity, ids=ids)
-        except ClientError as failed:
-            if self.worker is None or failed.kafka_code != errors.OFFSET_METADATA_TOO_LARGE:
+            await commit(self.coordinator, commits, deadline, *identity, ids=ids)
+        except ClientError as error:
+            if self.worker is None or error.kafka_code != errors.OFFSET_METADATA_TOO_LARGE:
                 raise
             # The broker's limit is below Kafka's default.
             # Without the metadata, some finished records are delivered again.
-            plain = {tp: CommittedOffset(each.offset) for tp, each in todo.items()}
+            plain = {tp: CommittedOffset(each.offset) for tp, each in commits.items()}
             await commit(self.coordinator, plain, deadline, *identity, ids=ids)
-        self.note_committed(todo)
+        self.note_committed(commits)
 
     def note_committed(self, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:
         """The group has these offsets."""
@@ -443,31 +439,35 @@ class GroupConsumer(Consumer):
             raise self.closed
         for tp in offsets or {}:
             self.position(tp)
-        todo = self._todo(done=False) if offsets is None else {tp: committed(each) for tp, each in offsets.items()}
-        reads = {tp: (self.positions[tp], self.positions[tp].token) for tp in todo}
-        for tp, each in todo.items():
+        commits = (
+            self._pending_commits(done=False)
+            if offsets is None
+            else {tp: committed(each) for tp, each in offsets.items()}
+        )
+        reads = {tp: (self.positions[tp], self.positions[tp].token) for tp in commits}
+        for tp, each in commits.items():
             self.positions[tp].done = each.offset  # otherwise auto-commit would undo this commit
 
-        async def once() -> None:
+        async def attempt() -> None:
             if any(self.positions.get(tp) is not each or each.token != token for tp, (each, token) in reads.items()):
                 raise CommitFailed("a rebalance has revoked the partitions, or a seek has changed the position")
             if any(each.is_recreated for each, _token in reads.values()):
                 raise CommitFailed("the topic was deleted and created again")
-            if not todo:
+            if not commits:
                 return
             member = self.membership
             sent_as = member.member, member.generation
             try:
-                await self._commit(todo, deadline)
-            except ClientError as failed:
-                if not is_lost(failed):
+                await self._commit(commits, deadline)
+            except ClientError as error:
+                if not is_lost(error):
                     raise
                 if sent_as == (member.member, member.generation):  # otherwise it has joined again meanwhile
                     self._lose()
                     member.forget()
-                raise CommitFailed(f"the group has removed this member ({type(failed).__name__})") from failed
+                raise CommitFailed(f"the group has removed this member ({type(error).__name__})") from error
 
-        await self._cluster.retried("committing offsets", once, deadline)
+        await self._cluster.retried("committing offsets", attempt, deadline)
 
     # Transactions.
 
@@ -491,19 +491,19 @@ class GroupConsumer(Consumer):
         """Wait until the program has committed its records, but not so long that the group removes this member."""
         settings, over = self._cluster.settings, self._loop.promise()
         self._transaction_over = over
-        patience = min(settings.session_timeout, settings.rebalance_timeout) / 2
-        timer = self._loop.at(self._loop.now + patience, over.resolve, None)
+        max_wait_s = min(settings.session_timeout, settings.rebalance_timeout) / 2
+        timer = self._loop.at(self._loop.now + max_wait_s, over.resolve, None)
         await over
         timer.cancel()
 
     def uncommitted_offsets(self) -> dict[TopicPartition, CommittedOffset]:
-        """The offsets that a transaction commits: behind all that the program has got.
+        """The offsets that a transaction commits: those after all records that the program has received.
 
         :raises TransactionAborted: other members read some of it again.
         """
         if self._taken_away:
             raise TransactionAborted("a rebalance revoked partitions whose records are part of it")
-        return self._todo(done=False)
+        return self._pending_commits(done=False)
 
     def rewind(self) -> None:
         """The transaction was aborted: give its records to the program again."""

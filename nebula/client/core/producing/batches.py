@@ -51,7 +51,7 @@ class Publication(Promise[Published]):
     __slots__ = ("_withdraw", "topic")
 
     count = 1
-    """How many records it is about."""
+    """The number of records that the promise covers."""
 
     def __init__(self, loop: Loop, topic: str, withdraw: Callable[[str, Target], object]) -> None:
         Promise.__init__(self, loop)
@@ -73,20 +73,20 @@ class Publication(Promise[Published]):
 class Publications(Promise[list[Published]], BatchTarget):
     """One promise for many records. It is settled when all of them are."""
 
-    __slots__ = ("_error", "_left", "results", "topic")
+    __slots__ = ("_error", "_remaining", "results", "topic")
 
     def __init__(self, loop: Loop, topic: str, count: int) -> None:
         super().__init__(loop)
         self.topic = topic
         self.results: list[Any] = [None] * count
-        self._left = count
+        self._remaining = count
         self._error: ClientError | None = None
         if not count:
             self.resolve([])
 
     @property
     def count(self) -> int:
-        """How many records it is about."""
+        """The number of records that the promise covers."""
         return len(self.results)
 
     def stored(self, index: int, partition: int, offset: int) -> None:
@@ -97,7 +97,7 @@ class Publications(Promise[list[Published]], BatchTarget):
             results = self.results
             for offset, index in enumerate(indices, base):
                 results[index] = {"partition": partition, "offset": offset}
-            self._left -= len(indices) - 1
+            self._remaining -= len(indices) - 1
             self._settled(indices[-1], results[indices[-1]])
 
     def failed(self, index: int, error: ClientError) -> None:
@@ -108,8 +108,8 @@ class Publications(Promise[list[Published]], BatchTarget):
         if self.done:
             return  # the caller has already timed out
         self.results[index] = result
-        self._left -= 1
-        if self._left:
+        self._remaining -= 1
+        if self._remaining:
             return
         if self._error is not None:
             self._error.results = self.results
@@ -168,8 +168,8 @@ class OutgoingBatch:
 
     def remove(self, target: Target) -> list[int]:
         """Remove the records of `target`, and return which of its records they were."""
-        gone = [at for at, waits in enumerate(self.targets) if waits is target]
-        return [self.take_out(at)[1] for at in reversed(gone)]
+        positions = [at for at, each in enumerate(self.targets) if each is target]
+        return [self.take_out(at)[1] for at in reversed(positions)]
 
     def take_out(self, at: int) -> tuple[Target, int]:
         """Remove one record, and return its target and index."""
@@ -274,26 +274,26 @@ class PartitionQueue:
 # Records are validated and encoded in the call that publishes them, so a mistake fails that call and no other records.
 
 Outgoing = tuple[PlainRecord, int, int | None]
-"""A record that can be published: its row, about how many bytes it takes, and the partition that it shall go to."""
+"""A record that can be published: its row, about how many bytes it takes, and its explicit partition, if any."""
 Time = int | float | datetime
 """A record's time as callers give it: milliseconds since 1970, or a datetime."""
 MAX_RECORD = 64 << 20
 """The maximum record size. Brokers close the connection without a response if a request exceeds 100 MB."""
-FORMS = "(key, value), optionally followed by headers, timestamp_ms and partition"
-CLEAR_TIME = RECENT_SECONDS.stop
+RECORD_FORMS = "(key, value), optionally followed by headers, timestamp_ms and partition"
+MIN_UNAMBIGUOUS_MS = RECENT_SECONDS.stop
 """The smallest integer timestamp that is certainly in milliseconds."""
 
 
 def outgoing(key: Any, value: Any, partition: Any, headers: Any, timestamp_ms: Any, now_ms: int) -> Outgoing:
-    """One record.
+    """Validate and encode one record.
 
-    :raises InvalidRecord: something is of a kind that a record cannot have.
-    :raises RecordTooLarge: it is too large.
+    :raises InvalidRecord: a field has an invalid type.
+    :raises RecordTooLarge: the record is too large.
     """
     pairs = () if headers.__class__ is tuple and not headers else headers_of(headers)
     if timestamp_ms is None:
         timestamp_ms = now_ms
-    elif timestamp_ms.__class__ is not int or not CLEAR_TIME <= timestamp_ms < LAST_TIME:
+    elif timestamp_ms.__class__ is not int or not MIN_UNAMBIGUOUS_MS <= timestamp_ms < LAST_TIME:
         timestamp_ms = _or_invalid_record(time_ms, "timestamp_ms", timestamp_ms)
     if partition is not None and (partition.__class__ is not int or partition < 0):
         partition = _or_invalid_record(check_integer, "partition", partition, 0)
@@ -308,50 +308,56 @@ def outgoing(key: Any, value: Any, partition: Any, headers: Any, timestamp_ms: A
 
 
 def outgoing_rows(records: Iterable[Any], partition: Any, now_ms: int) -> list[Outgoing | ClientError]:
-    """Many records. In the place of each that cannot be published stands its error.
+    """Validate and encode many records.
 
-    :raises InvalidRecord: they are none.
+    An invalid one is replaced by its error.
+    :raises InvalidRecord: `records` is not iterable.
     """
     if not isinstance(records, Iterable):
-        raise InvalidRecord(f"records is of type {type(records).__name__}; it should be an iterable of {FORMS}")
+        raise InvalidRecord(f"records is of type {type(records).__name__}; it should be an iterable of {RECORD_FORMS}")
     rows: list[Outgoing | ClientError] = []
     for number, record in enumerate(records):
         try:
             if record.__class__ is tuple and len(record) == 2:  # as most are
                 rows.append(outgoing(record[0], record[1], partition, (), None, now_ms))
                 continue
-            key, value, headers, timestamp_ms, own = _parts(record)
-            rows.append(outgoing(key, value, partition if own is None else own, headers, timestamp_ms, now_ms))
-        except ClientError as refused:
-            rows.append(type(refused)(f"record {number}: {refused.text}"))
+            key, value, headers, timestamp_ms, own_partition = _record_fields(record)
+            rows.append(
+                outgoing(
+                    key, value, partition if own_partition is None else own_partition, headers, timestamp_ms, now_ms
+                )
+            )
+        except ClientError as error:
+            rows.append(type(error)(f"record {number}: {error.text}"))
     return rows
 
 
-def _parts(record: Any) -> tuple[Any, ...]:
+def _record_fields(record: Any) -> tuple[Any, ...]:
     """Key, value, headers, time and partition of a row that a caller gives, or of a record that was read."""
     if isinstance(record, Message):
         when = record.timestamp
-        if when.__class__ is int and when < CLEAR_TIME:
+        if when.__class__ is int and when < MIN_UNAMBIGUOUS_MS:
             when = KeptTime(when)
         return record.key, record.value, record.headers, when, None
     if not isinstance(record, Iterable) or isinstance(record, str | bytes | Mapping | Set):
-        raise InvalidRecord(f"it is of type {type(record).__name__}; it should be {FORMS}")
+        raise InvalidRecord(f"it is of type {type(record).__name__}; it should be {RECORD_FORMS}")
     given = tuple(record)
     if not 2 <= len(given) <= 5:
-        raise InvalidRecord(f"it has {len(given)} parts; it should be {FORMS}")
-    return (*given, *((), None, None)[len(given) - 2 :])
+        raise InvalidRecord(f"it has {len(given)} parts; it should be {RECORD_FORMS}")
+    defaults = (), None, None  # of headers, timestamp_ms and partition
+    return (*given, *defaults[len(given) - 2 :])
 
 
 def topic_name(topic: Any) -> str:
-    """A topic's name as plain text. :raises InvalidRecord: it is none."""
+    """A topic's name as plain text. :raises InvalidRecord: it is not a valid string."""
     return _or_invalid_record(check_text, "topic", topic)
 
 
 def _or_invalid_record(check: Any, name: str, value: Any, *limits: int) -> Any:
     try:
         return check(name, value, *limits)
-    except InvalidArgument as wrong:
-        raise InvalidRecord(wrong.text) from wrong.__cause__
+    except InvalidArgument as error:
+        raise InvalidRecord(error.text) from error.__cause__
 
 
 class OutgoingColumns(NamedTuple):

@@ -1,5 +1,4 @@
-"""Publishes records: collects them into batches, and sends these to the leaders, in order and once,
-until each one's deadline."""
+"""Collects records into batches, and delivers each to its leader in order and exactly once, until its deadline."""
 
 from __future__ import annotations
 
@@ -76,10 +75,10 @@ class Producer:
         """Records of topics whose partitions are not known yet, in order."""
         self.held = 0
         """Bytes of records that are not acknowledged yet."""
-        self._room: deque[tuple[int, Promise[None]]] = deque()
+        self._space_waiters: deque[tuple[int, Promise[None]]] = deque()
         self._flushes: list[Promise[None]] = []
         self._alarm = Alarm(cluster.loop, self.pump_soon)
-        self._asked = False
+        self._is_pump_scheduled = False
         name = settings.transactional_id
         self.transactions = None if name is None else ClientTransactions(cluster, name, self)
         self._sender = Sender(cluster, self, self.transactions)
@@ -119,8 +118,8 @@ class Producer:
         promise = Publication(self._loop, topic, self.withdraw)
         try:
             self.accept_one(topic, self.prepared(key, value, partition, headers, timestamp_ms), promise)
-        except ClientError as refused:
-            promise.reject(refused)
+        except ClientError as error:
+            promise.reject(error)
         return promise
 
     def publish_many(self, topic: str, records: Iterable[Any], partition: int | None = None) -> Publications:
@@ -134,8 +133,8 @@ class Producer:
         promise = Publications(self._loop, topic, len(rows))
         try:
             self.accept(PublishCall(topic, rows, promise))
-        except ClientError as refused:
-            promise.reject(refused)
+        except ClientError as error:
+            promise.reject(error)
         return promise
 
     def accept_one(self, topic: str, row: Outgoing, target: Target) -> None:
@@ -203,17 +202,17 @@ class Producer:
             at = end
 
     def _take_one(
-        self, topic: str, row: Outgoing, target: Target, index: int, asked: bool = False
+        self, topic: str, row: Outgoing, target: Target, index: int, is_refreshed: bool = False
     ) -> OutgoingBatch | None:
         try:
-            return self._take(topic, row, target, index, asked)
-        except ClientError as refused:
-            self.spoil(refused)
-            target.failed(index, refused)
+            return self._take(topic, row, target, index, is_refreshed)
+        except ClientError as error:
+            self.spoil(error)
+            target.failed(index, error)
             return None
 
     def spoil(self, error: ClientError) -> None:
-        """A record is not stored, so its transaction cannot be committed."""
+        """Fail the open transaction, if any, because one of its records is not stored."""
         if self.transactions is not None:
             self.transactions.fail(error)
 
@@ -239,7 +238,7 @@ class Producer:
         if self._fits(size):
             promise.resolve(None)
         else:
-            self._room.append((size, promise))
+            self._space_waiters.append((size, promise))
         return promise
 
     def _fits(self, size: int) -> bool:
@@ -311,7 +310,7 @@ class Producer:
     # Taking records.
 
     def _reserve(self, size: int) -> None:
-        """Take bytes from the budget. :raises BufferFull: it has not enough left; nothing was taken."""
+        """Take bytes from the budget. :raises BufferFull: too few bytes are left; nothing was taken."""
         if self.closed is not None:
             raise type(self.closed)(self.closed.text)
         if self.transactions is not None:
@@ -325,10 +324,12 @@ class Producer:
             )
         self.held += size
 
-    def _take(self, topic: str, row: Outgoing, target: Target, index: int, asked: bool = False) -> OutgoingBatch | None:
+    def _take(
+        self, topic: str, row: Outgoing, target: Target, index: int, is_refreshed: bool = False
+    ) -> OutgoingBatch | None:
         """Route a record whose bytes are reserved, and return its batch, if it has one yet.
 
-        :param asked: the cluster was just asked for the topic's partitions.
+        :param is_refreshed: the cluster was just asked for the topic's partitions.
         :raises NoSuchTopic: the given partition does not exist; the bytes are released.
         """
         known, partition = self._cluster.metadata.topics.get(topic), row[2]
@@ -338,10 +339,12 @@ class Producer:
             or not known.leaders
             or topic in self._unrouted
             or (
-                partition is not None and partition >= len(known.leaders) and not asked  # the partition may be new
+                partition is not None
+                and partition >= len(known.leaders)
+                and not is_refreshed  # the partition may be new
             )
         ):
-            self._find_home(topic, UnroutedRecord(row, target, index))
+            self._defer_routing(topic, UnroutedRecord(row, target, index))
             return None
         try:
             queue = self.routes.topic(topic).queue_for(known, row[0][0], partition, self._settings.batch_bytes)
@@ -369,15 +372,15 @@ class Producer:
             self.pump_soon()
         return batch
 
-    def _find_home(self, topic: str, pending: UnroutedRecord) -> None:
+    def _defer_routing(self, topic: str, pending: UnroutedRecord) -> None:
         waiting = self._unrouted.get(topic)
         if waiting is None:
             self._unrouted[topic] = [pending]
-            self._loop.background(self._settle_in(topic))
+            self._loop.background(self._route_deferred(topic))
         else:
             waiting.append(pending)
 
-    async def _settle_in(self, topic: str) -> None:
+    async def _route_deferred(self, topic: str) -> None:
         """Look up the topic's partitions, then route the records that wait for them.
         This creates the topic if the broker allows it."""
         try:
@@ -387,8 +390,8 @@ class Producer:
                 cancels, is_ordinary = partial(self._has_only_tombstones, topic), partial(self._has_no_schedule, topic)
                 await find_schedule_topic(self._cluster, topic, end, cancels, is_ordinary)
             await self._cluster.topic(topic, end, create=True, partition=wanted)
-        except ClientError as failed:
-            self._fail_unrouted(topic, failed)
+        except ClientError as error:
+            self._fail_unrouted(topic, error)
             return
         for each in self._unrouted.pop(topic, []):
             self._take_one(topic, each.row, each.target, each.index, True)
@@ -428,19 +431,21 @@ class Producer:
         missing = self._cluster.not_found.get(promise.topic)
         error = missing or self._retry_error_of(promise) or self._sender.last_error
         unsent = self.withdraw(promise.topic, promise)
-        left = sorted(set(range(promise.count)) - set(unsent))
+        in_doubt = sorted(set(range(promise.count)) - set(unsent))
         if isinstance(promise, Publications):
-            left = [index for index in left if promise.results[index] is None]
-        for kind, indices in ((DeliveryTimeout, unsent), (DeliveryUnknown, left)):
+            in_doubt = [index for index in in_doubt if promise.results[index] is None]
+        for kind, indices in ((DeliveryTimeout, unsent), (DeliveryUnknown, in_doubt)):
             for index in indices:
                 self.spoil(kind())
                 text = (
                     f"{format_count(len(indices), 'record')} for {promise.topic} waited {seconds:g} s, the "
                     "call's timeout"
                 )
-                late = kind(text + (f"; last error: {error_without_remedy(error)}" if error is not None else ""))
-                late.__cause__ = error if isinstance(error, NoSuchTopic) and error is missing else None
-                promise.failed(index, late)
+                timeout_error = kind(
+                    text + (f"; last error: {error_without_remedy(error)}" if error is not None else "")
+                )
+                timeout_error.__cause__ = error if isinstance(error, NoSuchTopic) and error is missing else None
+                promise.failed(index, timeout_error)
 
     def _retry_error_of(self, promise: Publication | Publications) -> ClientError | None:
         """The error of the last attempt in a partition queue that has records of `promise`."""
@@ -451,7 +456,7 @@ class Producer:
                     return error
         return None
 
-    # Settling them.
+    # Settling batches.
 
     def settle(self, batch: OutgoingBatch, error: ClientError | None, partition: int = -1, base: int = -1) -> None:
         """Report a batch's outcome to the targets of its records, and release its buffer space."""
@@ -464,8 +469,7 @@ class Producer:
         self._release(batch.size)
 
     def refuse_unnumbered(self, error: ClientError) -> None:
-        """The cluster gives this client no producer id, and no retry helps.
-        Batches that would need a new one have failed."""
+        """Fail the batches that need a new producer ID, after the cluster has permanently refused one."""
         for queue in self._busy:
             if queue.identity is None or queue.broken:
                 topic = queue.tp.topic
@@ -479,8 +483,8 @@ class Producer:
 
     def _release(self, size: int) -> None:
         self.held -= size
-        while self._room and self._fits(self._room[0][0]):
-            self._room.popleft()[1].resolve(None)
+        while self._space_waiters and self._fits(self._space_waiters[0][0]):
+            self._space_waiters.popleft()[1].resolve(None)
         if self._flushes and not self.held:
             flushes, self._flushes = self._flushes, []
             for promise in flushes:
@@ -490,15 +494,15 @@ class Producer:
 
     def pump_soon(self) -> None:
         """Send ready batches once in this loop iteration, after everything else that is queued."""
-        if self.held and not self._asked:
-            self._asked = True
+        if self.held and not self._is_pump_scheduled:
+            self._is_pump_scheduled = True
             self._loop.soon(self._defer)
 
     def _defer(self) -> None:
         self._loop.soon(self._pump)
 
     def _pump(self) -> None:
-        self._asked = False
+        self._is_pump_scheduled = False
         if self.lease is not None:
             return
         now, flushing = self._loop.now, bool(self._flushes)
@@ -521,17 +525,17 @@ class Producer:
                 batch.closed = True
                 if batch.producer[0] >= 0:
                     queue.break_chain()
-                self.settle(batch, self._too_late(queue, batch))
+                self.settle(batch, self._delivery_error(queue, batch))
         for batch in queue.sent:
             if batch.deadline <= now and batch.targets:
                 batch.doubt = True
-                self.settle(batch, self._too_late(queue, batch))
+                self.settle(batch, self._delivery_error(queue, batch))
                 batch.size = 0
         batches = [*queue.sent, *queue.again, *queue.waiting]
         # An overdue batch in flight needs no timer: its response, or the close of its connection, wakes the sender.
         queue.expires_at = min((each.deadline for each in batches if each.deadline > now), default=NEVER)
 
-    def _too_late(self, queue: PartitionQueue, batch: OutgoingBatch) -> ClientError:
+    def _delivery_error(self, queue: PartitionQueue, batch: OutgoingBatch) -> ClientError:
         error = batch.error or self._sender.last_error
         text = f"{format_count(len(batch.rows), 'record')} for {queue.tp} waited {self._settings.delivery_timeout:g} s"
         if error is not None:
@@ -555,7 +559,7 @@ class Publisher:
         self._loop = loop
         self._producer = producer
         self._waiting: deque[PublishCall] = deque()
-        self._gates: list[Promise[None]] = []
+        self._queue_waiters: list[Promise[None]] = []
         self.prepared = producer.prepared
 
     def __bool__(self) -> bool:
@@ -598,9 +602,9 @@ class Publisher:
                 return
             except BufferFull:
                 pass
-            except ClientError as refused:
-                self._producer.spoil(refused)
-                target.failed(0, refused)
+            except ClientError as error:
+                self._producer.spoil(error)
+                target.failed(0, error)
                 return
         self._queue(PublishCall(topic, (row,), target))
 
@@ -609,7 +613,7 @@ class Publisher:
 
         :raises ClientError: the record is refused.
         """
-        self._overtake_none(row[1])
+        self._refuse_if_waiting(row[1])
         self._producer.accept_one(topic, row, target)
 
     def many_now(self, topic: str, rows: Sequence[Outgoing | ClientError]) -> Publications:
@@ -617,14 +621,14 @@ class Publisher:
         promise = Publications(self._loop, topic, len(rows))
         publish = PublishCall(topic, rows, promise)
         try:
-            self._overtake_none(publish.size)
+            self._refuse_if_waiting(publish.size)
             self._producer.accept(publish)
-        except ClientError as refused:
-            self._producer.spoil(refused)
+        except ClientError as error:
+            self._producer.spoil(error)
             raise
         return promise
 
-    def _overtake_none(self, size: int) -> None:
+    def _refuse_if_waiting(self, size: int) -> None:
         if self._waiting:
             raise BufferFull("earlier records are still waiting for buffer space", size=size)
 
@@ -643,7 +647,7 @@ class Publisher:
         if not self._waiting:
             return self._producer.room()
         gate: Promise[None] = self._loop.promise()
-        self._gates.append(gate)
+        self._queue_waiters.append(gate)
         return gate
 
     async def room_by(self, deadline: float) -> None:
@@ -659,7 +663,7 @@ class Publisher:
     async def flush(self, deadline: float) -> None:
         """Send waiting records without lingering, and wait until each is acknowledged or has failed.
 
-        :raises TimedOut: that has not come by the deadline.
+        :raises TimedOut: some are still pending at the deadline.
         """
         while self._waiting or self._producer.held or self._producer.has_leased_record:
             sent = self._producer.flush()
@@ -673,7 +677,7 @@ class Publisher:
             finally:
                 timer.cancel()
 
-    def _take(self, _room: object = None) -> None:
+    def _take(self, _space_waiters: object = None) -> None:
         while self._waiting:
             first = self._waiting[0]
             try:
@@ -681,11 +685,11 @@ class Publisher:
             except BufferFull as full:
                 self._producer.room(full.size).then(self._take)
                 return
-            except ClientError as refused:
-                self._producer.spoil(refused)
-                first.refused(refused)
+            except ClientError as error:
+                self._producer.spoil(error)
+                first.refused(error)
             self._waiting.popleft()
-        gates, self._gates = self._gates, []
+        gates, self._queue_waiters = self._queue_waiters, []
         for gate in gates:
             gate.resolve(None)
 
@@ -695,8 +699,7 @@ class Publisher:
             self._producer.withdraw(topic, target)
 
     def give_up(self, promise: Any, seconds: float) -> None:
-        """Reject the caller's promise after its timeout, stating which records are certainly not stored
-        and which may be."""
+        """Reject a promise after the caller's timeout, stating which records are not stored and which may be."""
         waiting = self._forget(promise)
         if waiting is not None:
             full = BufferFull(f"no buffer space for {waiting.size} bytes within {seconds:g} s", size=waiting.size)

@@ -48,7 +48,7 @@ if TYPE_CHECKING:
     from nebula.wire import bodies
 
 When = datetime | timedelta | float
-"""A moment, a delay from now, or seconds since 1970."""
+"""A point in time, a delay from now, or seconds since 1970."""
 Interval = timedelta | float
 """A span of time, or seconds."""
 Zone = str | tzinfo
@@ -155,7 +155,7 @@ def due_ms_of_text(at: str, now_ms: int) -> int:
 
 
 def interval_of_text(every: str) -> timedelta:
-    """An interval such as 10m. :raises InvalidArgument: the text is none."""
+    """An interval such as 10m. :raises InvalidArgument: the text is not an interval."""
     interval_ms = duration_ms(every)
     if interval_ms is None or interval_ms >= INTERVALS_MS.stop:
         raise invalid_argument("every", every, "an interval from 1s to 100 years, such as 10m (or s, h, d, w)")
@@ -181,8 +181,8 @@ def schedule_times(at: Any, schedule_id: Any, options: RuleOptions, now_ms: int)
     try:
         rule = RecurrenceRule(every_ms=_interval_ms(every)) if cron is None else _cron_rule(cron, zone)
         return rule.first_ms(due_ms(rule.every_ms * MILLISECOND if at is None else at, now_ms)), rule
-    except InvalidRule as invalid:
-        raise InvalidArgument(str(invalid)) from None
+    except InvalidRule as error:
+        raise InvalidArgument(str(error)) from None
 
 
 def _interval_ms(every: Any) -> int:
@@ -320,7 +320,7 @@ async def list_schedules(
             row["pending"],
             row["due"],
             row["late_s"],
-            None if row["next_due_ms"] is None else _moment(row["next_due_ms"]),
+            None if row["next_due_ms"] is None else _datetime_of(row["next_due_ms"]),
             row["error"],
             list(map(_pending_schedule, row["next"])),
         )
@@ -330,8 +330,10 @@ async def list_schedules(
 
 def _pending_schedule(row: dict[str, Any]) -> PendingSchedule:
     every = row["every_ms"] * MILLISECOND if row.get("every_ms") else None
-    return PendingSchedule(row["id"], _moment(row["due_ms"]), row["offset"], row.get("cron"), row.get("zone"), every)
+    return PendingSchedule(
+        row["id"], _datetime_of(row["due_ms"]), row["offset"], row.get("cron"), row.get("zone"), every
+    )
 
 
-def _moment(time_ms: int) -> datetime:
+def _datetime_of(time_ms: int) -> datetime:
     return datetime.fromtimestamp(0, UTC) + time_ms * MILLISECOND

@@ -43,11 +43,11 @@ MAX_UNCONFIRMED_BYTES = 64 << 10
 process when `flush` returns, and `close` would discard them."""
 NO_NUMBERS = (-1, -1, -1)
 DUPLICATE_SEQUENCE, UNKNOWN_PRODUCER = 46, 59
-UNCLEAR = {errors.REQUEST_TIMED_OUT, 20}
+UNKNOWN_OUTCOME_ERRORS = {errors.REQUEST_TIMED_OUT, errors.NOT_ENOUGH_REPLICAS_AFTER_APPEND}
 """Errors after which the batch may be in the log: a timeout, and too few replicas after the append."""
-OF_SOME_RECORDS = {errors.INVALID_TIMESTAMP, errors.INVALID_RECORD}
+RECORD_ERRORS = {errors.INVALID_TIMESTAMP, errors.INVALID_RECORD}
 """Errors for which some records of a batch are to blame. The others are sent again without them."""
-CHAIN = {errors.OUT_OF_ORDER_SEQUENCE_NUMBER, errors.INVALID_PRODUCER_EPOCH, UNKNOWN_PRODUCER}
+SEQUENCE_ERRORS = {errors.OUT_OF_ORDER_SEQUENCE_NUMBER, errors.INVALID_PRODUCER_EPOCH, UNKNOWN_PRODUCER}
 Planned = list[tuple[PartitionQueue, OutgoingBatch]]
 
 
@@ -72,8 +72,8 @@ class Sender:
         self._owner = owner
         self._transactions = transactions
         self._plans: dict[Connection, Planned] = {}
-        self._identity = ProducerIdentity(cluster, owner.pump_soon, self._no_identity)
-        self._looking: set[str] = set()
+        self._identity = ProducerIdentity(cluster, owner.pump_soon, self._on_producer_id_error)
+        self._finding_leaders: set[str] = set()
         self._watched: set[Connection] = set()
         """Connections that are being made."""
         self._avoided: dict[Address, tuple[float, int]] = {}
@@ -84,7 +84,7 @@ class Sender:
         self._numbered = self._settings.idempotence and self._settings.acks == -1
         self._window = self._settings.max_in_flight if self._numbered or not self._settings.acks else 1
 
-    # Which batch may go now.
+    # Planning.
 
     def send_ready(self, queues: list[PartitionQueue], now: float, flushing: bool) -> float:
         """Send every batch that may be sent now. Returns when to call this again."""
@@ -102,7 +102,7 @@ class Sender:
     def _plan(self, queue: PartitionQueue, now: float, flushing: bool) -> float:
         """Plan the queue's next batch if it may be sent now. Returns when to call this again."""
         if queue.sent and queue.node.late:
-            self._leave(queue)
+            self._abandon_stalled(queue)
         wake = queue.expires_at
         # In a transaction only one batch is in flight, so that a rejected one's sequence numbers can be reused.
         if queue.sent and (queue.again or self._transactions is not None):
@@ -164,15 +164,14 @@ class Sender:
         queue.sequence = (queue.sequence + len(batch.rows)) % SEQUENCES
         return True
 
-    def _no_identity(self, error: ClientError) -> None:
-        """The cluster gives no producer id.
-        If no retry helps against that, the batches that wait for one have failed."""
-        if not self._looking or self.last_error is None:  # a missing leader is the more useful cause
+    def _on_producer_id_error(self, error: ClientError) -> None:
+        """Handle a failure to get a producer ID. If it is permanent, fail the batches that wait for one."""
+        if not self._finding_leaders or self.last_error is None:  # a missing leader is the more useful cause
             self.last_error = error
         if not error.retriable:
             self._owner.refuse_unnumbered(error)
 
-    # Where it goes.
+    # Finding the leader.
 
     def _leader(self, queue: PartitionQueue) -> Connection | None:
         """A usable connection to the leader. None while there is none; the producer is pumped when there is one."""
@@ -188,7 +187,7 @@ class Sender:
             connection.ready.then(partial(self._connected, connection))
         return None
 
-    def _leave(self, queue: PartitionQueue) -> None:
+    def _abandon_stalled(self, queue: PartitionQueue) -> None:
         """Handle a stalled node. If another node leads the partition now, close the connection, so that the batches go
         to the new leader.
         """
@@ -220,8 +219,8 @@ class Sender:
     def _find_leader_soon(self, queue: PartitionQueue) -> None:
         """Refresh the topic's metadata, with pauses, until the partition has a leader or its queue is empty."""
         topic = queue.tp.topic
-        if topic not in self._looking:
-            self._looking.add(topic)
+        if topic not in self._finding_leaders:
+            self._finding_leaders.add(topic)
             self._loop.background(self._find_leader(topic, queue))
 
     async def _find_leader(self, topic: str, queue: PartitionQueue) -> None:
@@ -241,7 +240,7 @@ class Sender:
                 failures += 1
                 self._owner.pump_soon()  # so that overdue batches expire
         finally:
-            self._looking.discard(topic)
+            self._finding_leaders.discard(topic)
             self._owner.pump_soon()
 
     def _fail_if_gone(self, queue: PartitionQueue) -> None:
@@ -272,7 +271,7 @@ class Sender:
         plans, self._plans, count = self._plans, {}, 0
         for connection, plan in plans.items():
             count += len(plan)
-            going: Planned = []
+            sent: Planned = []
             topics: dict[str, bodies.ProduceRequestTopicData] = {}
             for queue, batch in plan:
                 records = self._take(queue, batch)
@@ -281,9 +280,9 @@ class Sender:
                     if name not in topics:
                         topics[name] = {"name": name, "partition_data": []}
                     topics[name]["partition_data"].append({"index": queue.tp.partition, "records": records})
-                    going.append((queue, batch))
-            if going:
-                self._request(connection, going, [*topics.values()])
+                    sent.append((queue, batch))
+            if sent:
+                self._request(connection, sent, [*topics.values()])
         return count
 
     def _take(self, queue: PartitionQueue, batch: OutgoingBatch) -> memoryview | None:
@@ -294,8 +293,8 @@ class Sender:
         batch.attempts += 1
         try:
             return memoryview(batch.bytes(self._codec, self._transactions is not None))
-        except (TypeError, ValueError, OverflowError, struct.error, NebulaError) as bad:
-            self._give_up(queue, batch, InvalidRecord(f"a batch for {queue.tp} cannot be built: {bad}"))
+        except (TypeError, ValueError, OverflowError, struct.error, NebulaError) as error:
+            self._give_up(queue, batch, InvalidRecord(f"a batch for {queue.tp} cannot be built: {error}"))
             return None
 
     def _request(self, connection: Connection, plan: Planned, topics: list[bodies.ProduceRequestTopicData]) -> None:
@@ -378,15 +377,17 @@ class Sender:
         if self._transactions is not None and code in OVER and self._transactions.lost():
             queue.sent.remove(batch)
             queue.put_back(batch)  # it fails when the reason is known
-        elif code in CHAIN and self._transactions is None:
-            self._out_of_chain(queue, batch, error)
+        elif code in SEQUENCE_ERRORS and self._transactions is None:
+            self._on_sequence_gap(queue, batch, error)
         elif code == errors.MESSAGE_TOO_LARGE and len(batch.rows) > 1:
             self._split(queue, batch)
-        elif code in OF_SOME_RECORDS and len(batch.rows) > 1 and not batch.doubt:
-            self._without_bad(queue, batch, error, row or {})
+        elif code in RECORD_ERRORS and len(batch.rows) > 1 and not batch.doubt:
+            self._fail_rejected_records(queue, batch, error, row or {})
         elif error.retriable:
             # If the response has an offset, the batch was in the leader's log, and the next leader may have it.
-            batch.doubt = batch.doubt or code in UNCLEAR or (row is not None and row.get("base_offset", -1) >= 0)
+            batch.doubt = (
+                batch.doubt or code in UNKNOWN_OUTCOME_ERRORS or (row is not None and row.get("base_offset", -1) >= 0)
+            )
             hinted = row is not None and self._cluster.metadata.hint(queue.tp, row)
             self._retry(queue, batch, error, hinted)
         else:
@@ -419,7 +420,7 @@ class Sender:
             )
         self._owner.settle(batch, error)
 
-    def _out_of_chain(self, queue: PartitionQueue, batch: OutgoingBatch, error: ClientError) -> None:
+    def _on_sequence_gap(self, queue: PartitionQueue, batch: OutgoingBatch, error: ClientError) -> None:
         """Handle a sequence gap: the broker lacks an earlier batch of the chain, so this one is not in the log."""
         older = any(other.serial < batch.serial and other.producer[0] >= 0 for other in queue.again)
         queue.sent.remove(batch)
@@ -433,37 +434,39 @@ class Sender:
             queue.break_chain()
         queue.put_back(batch)
 
-    def _without_bad(
+    def _fail_rejected_records(
         self,
         queue: PartitionQueue,
         batch: OutgoingBatch,
         error: ClientError,
         row: bodies.ProduceResponsePartitionResponses,
     ) -> None:
-        """Handle a batch that was rejected because of some records:
-        fail those that the response names, and resend the rest."""
+        """Fail the records that a rejection names, and resend the rest of the batch."""
         named = {each["batch_index"]: each["batch_index_error_message"] for each in row.get("record_errors") or ()}
-        bad = sorted(index for index in named if 0 <= index < len(batch.rows))
-        if not bad:  # older brokers name none: then it is found by halves
+        rejected = sorted(index for index in named if 0 <= index < len(batch.rows))
+        if not rejected:  # older brokers name none: bisection finds the record
             self._split(queue, batch)
             return
         queue.sent.remove(batch)
-        self._free_numbers(queue, batch)
-        for index in reversed(bad):
+        self._release_sequence(queue, batch)
+        for index in reversed(rejected):
             unsupported = unsupported_rule(batch.rows[index][2], named[index])
-            target, which = batch.take_out(index)
+            target, target_index = batch.take_out(index)
             text = f"publishing to {queue.tp}: {named[index]}" if named[index] else error.text
             refused = unsupported or from_kafka(error.kafka_code or 0, text)
             if self._transactions is not None:
                 self._transactions.fail(refused)
-            target.failed(which, refused)
+            target.failed(target_index, refused)
         if batch.targets:
             queue.put_back(batch)
         else:
             self._owner.settle(batch, None)
 
-    def _free_numbers(self, queue: PartitionQueue, batch: OutgoingBatch) -> None:
-        """A batch was refused as it is: what becomes of it gets other numbers or, in a transaction, the same again."""
+    def _release_sequence(self, queue: PartitionQueue, batch: OutgoingBatch) -> None:
+        """Clear the sequence numbers of a refused batch.
+
+        Its parts get new numbers or, in a transaction, the same again.
+        """
         if self._transactions is None:
             queue.break_chain()
         else:
@@ -473,7 +476,7 @@ class Sender:
     def _split(self, queue: PartitionQueue, batch: OutgoingBatch) -> None:
         """The batch is too large: send it as two halves, with new numbers."""
         queue.sent.remove(batch)
-        self._free_numbers(queue, batch)
+        self._release_sequence(queue, batch)
         if not batch.targets:
             return
         for half in batch.halves():
@@ -489,12 +492,14 @@ class ProducerIdentity:
     Asks for an id when one is wanted, and again when the last one cannot be used any more.
     """
 
-    def __init__(self, cluster: Cluster, news: Callable[[], object], on_error: Callable[[ClientError], object]) -> None:
-        """`news` is called after each attempt. After a failed one, `on_error` is first called with the error."""
+    def __init__(
+        self, cluster: Cluster, on_attempt: Callable[[], object], on_error: Callable[[ClientError], object]
+    ) -> None:
+        """`on_attempt` is called after each attempt. After a failed one, `on_error` is first called with the error."""
         self.given: tuple[int, int] | None = None
         """Producer id and epoch."""
         self._cluster = cluster
-        self._news = news
+        self._on_attempt = on_attempt
         self._on_error = on_error
         self._asking = False
 
@@ -507,7 +512,7 @@ class ProducerIdentity:
     async def _ask(self) -> None:
         cluster, settings = self._cluster, self._cluster.settings
 
-        async def once() -> None:
+        async def attempt() -> None:
             deadline = cluster.loop.now + settings.request_timeout
             response = (await cluster.any_node(INIT_PRODUCER_ID, NOT_TRANSACTIONAL, deadline)).body
             if response["error_code"]:
@@ -515,13 +520,13 @@ class ProducerIdentity:
             self.given = response["producer_id"], response["producer_epoch"]
 
         try:
-            await cluster.retried("requesting a producer id", once, cluster.loop.now + settings.delivery_timeout)
+            await cluster.retried("requesting a producer id", attempt, cluster.loop.now + settings.delivery_timeout)
         except ClientClosed:
             return
-        except ClientError as failed:
-            self._on_error(failed)
-            if failed.retriable:
+        except ClientError as error:
+            self._on_error(error)
+            if error.retriable:
                 await cluster.loop.sleep(settings.retry_max)
         finally:
             self._asking = False
-            self._news()
+            self._on_attempt()

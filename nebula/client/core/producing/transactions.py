@@ -1,5 +1,4 @@
-"""The transactions of a client: records, and offsets of a consumer group, that count together or not at all (KIP-98,
-KIP-360, KIP-447).
+"""A client's transactions, which commit records and group offsets atomically (KIP-98, KIP-360, KIP-447).
 
 Where the cluster has `transaction.version` 2, the client uses KIP-890's protocol: brokers add the partitions, and each
 end of a transaction returns the next epoch. Elsewhere the client adds the partitions, and asks for the next epoch
@@ -12,10 +11,8 @@ Rules:
 2. A transaction of which one record was not stored cannot be committed.
 3. After a transaction that was not committed, or in which a request got no response, the producer continues in the next
    epoch. So a late request cannot add records or offsets to the next transaction, or end it.
-4. Who took the id over is never fenced in return:
-   the next epoch is asked for under the last one, and a broker refuses that.
-5. Who reads on in a group takes the id over before it asks for the group's offsets:
-   an open transaction of its predecessor holds them back.
+4. A fenced producer never fences its successor: it requests the next epoch under its last one, which brokers refuse.
+5. A consumer takes the ID over before it reads its group's offsets, which an open transaction would hold back.
 """
 
 from __future__ import annotations
@@ -125,6 +122,8 @@ class OffsetSource(Protocol):
 
 
 class TransactionalIdCoordinator(Coordinator):
+    """The transaction coordinator of one transactional ID."""
+
     kind = CoordinatorKind(1, "transactional id", "WRITE", "TRANSACTIONAL_ID")
 
 
@@ -158,7 +157,7 @@ class ClientTransactions:
         self._wanted: set[TopicPartition] = set()
         """The partitions that have records and still need to be added to the transaction."""
         self._adding = False
-        self._asking: Promise[None] | None = None
+        self._reason_lookup: Promise[None] | None = None
         """Finds out why the transaction is over."""
         self._renewing: Promise[None] | None = None
         """The next epoch is being asked for."""
@@ -166,7 +165,7 @@ class ClientTransactions:
     # The interface for publishing.
 
     def check(self) -> None:
-        """See that a record can be published now. :raises ClientError: it cannot."""
+        """Check that a record can be published now. :raises ClientError: it cannot."""
         if self.over is not None:
             raise type(self.over)(self.over.text)
         if self.phase is not TransactionPhase.OPEN:
@@ -178,7 +177,7 @@ class ClientTransactions:
     @property
     def sends(self) -> bool:
         """Whether batches may be sent."""
-        return self.phase is TransactionPhase.OPEN and self._error is None and self._asking is None
+        return self.phase is TransactionPhase.OPEN and self._error is None and self._reason_lookup is None
 
     @property
     def aborts(self) -> bool:
@@ -255,17 +254,17 @@ class ClientTransactions:
         False if they have already failed."""
         if self.aborts:
             return False
-        if self._asking is None:
-            self._asking = self._loop.background(self._find_out())
+        if self._reason_lookup is None:
+            self._reason_lookup = self._loop.background(self._fail_with_abort_reason())
         return True
 
-    async def _find_out(self) -> None:
+    async def _fail_with_abort_reason(self) -> None:
         try:
-            self.fail(await self._why_over())
+            self.fail(await self._abort_reason())
         finally:
-            self._asking = None
+            self._reason_lookup = None
 
-    # Its life.
+    # Beginning and ending.
 
     async def begin(self, deadline: float) -> None:
         """Open a transaction. The first one takes over the ID, and fences its previous owner.
@@ -354,8 +353,8 @@ class ClientTransactions:
         try:
             # Wait for in-flight batches: one that arrived after EndTxn would wait for the timeout.
             await publisher.flush(deadline)
-            if self._asking is not None:
-                await self._asking
+            if self._reason_lookup is not None:
+                await self._reason_lookup
             if self._begun and self.over is None:
                 await self._cluster.retried("aborting a transaction", lambda: self._end(False, deadline), deadline)
         except ClientError:
@@ -380,8 +379,8 @@ class ClientTransactions:
     def _reason(self, error: ClientError) -> ClientError:
         """The error to raise: `TransactionAborted` if retrying the transaction can help,
         otherwise the original error."""
-        passing = (error.retriable and not isinstance(error, NoSuchTopic)) or isinstance(error, PASSING)
-        if isinstance(error, TransactionAborted) or not passing:
+        is_transient = (error.retriable and not isinstance(error, NoSuchTopic)) or isinstance(error, PASSING)
+        if isinstance(error, TransactionAborted) or not is_transient:
             return error
         reason = TransactionAborted(f"a record was not stored: {error_without_remedy(error)}")
         reason.__cause__ = error
@@ -389,7 +388,7 @@ class ClientTransactions:
 
     # Requests.
 
-    def _who(self) -> TransactionalProducer:
+    def _producer_fields(self) -> TransactionalProducer:
         producer_id, epoch = self._identity
         return {"transactional_id": self.name, "producer_id": producer_id, "producer_epoch": epoch}
 
@@ -407,7 +406,7 @@ class ClientTransactions:
             self._renew_first = True
 
     async def _next_epoch(self, deadline: float) -> None:
-        """See that the next transaction has an epoch of its own. Two may want that at once, and only one asks."""
+        """Ensure that the next transaction has its own epoch. Concurrent callers share one request."""
         while self._renewing is not None:
             await self._renewing
         if not self._renew_first:
@@ -430,7 +429,7 @@ class ClientTransactions:
         async def once() -> None:
             nonlocal again
             body: bodies.InitProducerIdRequest = {
-                **self._who(),
+                **self._producer_fields(),
                 "transaction_timeout_ms": int(self._cluster.settings.transaction_timeout * 1000),
             }
             try:
@@ -463,7 +462,7 @@ class ClientTransactions:
         self._renew_first = self._begun = False
         self._partitions = set()
 
-    async def _why_over(self) -> ClientError:
+    async def _abort_reason(self) -> ClientError:
         """The reason why the cluster ended the transaction.
         If the next epoch is available, no other producer has the ID."""
         self._renew_first = True
@@ -489,7 +488,7 @@ class ClientTransactions:
 
         async def once() -> None:
             if not self._kip_890:
-                request: bodies.AddOffsetsToTxnRequest = {**self._who(), "group_id": group.group}
+                request: bodies.AddOffsetsToTxnRequest = {**self._producer_fields(), "group_id": group.group}
                 await self._call(ADD_OFFSETS_TO_TXN, request, deadline)
             try:
                 await commit(
@@ -499,7 +498,7 @@ class ClientTransactions:
                     member.generation,
                     member.member,
                     member.instance,
-                    self._who(),
+                    self._producer_fields(),
                     self.highest(TXN_OFFSET_COMMIT),
                 )
             except ClientError as failed:
@@ -510,17 +509,17 @@ class ClientTransactions:
                 raise NotRetried(TransactionAborted(text)) from failed
 
         self._begun = True
-        await self._unless_over("committing offsets in a transaction", once, deadline)
+        await self._retry_while_open("committing offsets in a transaction", once, deadline)
 
-    async def _unless_over(self, what: str, once: Callable[[], Any], deadline: float) -> None:
-        """Try until the deadline. :raises TransactionAborted: the transaction is over, or time is."""
+    async def _retry_while_open(self, what: str, once: Callable[[], Any], deadline: float) -> None:
+        """Try until the deadline. :raises TransactionAborted: the transaction or the timeout is over."""
         try:
             await self._cluster.retried(what, once, deadline)
         except NotRetried as final:
             raise final.error from final.__cause__
         except ClientError as failed:
             if failed.kafka_code in OVER:
-                raise await self._why_over() from failed
+                raise await self._abort_reason() from failed
             raise self._reason(failed)  # noqa: B904  # it may be the same error, which must not be its own cause
 
     async def _decide(self, deadline: float) -> None:
@@ -536,14 +535,14 @@ class ClientTransactions:
             try:
                 await self._end(True, deadline)
             except ClientError as failed:
-                doubt = doubt or _unclear(failed)
+                doubt = doubt or _has_unknown_outcome(failed)
                 raise
 
         try:
             await self._cluster.retried("committing a transaction", once, deadline)
         except ClientError as failed:
             if failed.kafka_code in OVER:
-                reason = await self._why_over()
+                reason = await self._abort_reason()
                 if doubt and self._renew_first:  # the ID's new owner may have taken it over after the commit
                     raise TransactionUnknown(
                         f"an earlier attempt had no definite response, and now {error_without_remedy(reason)}"
@@ -554,7 +553,7 @@ class ClientTransactions:
             raise self._reason(failed)  # noqa: B904  # it may be the same error, which must not be its own cause
 
     async def _end(self, committed: bool, deadline: float) -> None:
-        request: bodies.EndTxnRequest = {**self._who(), "committed": committed}
+        request: bodies.EndTxnRequest = {**self._producer_fields(), "committed": committed}
         response = await self._call(END_TXN, request, deadline)
         if self._kip_890:
             self._identity, self._renew_first = (response["producer_id"], response["producer_epoch"]), False
@@ -571,10 +570,10 @@ def _has_kip_890(connection: Connection) -> bool:
 
 def _may_arrive(error: ClientError) -> bool:
     """Whether a request that failed with this error may still be on its way to the broker."""
-    return error.kafka_code is None and _unclear(error)
+    return error.kafka_code is None and _has_unknown_outcome(error)
 
 
-def _unclear(error: ClientError) -> bool:
+def _has_unknown_outcome(error: ClientError) -> bool:
     """Whether a request that failed with this error may have been executed."""
     if error.kafka_code is not None:
         return error.retriable

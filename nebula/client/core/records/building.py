@@ -51,57 +51,59 @@ RecordValue = str | bytes | Mapping[str, Any] | list[Any] | Dataclass | Pydantic
 str is stored as UTF-8, bytes unchanged, None as null, and the rest as JSON."""
 
 
-def encoded(thing: Any, what: str) -> bytes | None:
+def encoded(content: Any, what: str) -> bytes | None:
     """A key, value or header as bytes: str becomes UTF-8, None stays None, a UUID as key or header becomes its text,
     and a value that is a dict or list becomes JSON.
 
     :raises InvalidRecord: it has another type.
     """
-    if thing is None or thing.__class__ is bytes:
-        return thing  # type: ignore[no-any-return]
-    if isinstance(thing, str):
+    if content is None or content.__class__ is bytes:
+        return content  # type: ignore[no-any-return]
+    if isinstance(content, str):
         try:
-            return thing.encode()
-        except UnicodeEncodeError as bad:
-            raise InvalidRecord(f"a {what} cannot be encoded as UTF-8: {bad}") from None
-    if isinstance(thing, bytes | bytearray | memoryview):
-        return bytes(thing)
-    if what != "value" and isinstance(thing, UUID):
-        return str(thing).encode()
-    if what == "value" and (isinstance(thing, Mapping | list) or has_fields(thing)):
-        return _as_json(thing)
+            return content.encode()
+        except UnicodeEncodeError as error:
+            raise InvalidRecord(f"a {what} cannot be encoded as UTF-8: {error}") from None
+    if isinstance(content, bytes | bytearray | memoryview):
+        return bytes(content)
+    if what != "value" and isinstance(content, UUID):
+        return str(content).encode()
+    if what == "value" and (isinstance(content, Mapping | list) or has_fields(content)):
+        return _as_json(content)
     hint = (
         "; a value that is a dict or list is stored as JSON, as is a dataclass or a pydantic model"
         if what == "value"
         else "; use str, bytes, a UUID or None"
     )
-    raise InvalidRecord(f"a {what} has the unsupported type {type(thing).__name__}{hint}")
+    raise InvalidRecord(f"a {what} has the unsupported type {type(content).__name__}{hint}")
 
 
-def _as_json(thing: Any) -> bytes:
+def _as_json(content: Any) -> bytes:
     try:
-        return json_bytes(thing)
-    except (TypeError, ValueError, RecursionError) as bad:
-        plain = "dataclasses.asdict(value)" if is_dataclass(thing) else "value"
-        hint = f"; json.dumps({plain}, default=str) converts such values to text" if isinstance(bad, TypeError) else ""
-        hint = "; JSON has neither NaN nor infinity: use None" if "not JSON compliant" in str(bad) else hint
-        raise InvalidRecord(f"a value cannot be encoded as JSON: {bad}{hint}") from None
+        return json_bytes(content)
+    except (TypeError, ValueError, RecursionError) as error:
+        plain = "dataclasses.asdict(value)" if is_dataclass(content) else "value"
+        hint = (
+            f"; json.dumps({plain}, default=str) converts such values to text" if isinstance(error, TypeError) else ""
+        )
+        hint = "; JSON has neither NaN nor infinity: use None" if "not JSON compliant" in str(error) else hint
+        raise InvalidRecord(f"a value cannot be encoded as JSON: {error}{hint}") from None
 
 
 def headers_of(headers: Any) -> Sequence[HeaderPair]:
     """Headers as pairs of name and content, from a mapping or from pairs. :raises InvalidRecord: they are neither."""
     pairs = headers.items() if hasattr(headers, "items") else headers
-    made = []
+    encoded_pairs = []
     try:
         for pair in pairs:
             if isinstance(pair, str | bytes):
                 raise TypeError(f"{pair[:60]!r} is not such a pair")
             name, content = pair
             name.encode()
-            made.append((name, encoded(content, "header")))
-    except (TypeError, ValueError, AttributeError) as bad:
-        raise InvalidRecord(f"headers must be pairs of a name and a value: {bad}") from None
-    return tuple(made)
+            encoded_pairs.append((name, encoded(content, "header")))
+    except (TypeError, ValueError, AttributeError) as error:
+        raise InvalidRecord(f"headers must be pairs of a name and a value: {error}") from None
+    return tuple(encoded_pairs)
 
 
 def size_of(key: bytes | None, value: bytes | None, headers: Sequence[HeaderPair]) -> int:
@@ -264,16 +266,21 @@ def build(
     each -1 without idempotence."""
     builder = _compiled() if native.EXTENSION is None and len(rows) >= FAST_FROM else None
     if builder is None:
-        pid, epoch, sequence = producer
-        marks = TRANSACTIONAL if transactional else 0
+        producer_id, epoch, sequence = producer
+        attributes = TRANSACTIONAL if transactional else 0
         return build_batch(
-            rows, codec=codec, producer_id=pid, producer_epoch=epoch, base_sequence=sequence, attributes=marks
+            rows,
+            codec=codec,
+            producer_id=producer_id,
+            producer_epoch=epoch,
+            base_sequence=sequence,
+            attributes=attributes,
         )
-    made = builder(2, 0, int(transactional), *producer, (1 << 31) - 1)
-    append = made.append
+    batch_builder = builder(2, 0, int(transactional), *producer, (1 << 31) - 1)
+    append = batch_builder.append
     for delta, (key, value, headers, timestamp) in enumerate(rows):
         append(delta, timestamp, key, value, list(headers) if headers else [])
-    batch: bytearray = made.build()
+    batch: bytearray = batch_builder.build()
     if not codec:
         return batch
     return compress_batch(batch, codec)
@@ -291,9 +298,9 @@ def read(
     :raises nebula.model.InvalidBatch: a batch is corrupt.
     """
     records: list[Message] = []
-    hidden = AbortedBatches(aborted) if aborted else None
+    aborted_batches = AbortedBatches(aborted) if aborted else None
     for at, header in walk(data):
-        if (hidden is not None and hidden.covers(data, at, header)) or header.attributes & CONTROL:
+        if (aborted_batches is not None and aborted_batches.covers(data, at, header)) or header.attributes & CONTROL:
             continue
         found = records
         if header.base_offset < low:
@@ -314,13 +321,13 @@ class AbortedBatches:
     its abort marker."""
 
     def __init__(self, aborted: Sequence[bodies.FetchResponseAbortedTransactions]) -> None:
-        self._left = deque(sorted((row["first_offset"], row["producer_id"]) for row in aborted))
+        self._upcoming = deque(sorted((row["first_offset"], row["producer_id"]) for row in aborted))
         self._open: set[int] = set()
 
     def covers(self, data: memoryview, at: int, header: Header) -> bool:
         """Whether the batch belongs to an aborted transaction. Must be called for the batches in order."""
-        while self._left and self._left[0][0] < header.end_offset:
-            self._open.add(self._left.popleft()[1])
+        while self._upcoming and self._upcoming[0][0] < header.end_offset:
+            self._open.add(self._upcoming.popleft()[1])
         if not header.attributes & TRANSACTIONAL or header.producer_id not in self._open:
             return False
         if header.attributes & CONTROL:
@@ -335,6 +342,17 @@ def _read_compiled(
 ) -> list[Message]:
     new, (topic, partition) = tuple.__new__, tp
     return [
-        new(kind, (topic, partition, r.offset, r.timestamp, r.key, r.value, tuple(r.headers) if r.headers else ()))
-        for r in reader(bytes(batch))
+        new(
+            kind,
+            (
+                topic,
+                partition,
+                each.offset,
+                each.timestamp,
+                each.key,
+                each.value,
+                tuple(each.headers) if each.headers else (),
+            ),
+        )
+        for each in reader(bytes(batch))
     ]

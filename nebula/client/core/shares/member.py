@@ -48,15 +48,15 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
     _has_left = False
     """Whether the member has left the group until the program polls again."""
 
-    def __init__(self, cluster: Cluster, name: str, group: str, topics: Sequence[str], **given: Any) -> None:
+    def __init__(self, cluster: Cluster, name: str, group: str, topics: Sequence[str], **options: Any) -> None:
         coordinator = Coordinator(cluster, group, name)
         membership = CoordinatedMembership(cluster, coordinator, topics, None, None, SHARE_HEARTBEAT)
-        membership.from_start = given.get("start") != "latest"
+        membership.from_start = options.get("start") != "latest"
         self._known_topics: set[str] | None = None
         """Topics that the group had begun before this member joined; None if no backlog is to be logged."""
         self._rejections: list[Promise[None]] = []
         """The rejections in progress, which may wait for the dead letter topic."""
-        super().__init__(cluster, name, group, topics, membership=membership, **given)
+        super().__init__(cluster, name, group, topics, membership=membership, **options)
         self._shares = self.fetcher_class(cluster, name, group, membership, self._wake, self.outage)
         self._fetcher: Any = self._shares
 
@@ -134,32 +134,34 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
         return Consumer.wait(self)
 
     def _idle_too_long(self) -> bool:
-        """A job may take any time, unless the program has set a limit: its lock is renewed, and it holds back no
+        """Whether the member has been idle for too long.
+
+        A job may take any time unless the program has set a limit, because its lock is renewed and it holds back no
         others.
         """
         has_limit = self._cluster.settings.max_poll_interval is not DEFAULT_MAX_POLL_INTERVAL
-        return (has_limit or self.dropped or self._may_rest()) and super()._idle_too_long()
+        return (has_limit or self.dropped or self._may_leave_while_idle()) and super()._idle_too_long()
 
-    async def _give_up_slow(self) -> None:
+    async def _leave_until_polled(self) -> None:
         await self._shares.release_unstarted()
         self._has_left = True
         try:
-            await super()._give_up_slow()
+            await super()._leave_until_polled()
         finally:
             self._has_left = False
 
     async def leave(self, timeout: float) -> None:
         """Like `GroupConsumer.leave`.
-        The records that the program has not got go back first, so that they lose no delivery."""
+        The records that the program has not received go back first, so that they lose no delivery."""
         while self._rejections:
             await self._rejections[0]
         if self.closed is None:
             await self._shares.release_unstarted()
         await super().leave(timeout)
 
-    def _loop_stays_over(self) -> None:
-        super()._loop_stays_over()
-        if self._may_rest():
+    def _check_loop_dropped(self) -> None:
+        super()._check_loop_dropped()
+        if self._may_leave_while_idle():
             self._shares.max_records = 0  # a record that it took now would wait for the next loop
             self._loop.at(self._loop.now + REST_S, self._beat_soon)
 
@@ -224,56 +226,56 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
 
         :raises CommitFailed: it is not this member's any more. :raises UnsupportedByBroker: the brokers know no delays.
         """
-        most_s = self._shares.delay_max_ms / 1000
-        if delay and not most_s:
+        max_delay_s = self._shares.delay_max_ms / 1000
+        if delay and not max_delay_s:
             raise UnsupportedByBroker(
                 "the brokers do not support delays: "
                 "upgrade all nodes to Nebula 0.2.0 or later, then run `nebula upgrade`"
             )
-        if not 0 <= delay <= most_s:
-            raise invalid_argument("delay", delay, f"from 0 to {most_s:g} seconds")
-        await self._answer(record, RELEASE, math.ceil(delay * 1000))
+        if not 0 <= delay <= max_delay_s:
+            raise invalid_argument("delay", delay, f"from 0 to {max_delay_s:g} seconds")
+        await self._acknowledge_one(record, RELEASE, math.ceil(delay * 1000))
 
     async def reject(self, record: Message) -> None:
         """Reject a record, so that it is never redelivered. :raises CommitFailed: this member no longer holds it."""
-        self._rejections.append(over := self._loop.promise())
+        self._rejections.append(finished := self._loop.promise())
         try:
-            await self._answer(record, REJECT, 0)
+            await self._acknowledge_one(record, REJECT, 0)
         finally:
-            self._rejections.remove(over)
-            over.resolve(None)
+            self._rejections.remove(finished)
+            finished.resolve(None)
 
-    async def _answer(self, record: Message, kind: int, delay_ms: int) -> None:
+    async def _acknowledge_one(self, record: Message, kind: int, delay_ms: int) -> None:
         if self.closed is not None:
             raise self.closed
         tp = TopicPartition(record.topic, record.partition)
-        each, what = self._shares.positions.get(tp), f"{tp}, offset {record.offset}"
-        if each is None or not each.put_aside(record.offset):
+        position, what = self._shares.positions.get(tp), f"{tp}, offset {record.offset}"
+        if position is None or not position.put_aside(record.offset):
             raise CommitFailed(
                 f"{what} is no longer acquired by this member: it was acknowledged, or its lock may have expired"
             )
         if kind == REJECT:  # only now, because a program that does not wait for this call would accept the record
             await self._shares.dead_letters.check()
-        failed = await self._shares.answer_one(each, record.offset, kind, delay_ms)
-        if failed:
+        failures = await self._shares.answer_one(position, record.offset, kind, delay_ms)
+        if failures:
             raise CommitFailed(
-                f"{what} may be redelivered to another member immediately: {failed[0].text or failed[0].what}"
-            ) from failed[0]
+                f"{what} may be redelivered to another member immediately: {failures[0].text or failures[0].what}"
+            ) from failures[0]
 
     async def commit(self, deadline: float, offsets: Mapping[TopicPartition, Any] | None = None) -> None:
-        """Accept all records that the program has got. :raises CommitFailed: others have some of them now."""
+        """Accept all records that the program has received. :raises CommitFailed: others have some of them now."""
         if self.closed is not None:
             raise self.closed
         if offsets is not None:
             raise invalid_argument(
                 "offsets", offsets, "omitted: a share group acknowledges records, and has no offsets to commit"
             )
-        for each in self.positions.values():
-            each.done = each.handed
-        failed = await self._shares.answer()
-        if failed:
-            why = ": ".join(filter(None, (failed[0].text, failed[0].what)))
-            raise CommitFailed(f"records may be redelivered to other members: {why}") from failed[0]
-        if self._shares.lost or any(each.has_unacknowledged for each in self._shares.positions.values()):
+        for position in self.positions.values():
+            position.done = position.handed
+        failures = await self._shares.answer()
+        if failures:
+            why = ": ".join(filter(None, (failures[0].text, failures[0].what)))
+            raise CommitFailed(f"records may be redelivered to other members: {why}") from failures[0]
+        if self._shares.lost or any(position.has_unacknowledged for position in self._shares.positions.values()):
             why = "their leader has changed or did not respond, or the group has removed this member"
             raise CommitFailed(f"records may be redelivered to other members: {why}")

@@ -44,12 +44,12 @@ given up its part of the limits, and must ask for it again."""
 MAX_SESSION_EPOCH = (1 << 31) - 1
 MAX_RECORDS_AT_ONCE = 500
 WORK_S = 1.0
-"""A member takes as many records as it can work off in about this time, so that others have work too."""
+"""A member takes as many records as it can process in about this time, so that others have work too."""
 OVERDUE_S = 2 * WORK_S
 """After this time a member gives back the records that the program has not begun,
 so that a long job holds back no others."""
 RENEWALS = 3
-"""How often more time is asked for, before the time is over that a leader gives."""
+"""The number of times that a lock is renewed within one lock timeout."""
 SessionRequestT = TypeVar("SessionRequestT", "bodies.ShareFetchRequest", "bodies.ShareAcknowledgeRequest")
 Acknowledgements = dict[IdentifiedPartition, list["bodies.ShareAcknowledgeRequestAcknowledgementBatches"]]
 """The acknowledgement batches of a request, by partition."""
@@ -118,7 +118,7 @@ class SharePosition(ReadPosition):
         return False
 
     def withdraw(self) -> list[tuple[Offset, Offset]]:
-        """Remove the records that the program has not got, and return their ranges."""
+        """Remove the records that the program has not received, and return their ranges."""
         with self.lock:
             given = self.given
             self.limit = end = self.handed if given is None else max(self.handed, given.offset + 1)
@@ -132,7 +132,7 @@ class SharePosition(ReadPosition):
         """Do nothing: the offsets between this member's records belong to other members."""
 
     def drop(self) -> None:
-        """Others may have them now. The program gets no more of them."""
+        """Discard the acquired records, which other members may have now."""
         self.out = []
         self.seek(0)
 
@@ -196,15 +196,15 @@ class ShareFetcher:
         self._outage = outage
         self._sessions: dict[int, LeaderSession] = {}
         self._asked = self._refreshing = False
-        self._answering: Promise[None] | None = None
+        self._acknowledging_all: Promise[None] | None = None
         self._lock_s = 30.0
         """The acquisition lock timeout: how long a leader waits for an acknowledgement."""
         self._renewal = Alarm(cluster.loop, self._renew_soon)
         self._overdue = Alarm(cluster.loop, lambda: cluster.loop.background(self.release_unstarted()))
-        self._pace = 1.0
+        self._records_per_fetch = 1.0
         """How many records are asked for."""
         self._given = 0, 0.0
-        """How many came last, and when."""
+        """The number of records in the latest responses, and the time at which they arrived."""
         self.positions: dict[TopicPartition, SharePosition] = {}
         self.lost = False
         """Others may have records that the program has got since it last asked for some."""
@@ -253,14 +253,15 @@ class ShareFetcher:
         count, since = self._given
         if count:
             took = max(self._loop.now - since, 0.001)
-            self._pace, self._given = max(1.0, min(MAX_RECORDS_AT_ONCE, 2 * count, count * WORK_S / took)), (0, 0.0)
+            self._records_per_fetch = max(1.0, min(MAX_RECORDS_AT_ONCE, 2 * count, count * WORK_S / took))
+            self._given = 0, 0.0
         by_leader = self._by_leader()
         alone = [leader for leader, session in self._sessions.items() if session.last_try and leader in by_leader][:1]
         if alone:
             if any(session.fetching for session in self._sessions.values()):
                 return
             by_leader = {alone[0]: by_leader[alone[0]]}
-        records = max(1, min(self.max_records, int(self._pace)) // max(1, len(by_leader)))
+        records = max(1, min(self.max_records, int(self._records_per_fetch)) // max(1, len(by_leader)))
         for leader, positions in by_leader.items():
             session = self._sessions.setdefault(leader, LeaderSession())
             if not session.fetching:
@@ -314,7 +315,7 @@ class ShareFetcher:
             raise
         except ClientError as failed:
             for each in positions:
-                self._passed(each, failed)
+                self._handle_failure(each, failed)
             await self._loop.sleep(settings.retry_max)
         finally:
             session.fetching = False
@@ -337,10 +338,10 @@ class ShareFetcher:
         session, settings = self._sessions[leader], self._cluster.settings
         if last_tries == ALONE and session.restrictions & IS_LIMITED:
             wait_s = LIMITED_ALONE_WAIT_S
-        here = {each.identity: each for each in positions}
+        by_identity = {each.identity: each for each in positions}
         rows = {
             identity: acknowledgements.get(identity, [])
-            for identity in here
+            for identity in by_identity
             if identity not in session.known or acknowledgements.get(identity)
         }
         body: bodies.ShareFetchRequest = {
@@ -357,14 +358,14 @@ class ShareFetcher:
             "share_acquire_mode": STRICT,
             "is_renew_ack": False,
             "topics": cast("list[bodies.ShareFetchRequestTopics]", acknowledgement_rows(rows)),
-            "forgotten_topics_data": _forgotten(session.known - here.keys()),
+            "forgotten_topics_data": _forgotten(session.known - by_identity.keys()),
         }
         if next_jobs:
             body["next_jobs"] = True
         response = await self._ask(leader, session, SHARE_FETCH, body, wait_s)
         # If the request before this one has failed, this one has begun a session that has only the
         # partitions in `rows`.
-        session.known = set(rows if session.is_new else here)
+        session.known = set(rows if session.is_new else by_identity)
         if records or response.get("probed"):
             session.last_try = response.get("last_try", False)
         self.delay_max_ms, self.delivery_limit = response.get("delay_max_ms", 0), response.get("delivery_limit", 0)
@@ -374,36 +375,38 @@ class ShareFetcher:
             self.dead_letters.check_soon()
         for topic in response["responses"]:
             for row in topic["partitions"]:
-                each = here.pop(IdentifiedPartition(bytes(topic["topic_id"]), row["partition_index"]), None)
+                each = by_identity.pop(IdentifiedPartition(bytes(topic["topic_id"]), row["partition_index"]), None)
                 if each is not None and each is self.positions.get(each.tp):
                     self._take(leader, each, row)
-        for each in here.values():  # a response omits the partitions that have neither records nor an error
+        for each in by_identity.values():  # a response omits the partitions that have neither records nor an error
             self._outage.answers(each.tp)
             each.is_drained = True
         return response
 
-    def _take(self, leader: int, each: SharePosition, row: bodies.ShareFetchResponsePartitions) -> None:
+    def _take(self, leader: int, position: SharePosition, row: bodies.ShareFetchResponsePartitions) -> None:
         if row["error_code"]:
-            what = f"reading {each.tp} for group {self._group!r}"
-            self._passed(each, self._cluster.refusal(row["error_code"], what, "READ", "TOPIC", each.tp.topic))
+            what = f"reading {position.tp} for group {self._group!r}"
+            self._handle_failure(
+                position, self._cluster.refusal(row["error_code"], what, "READ", "TOPIC", position.tp.topic)
+            )
             return
-        self._outage.answers(each.tp)
-        each.is_drained = not row["acquired_records"]
+        self._outage.answers(position.tp)
+        position.is_drained = not row["acquired_records"]
         if row["acquired_records"]:
-            self._acquired(leader, each, row)
+            self._acquired(leader, position, row)
 
-    def _acquired(self, leader: int, each: SharePosition, row: bodies.ShareFetchResponsePartitions) -> None:
-        each.give(row)
-        self._given = self._given[0] + sum(high - low for low, high in each.out), self._loop.now
+    def _acquired(self, leader: int, position: SharePosition, row: bodies.ShareFetchResponsePartitions) -> None:
+        position.give(row)
+        self._given = self._given[0] + sum(high - low for low, high in position.out), self._loop.now
         self._renewal.at(self._loop.now + self._lock_s / RENEWALS)
         self._overdue.at(self._loop.now + OVERDUE_S)
 
-    def _passed(self, each: SharePosition, error: ClientError) -> None:
-        if error.retriable or isinstance(error, ServerError) or self.tolerate(each.tp.topic, error):
-            self._cluster.metadata.lost(each.tp)
-            self._outage.failed(each.tp, error)
+    def _handle_failure(self, position: SharePosition, error: ClientError) -> None:
+        if error.retriable or isinstance(error, ServerError) or self.tolerate(position.tp.topic, error):
+            self._cluster.metadata.lost(position.tp)
+            self._outage.failed(position.tp, error)
         else:
-            each.error = error
+            position.error = error
 
     async def _ask(
         self,
@@ -413,7 +416,10 @@ class ShareFetcher:
         body: SessionRequestT,
         wait_s: float,
     ) -> ResponseT:
-        """Make one request after the other. :raises ClientError: it failed; then others may have the records."""
+        """Send a request once the session's previous one has ended.
+
+        :raises ClientError: it failed; then others may have the records.
+        """
         while session.running is not None:
             await session.running
         session.running = running = self._loop.promise()
@@ -458,15 +464,14 @@ class ShareFetcher:
 
         :param but: a leader to skip, because the next fetch carries its acknowledgements.
         """
-        while (
-            self._answering is not None
-        ):  # a member that leaves must not cut off the acknowledgements of an earlier call
-            await self._answering
-        self._answering = answering = self._loop.promise()
+        # A member that leaves must not cut off the acknowledgements of an earlier call.
+        while self._acknowledging_all is not None:
+            await self._acknowledging_all
+        self._acknowledging_all = answering = self._loop.promise()
         try:
             return await self._answer_leaders(renew, but)
         finally:
-            self._answering = None
+            self._acknowledging_all = None
             answering.resolve(None)
 
     async def _answer_leaders(self, renew: bool, but: int) -> list[ClientError]:
@@ -484,7 +489,7 @@ class ShareFetcher:
         return refused
 
     async def release_unstarted(self) -> None:
-        """Give back the records that the program has not got, and fetch no more until it asks again."""
+        """Give back the records that the program has not received, and fetch no more until it asks again."""
         positions = list(self.positions.values())
         if any(each.taken > each.handed for each in positions) and all(each.given is None for each in positions):
             return  # they are on their way to an iterator
@@ -495,21 +500,21 @@ class ShareFetcher:
                 batches = [batch | {"not_started": True} for batch in _batches(ranges, RELEASE)]
                 by_leader.setdefault(self._cluster.metadata.leader(each.tp), {})[each.identity] = batches
         if by_leader:
-            self.max_records, self._pace, self._given = 0, 1.0, (0, 0.0)
+            self.max_records, self._records_per_fetch, self._given = 0, 1.0, (0, 0.0)
         for leader, acknowledgements in by_leader.items():
             session = self._sessions.get(leader)
             if session is not None and session.epoch:
                 await self._send_acknowledgements(leader, session, acknowledgements, False)
 
-    async def answer_one(self, each: SharePosition, offset: Offset, kind: int, delay_ms: int) -> list[ClientError]:
+    async def answer_one(self, position: SharePosition, offset: Offset, kind: int, delay_ms: int) -> list[ClientError]:
         """Acknowledge one record that was removed with `put_aside`. Returns the errors."""
-        leader = self._cluster.metadata.leader(each.tp)
+        leader = self._cluster.metadata.leader(position.tp)
         session = self._sessions.get(leader)
         if session is None or not session.epoch:
-            return [from_kafka(errors.NOT_LEADER_OR_FOLLOWER, f"the leader of {each.tp} has changed")]
+            return [from_kafka(errors.NOT_LEADER_OR_FOLLOWER, f"the leader of {position.tp} has changed")]
         (batch,) = _batches([(offset, offset + 1)], kind)
         return await self._send_acknowledgements(
-            leader, session, {each.identity: [{**batch, "delay_ms": delay_ms}]}, False
+            leader, session, {position.identity: [{**batch, "delay_ms": delay_ms}]}, False
         )
 
     async def _send_acknowledgements(
@@ -536,7 +541,7 @@ class ShareFetcher:
         leaders = {self._cluster.metadata.leader(each.tp) for each in self.positions.values() if each.out} - {-1}
         connections = [self._cluster.node(leader, self._purpose) for leader in leaders]
         renews = all(each.usable and each.version(SHARE_ACKNOWLEDGE) >= WITH_RENEWALS for each in connections)
-        await self.answer()  # by itself, for a group that forbids renewals refuses all that comes with one
+        await self.answer()  # separately, because a group that forbids renewals refuses the whole request
         if renews:
             await self.answer(renew=True)
 

@@ -1,8 +1,7 @@
-"""The requests of a worker on a queue: it acquires the jobs that `JobScheduler` allows, and acknowledges each by
-itself.
+"""The requests of a queue's worker: it acquires the jobs that `JobScheduler` allows, and acknowledges each one.
 
-A session has one request in flight, so an acknowledgement waits for a fetch that waits for jobs. Therefore fetches wait
-only briefly while the worker has jobs. A finished job is accepted again until a leader confirms that, also after
+A session has one request in flight, so an acknowledgement waits behind a fetch that waits for jobs. Therefore fetches
+wait only briefly while the worker has jobs. A finished job is accepted again until a leader confirms that, even after
 its lock was lost.
 """
 
@@ -56,9 +55,7 @@ if TYPE_CHECKING:
 FLUSH_POLL_S = 0.01
 """Seconds between checks of whether all acknowledgements are sent."""
 LEADER_CHECK_S = 0.5
-"""The longest time for which a worker with prefetched jobs does not ask their leader, and so would not notice a new
-one.
-"""
+"""The maximum time between requests of a worker with prefetched jobs, so that it notices a new leader."""
 RESEND_AFTER_S = 2 * MAX_UNSTORED_S
 """The age of a job from which its acknowledgement no longer waits for a NextJobs request to have it stored."""
 LOCKS_LOST = errors.NOT_LEADER_OR_FOLLOWER, errors.FENCED_LEADER_EPOCH, errors.UNKNOWN_TOPIC_ID
@@ -67,9 +64,7 @@ _ACKNOWLEDGING, _FINISHED, _ERROR, _OFFSET = map(attrgetter, ("acknowledging", "
 
 
 class JobFetcher(ShareFetcher):
-    """The `ShareFetcher` of a worker. `JobScheduler` has it start each session's next request when the previous one is
-    over.
-    """
+    """The `ShareFetcher` of a worker. `JobScheduler` starts each session's next request when the previous one ends."""
 
     position_class = JobPosition
     accepts_late = True
@@ -130,9 +125,9 @@ class JobFetcher(ShareFetcher):
 
     def is_locked(self, job: QueueJob, now: float) -> bool:
         """Whether the member still has a job's lock, as far as it knows. Any thread may call this."""
-        each = self.positions.get(job.record[:2])  # type: ignore[call-overload]  # equal to a TopicPartition
-        since = None if each is None else each.locked.get(job.record.offset)
-        return since is not None and now - since < self._lock_s and self._has_locks(each, job.partition)
+        position = self.positions.get(job.record[:2])  # type: ignore[call-overload]  # equal to a TopicPartition
+        since = None if position is None else position.locked.get(job.record.offset)
+        return since is not None and now - since < self._lock_s and self._has_locks(position, job.partition)
 
     def _has_locks(self, position: JobPosition, identity: IdentifiedPartition) -> bool:
         """Whether the position is still that of a job's partition, and its session is connected."""
@@ -173,7 +168,7 @@ class JobFetcher(ShareFetcher):
         if session.epoch and session.connection is not None and session.connection.closed is not None:
             session.reset()  # before a new connection makes its locks seem valid
             self._lose_session(session.leader)
-        if not self._note_late(session):
+        if not self._queue_late_acceptances(session):
             self.fetch(session, 0, 0.0, WITH_OTHERS)  # the first request of a session cannot acknowledge
             return
         needs_renewal, due = False, self._loop.now - self._lock_s / RENEWALS
@@ -196,9 +191,7 @@ class JobFetcher(ShareFetcher):
         return position.only_accepts and position in session.positions and self.receiver.slots.fetches_all_partitions
 
     def send_after_fetch(self) -> None:
-        """Send the acknowledgements that no fetch has taken. Without any, the request checks that the leader is the
-        same.
-        """
+        """Send the acknowledgements that no fetch has carried, or an empty request that checks the leader."""
         for session in self.sessions:
             for each in () if session.fetching else self._locked_by(session):
                 must_check = self.receiver.slots.prefetches and self._loop.now - session.asked_at >= LEADER_CHECK_S
@@ -229,14 +222,15 @@ class JobFetcher(ShareFetcher):
         session.reset()
         session.requested, session.acknowledging, session.had_jobs, session.has_backlog = 0, False, False, False
         self._lose_session(session.leader)
-        for each in () if isinstance(error, ClientClosed) else session.positions:
-            self._passed(each, error)
+        if not isinstance(error, ClientClosed):
+            for each in session.positions:
+                self._handle_failure(each, error)
         self.end_request(session)
 
-    def _passed(self, each: SharePosition, error: ClientError) -> None:
+    def _handle_failure(self, each: SharePosition, error: ClientError) -> None:
         if error.kafka_code in LOCKS_LOST:
             each.drop()
-        super()._passed(each, error)
+        super()._handle_failure(each, error)
 
     def _note_restrictions(self, flags: int) -> None:
         self.receiver.restrict(flags)
@@ -295,7 +289,7 @@ class JobFetcher(ShareFetcher):
         except ClientError as failed:
             usable = False
             for each in positions:
-                self._passed(each, failed)
+                self._handle_failure(each, failed)
         finally:
             session.requested, session.acknowledging = 0, False
             for each in positions:
@@ -311,84 +305,91 @@ class JobFetcher(ShareFetcher):
             self.pump_soon()  # the other leaders may use the free handlers meanwhile
             await self._loop.sleep(PROBE_S if rows else self._cluster.settings.retry_max)
 
-    def _acquired(self, leader: int, each: Any, row: bodies.ShareFetchResponsePartitions) -> None:
+    def _acquired(self, leader: int, position: Any, row: bodies.ShareFetchResponsePartitions) -> None:
         try:
-            each.give(row)
-            jobs = each.take(NO_LIMIT, mark=True)
-        except (InvalidBatch, CorruptRecords) as bad:
-            each.error = bad if isinstance(bad, CorruptRecords) else CorruptRecords(f"{each.tp}: {bad}")
+            position.give(row)
+            jobs = position.take(NO_LIMIT, mark=True)
+        except (InvalidBatch, CorruptRecords) as error:
+            position.error = error if isinstance(error, CorruptRecords) else CorruptRecords(f"{position.tp}: {error}")
             return
         finally:
-            ranges, each.out = each.out, []
-        self._deliver(self._sessions[leader], each, jobs, starmap(range, ranges))
+            ranges, position.out = position.out, []
+        self._deliver(self._sessions[leader], position, jobs, starmap(range, ranges))
 
     def add_new_jobs(
-        self, session: JobSession, each: JobPosition, offsets: range, earlier_end: Offset, batches: Buffer
+        self, session: JobSession, position: JobPosition, offsets: range, earlier_end: Offset, batches: Buffer
     ) -> None:
         """Take a partition's jobs from a NextJobs response."""
-        if each is not self.positions.get(each.tp):
+        if position is not self.positions.get(position.tp):
             return
         try:
             if valid_prefix(data := memoryview(batches))[1] != len(data):
                 raise InvalidBatch("its checksum is wrong")
-            jobs = read(data, offsets.start, each.tp, (), SharedMessage)
-        except InvalidBatch as bad:
-            each.error = CorruptRecords(f"{each.tp}: {bad}")
+            jobs = read(data, offsets.start, position.tp, (), SharedMessage)
+        except InvalidBatch as error:
+            position.error = CorruptRecords(f"{position.tp}: {error}")
             return
         while jobs and jobs[-1].offset not in offsets:
             jobs.pop()
         if offsets.start < earlier_end:
             jobs = [delivered(job, 1, inherited=job.offset < earlier_end) for job in jobs]
-        each.redelivered = False
-        self._deliver(session, each, jobs, (offsets,))
+        position.redelivered = False
+        self._deliver(session, position, jobs, (offsets,))
 
-    def _deliver(self, session: JobSession, each: JobPosition, jobs: list[Message], acquired: Iterable[range]) -> None:
+    def _deliver(
+        self, session: JobSession, position: JobPosition, jobs: list[Message], acquired: Iterable[range]
+    ) -> None:
         if self.active:
             self.receiver.collect()
         # A stalled process reads the response late, when the locks may have expired.
-        since, finished = min(self._loop.now, session.due_at), self.unconfirmed[each.identity]
+        since, finished = min(self._loop.now, session.due_at), self.unconfirmed[position.identity]
         if not finished.isdisjoint(map(_OFFSET, jobs)):
             jobs = [job for job in jobs if job.offset not in finished]
-        each.locked |= dict.fromkeys(map(_OFFSET, jobs), since)
+        position.locked |= dict.fromkeys(map(_OFFSET, jobs), since)
         for offsets in acquired:
-            for offset in filterfalse(each.locked.__contains__, offsets):
-                each.outcomes[offset] = ACCEPTED  # it has finished here already, or compaction has removed its record
-                each.oldest_start = -math.inf
-        self.receiver.deliver(each, jobs)
+            for offset in filterfalse(position.locked.__contains__, offsets):
+                position.outcomes[offset] = (
+                    ACCEPTED  # it has finished here already, or compaction has removed its record
+                )
+                position.oldest_start = -math.inf
+        self.receiver.deliver(position, jobs)
 
     # Acknowledging.
 
     def settle(self, jobs: Iterable[QueueJob]) -> None:
-        """Note the acknowledgements of jobs that have left the backlog. Only its own failure counts against a job."""
+        """Queue the acknowledgements of jobs that have left the backlog. Only its own failure counts against a job."""
         expired = self._loop.now - self._lock_s
         for (identity, topic), neighbors in groupby(jobs, _PARTITION):
-            each = self.positions.get(TopicPartition(topic, identity[1]))
-            has_locks, unconfirmed = each is not None and self._has_locks(each, identity), self.unconfirmed[identity]
+            position = self.positions.get(TopicPartition(topic, identity[1]))
+            has_locks, unconfirmed = (
+                position is not None and self._has_locks(position, identity),
+                self.unconfirmed[identity],
+            )
             for job in neighbors:
                 offset = job.record.offset
                 if job.outcome is FINISHED:
                     unconfirmed.add(offset)
-                if each is not None and each.locked.pop(offset, expired) > expired and has_locks:
-                    each.outcomes[offset] = ACCEPTED if job.outcome is FINISHED else unfinished_acknowledgement(job)
-                    if job.started_at < each.oldest_start:
-                        each.oldest_start = job.started_at
+                if position is not None and position.locked.pop(offset, expired) > expired and has_locks:
+                    position.outcomes[offset] = ACCEPTED if job.outcome is FINISHED else unfinished_acknowledgement(job)
+                    if job.started_at < position.oldest_start:
+                        position.oldest_start = job.started_at
 
-    def _note_late(self, session: JobSession) -> bool:
+    def _queue_late_acceptances(self, session: JobSession) -> bool:
         """Accept the finished jobs whose acknowledgement or lock was lost. False: the session must be opened first."""
-        for each in session.positions:
-            if not (unconfirmed := self.unconfirmed[each.identity]):
+        for position in session.positions:
+            if not (unconfirmed := self.unconfirmed[position.identity]):
                 continue
-            late = unconfirmed.difference(each.outcomes, each.unstored)
+            late = unconfirmed.difference(position.outcomes, position.unstored)
             if late and not self._leaders_accept_late:
-                self._give_up(each.identity, late)
+                self._abandon_unconfirmed(position.identity, late)
             elif late and not session.epoch:
                 return False
             elif late and self._loop.now - session.accepted_late_at >= PROBE_S:
                 for offset in late:
-                    each.outcomes[offset] = ACCEPTED | {"lock_lost": True}
+                    position.outcomes[offset] = ACCEPTED | {"lock_lost": True}
         return True
 
-    def _give_up(self, partition: IdentifiedPartition, offsets: set[Offset]) -> None:
+    def _abandon_unconfirmed(self, partition: IdentifiedPartition, offsets: set[Offset]) -> None:
         self._cluster.environment.warn(
             f"{format_count(len(offsets), 'finished job')} of group {self._group!r} may run again: "
             "no leader has confirmed the acknowledgement"
@@ -421,7 +422,7 @@ class JobFetcher(ShareFetcher):
         return self._confirm(acknowledgements, codes)
 
     def _confirm(self, sent: Acknowledgements, codes: dict[IdentifiedPartition, int]) -> bool:
-        """Note a leader's error codes for acknowledgements. Returns whether it has applied all."""
+        """Process a leader's error codes for acknowledgements. Returns whether it has applied all."""
         for partition, batches in sent.items():
             for batch in batches:
                 # INVALID_REQUEST: the records are not in this leader's log, so it would never accept them.
@@ -434,7 +435,9 @@ class JobFetcher(ShareFetcher):
             return True
         for each in self.positions.values():
             if (code := codes.get(each.identity)) in LOCKS_LOST:
-                self._passed(each, from_kafka(code, f"acknowledging jobs of {each.tp} for group {self._group!r}"))
+                self._handle_failure(
+                    each, from_kafka(code, f"acknowledging jobs of {each.tp} for group {self._group!r}")
+                )
         return False
 
     async def _renew_at(self, session: JobSession) -> None:
@@ -471,7 +474,7 @@ class JobFetcher(ShareFetcher):
             await self._loop.sleep(FLUSH_POLL_S)
         for partition, offsets in self.unconfirmed.items():
             if offsets:
-                self._give_up(partition, offsets)
+                self._abandon_unconfirmed(partition, offsets)
 
 
 class JobConsumer(ShareGroupConsumer):

@@ -60,7 +60,7 @@ MAX_ERROR_LENGTH = 200
 DISCOVERY_S = 30.0
 """Seconds between two checks of whether another worker has created the retry topic."""
 SET_UP_AGAIN_S = 30.0
-"""Seconds for which a worker does without a retry topic that it was refused."""
+"""Seconds until a worker tries again to set up a retry topic that was refused."""
 POLL_S = 0.1
 """Seconds between two checks of whether the group has begun to read the retry topic."""
 MAX_PASS_ON_S = 60.0
@@ -178,14 +178,16 @@ class RetryTopic:
         try:
             await self._create(deadline)
             cluster.metadata.topics.pop(self._schedules, None)  # it may have been deleted
-            await find_schedule_topic(cluster, self._schedules, deadline, bool, bool)
+            await find_schedule_topic(
+                cluster, self._schedules, deadline, only_cancels=lambda: False, is_ordinary=lambda: False
+            )
             identity = (await cluster.topic(self._schedules, deadline)).id
             while not (await self._is_readable() and await self._has_begun(deadline)):
                 if self._loop.now >= deadline or self._consumer.closed is not None:
                     raise TimedOut(f"group {self._group!r} has not begun to read {self.name}")
                 await self._loop.sleep(POLL_S)
-        except ClientError as failed:
-            self._refused_until = self._loop.now + (POLL_S if failed.retriable else SET_UP_AGAIN_S)
+        except ClientError as error:
+            self._refused_until = self._loop.now + (POLL_S if error.retriable else SET_UP_AGAIN_S)
             raise
         return identity
 
@@ -243,7 +245,14 @@ class RetryTopic:
         added_ms = -due_ms % next(step for shortest, step in DUE_STEPS_MS if attempt.pause >= shortest)
         elapsed_ms = math.ceil(attempt.elapsed * 1000) + added_ms
         history = attempt.history.attempts, message.deliveries or 1, elapsed_ms, due_ms + added_ms
-        return RetryState(*message[:4], *history, attempt.error[:MAX_ERROR_LENGTH])
+        return RetryState(
+            message.topic,
+            message.partition,
+            message.offset,
+            message.timestamp,
+            *history,
+            attempt.error[:MAX_ERROR_LENGTH],
+        )
 
     def restore(self, job: QueueJob, pause_end_ms: int) -> RetryState | None:
         """Give a record of this topic the form and the history of its job. None: it is not a retry.
@@ -252,7 +261,13 @@ class RetryTopic:
         if (state := RetryState.of(record.headers)) is None:
             return None
         original = Message(
-            state.topic, state.partition, state.offset, state.timestamp, *record[4:6], job_headers(record.headers)
+            state.topic,
+            state.partition,
+            state.offset,
+            state.timestamp,
+            record.key,
+            record.value,
+            job_headers(record.headers),
         )
         counted = state.attempts + counted_deliveries(record)
         job.message = delivered(original, counted, state.deliveries + (record.deliveries or 1) - counted, True)
@@ -262,7 +277,7 @@ class RetryTopic:
         return state
 
     def pass_on(self, job: QueueJob, state: RetryState) -> NextAttempt:
-        """When a retry is to come again, unchanged, for a worker of the group that reads its job's topic."""
+        """The next attempt of a retry that another worker must run, because this one does not read its job's topic."""
         if (late_s := self._late_s(job, state)) >= MAX_PASS_ON_S:
             self._warn(
                 state.topic,

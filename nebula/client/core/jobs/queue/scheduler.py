@@ -22,13 +22,9 @@ from nebula.client.core.shares.session import ALONE, SKIPS_LAST_TRIES, WITH_OTHE
 from nebula.model import Offset
 
 PROBE_S = 0.1
-"""The longest wait of a fetch while the worker has jobs, and the interval at which it then asks leaders that had
-none.
-"""
+"""The maximum wait of a fetch while the worker has jobs, and the interval at which it then asks idle leaders."""
 FIRST_FETCH_S = 0.5
-"""The wait of a session's first fetch, in which the leader reads the group's state. Until then the queue would seem
-empty.
-"""
+"""The wait of a session's first fetch, while the leader loads the group's state and the queue would seem empty."""
 TURN_S = 0.02
 """Seconds for which a leader with a backlog gets all free handlers. One request then acknowledges and replaces all
 short jobs, whatever the number of leaders."""
@@ -133,7 +129,7 @@ class JobSlots:
         return self.capacity()
 
     def note_jobs(self) -> None:
-        """Take note that a fetch has brought jobs."""
+        """Record that a fetch has brought jobs."""
 
     def start_fetches(self, fetchers: Sequence[ScheduledFetcher], now: float, last_tries: int) -> None:
         """Divide the free handlers among the leaders that had jobs, and wait for one job at each other leader.
@@ -156,7 +152,8 @@ class JobSlots:
                 jobs, wait_s = math.ceil(free / sum(not each.requested for each in with_jobs)), 0.0
             elif is_watching or not with_jobs:
                 is_idle = (is_watching or capacity >= len(sessions)) and all(each.is_idle for each in fetchers)
-                jobs, wait_s = 1 if len(sessions) > 1 else max(1, free), math.inf if is_idle else PROBE_S
+                jobs = 1 if len(sessions) > 1 else max(1, free)
+                wait_s = math.inf if is_idle else PROBE_S
             elif now - session.fetched_at >= PROBE_S:
                 jobs, wait_s = 1, 0.0
             else:
@@ -183,7 +180,7 @@ class JobScheduler:
         self._cluster = cluster
         self._loop = cluster.loop
         self.workers: dict[JobSlots, list[ScheduledFetcher]] = {}
-        self._asked = False
+        self._is_pump_scheduled = False
         self._alarm = Alarm(self._loop, self.pump_soon)
         self._alone: JobSession | None = None
         """The session that has asked for a job that must run alone, until that has ended."""
@@ -193,22 +190,29 @@ class JobScheduler:
 
     def pump_soon(self) -> None:
         """Schedule the next requests, once per loop iteration."""
-        if not self._asked:
-            self._asked = True
+        if not self._is_pump_scheduled:
+            self._is_pump_scheduled = True
             self._loop.soon(self._pump)
 
     def _pump(self) -> None:
-        self._asked = False
-        fetchers = [each for own in self.workers.values() for each in own]
+        self._is_pump_scheduled = False
+        fetchers = [each for worker_fetchers in self.workers.values() for each in worker_fetchers]
         if self._cluster.closed or any(map(_CLOSED, fetchers)):
-            open_ones = {slots: [each for each in own if not each.closed] for slots, own in self.workers.items()}
-            self.workers = {slots: own for slots, own in open_ones.items() if own and not self._cluster.closed}
-            fetchers = [each for own in self.workers.values() for each in own]
+            still_open = {
+                slots: [each for each in worker_fetchers if not each.closed]
+                for slots, worker_fetchers in self.workers.items()
+            }
+            self.workers = {
+                slots: worker_fetchers
+                for slots, worker_fetchers in still_open.items()
+                if worker_fetchers and not self._cluster.closed
+            }
+            fetchers = [each for worker_fetchers in self.workers.values() for each in worker_fetchers]
         for fetcher in fetchers:
             fetcher.send_before_fetch()
         if last_tries := self._last_tries(fetchers):
-            for slots, own in self.workers.items():
-                slots.start_fetches(own, self._loop.now, last_tries)
+            for slots, worker_fetchers in self.workers.items():
+                slots.start_fetches(worker_fetchers, self._loop.now, last_tries)
         for fetcher in fetchers:
             fetcher.send_after_fetch()
             if fetcher.active or not (fetcher.is_idle and fetcher.requested):
@@ -223,9 +227,9 @@ class JobScheduler:
         if self._long_jobs and not self._long_jobs.isdisjoint(_jobs_of(fetchers)):
             return SKIPS_LAST_TRIES
         self._long_jobs = set()
-        for slots, own in self.workers.items():
-            for session in [each for fetcher in own for each in fetcher.readable if each.last_try]:
-                if slots.free(own) > 0:
+        for slots, worker_fetchers in self.workers.items():
+            for session in [each for fetcher in worker_fetchers for each in fetcher.readable if each.last_try]:
+                if slots.free(worker_fetchers) > 0:
                     self._drain(fetchers, session)
                     return 0
         self._drain_until = math.inf

@@ -46,7 +46,7 @@ then, so one request serves all handlers. Otherwise they would stay in two group
 PREFETCH_TICK_S = 0.005
 """Seconds between the checks of a source with prefetched jobs, so that it fetches more before they run out."""
 PAUSE_CHECK_S = 0.5
-"""Seconds by which a retry that waits in the worker is put off while its queue is paused."""
+"""Seconds by which a retry that waits in the worker is postponed while its queue is paused."""
 MAX_WAITING = 1000
 """The failed jobs that a worker may have besides those for its handlers."""
 _OUTCOME = attrgetter("outcome")
@@ -130,9 +130,9 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
         elif self.options.slots is None and self.fetcher.can_return_jobs:
             wanted = max(0, self._free_handlers() + (0 if self._restrictions else self.options.prefetch))
         for record in records:
-            if (
-                known := active.setdefault((identity, record.offset), job := FetchedJob(record, identity, None))
-            ) is job:
+            job = FetchedJob(record, identity, None)
+            known = active.setdefault((identity, record.offset), job)
+            if known is job:
                 jobs.append(job)
             else:
                 self._withdrawn.add(known)
@@ -162,9 +162,8 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
     def _restore(self, job: QueueJob) -> bool:
         """Restore a job from its retry. False: only other workers of the group read its topic, so it is passed on."""
         topic = self._retry_topic
-        if (
-            state := topic.restore(job, self.fetcher.pause_end_ms)
-        ) is None or state.topic in self.consumer.membership.topics:
+        state = topic.restore(job, self.fetcher.pause_end_ms)
+        if state is None or state.topic in self.consumer.membership.topics:
             return True
         self.backlog.add_taken(job)
         job.move(JobState.RESCHEDULING)
@@ -187,7 +186,7 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
             self.pump_soon()
 
     def return_untaken(self, jobs: Container[QueueJob]) -> bool:
-        """Return those of some jobs to the queue that nobody has taken. False: there are none."""
+        """Return to the queue those of `jobs` that no handler has taken. The result is whether there were any."""
         if ready := self.backlog.ready:
             self.backlog.drop(jobs.__contains__)
         return self.backlog.ready < ready
@@ -218,7 +217,8 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
     def collect(self) -> None:
         settled, fetcher, finished = self.backlog.settled, self.fetcher, 0
         if settled:
-            self._acknowledge(jobs := [settled.popleft() for _ in range(len(settled))])
+            jobs = [settled.popleft() for _ in range(len(settled))]
+            self._acknowledge(jobs)
             fetcher.pump_soon()
             finished = countOf(map(_OUTCOME, jobs), FINISHED)
         if self._window is not None and fetcher.can_return_jobs:
@@ -297,8 +297,8 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
                 await self._retry_topic.schedule(job.message, state, due_ms)
             except (CancelledByCaller, ClientClosed):
                 raise
-            except ClientError as failed:
-                self._warn_unusable(failed)
+            except ClientError as error:
+                self._warn_unusable(error)
                 self._reschedule(job, attempt._replace(pause=max(0.0, due_at - self._loop.now)), has_retry_topic=False)
             else:
                 self.backlog.settle(job, FINISHED)
