@@ -1,4 +1,4 @@
-"""The `celery.commands` entry point, which makes the `celery` command import this package.
+"""The entry point for Celery's commands, which makes the `celery` command import this package.
 
 kombu has no entry point for transports.
 """
