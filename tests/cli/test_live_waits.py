@@ -116,7 +116,7 @@ class FirstStartTests(Live):
 
     def begun(self) -> object:
         """Start one of two nodes only."""
-        self.cluster._begin("n1", {name: self.cluster.base + i for i, name in enumerate(self.cluster.names)})
+        self.cluster._create_node("n1", {name: self.cluster.base + i for i, name in enumerate(self.cluster.names)})
         return self.cluster.node.startService()
 
     async def test_clients_hear_the_reason(self) -> None:

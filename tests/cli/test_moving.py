@@ -117,13 +117,13 @@ class SpreadTests(Live):
 
     def begun(self) -> object:
         """Start the nodes, each with its rack."""
-        begin = self.cluster._begin
+        begin = self.cluster._create_node
 
         def in_rack(name: str, ports: dict[str, int]) -> None:
             self.cluster._settings["rack"] = self.racks[name]
             begin(name, ports)
 
-        self.cluster._begin = in_rack  # type: ignore[method-assign]
+        self.cluster._create_node = in_rack  # type: ignore[method-assign]
         return self.cluster.start()
 
     async def test_spread(self) -> None:
