@@ -4,9 +4,9 @@
 
 At scale 1 there are 2,000 partitions, of which 300 are compacted, 1,000 consumers in 300 groups, 200 queue workers, and
 2,000 producers. One producer in 41 connects anew for each record. With `--slowdown 1`, each sends a record every 10 s,
-and consumers fetch, commit and send heartbeats as often as Java's. The default is a third of these rates. All clients
-use TLS and SCRAM, and have ACLs. Each node's metrics are scraped every 15 s. The bystander sends 100 records of 1 KiB
-per second to a topic of its own, and reads them. Its latency counts from when a record is due.
+and consumers fetch, commit and send heartbeats as often as Java's. The default is a third of these rates, and an eighth
+on three nodes. All clients use TLS and SCRAM, and have ACLs. Each node's metrics are scraped every 15 s. The bystander
+sends 100 records of 1 KiB per second to a topic of its own, and reads them. Its latency counts from when one is due.
 
     alone      only the bystander
     topics     the topics are created, and a large one of 100 partitions is filled with 500 MB
@@ -55,8 +55,10 @@ from nebula.model import NebulaError
 
 FILES_PER_SCALE = 16_000
 """The limit of open files that scale 1 needs: half of a node's files may be connections."""
-MAX_SLOWDOWN = 4
-"""A session of 45 s needs three heartbeats."""
+SLOWDOWNS = {1: 3.0, 3: 8.0}
+"""The default for each number of nodes, which leaves two slow cores a third idle."""
+MAX_SLOWDOWN = 8
+"""The longest fetch must end well before the clients' timeout."""
 
 
 def parse_options() -> argparse.Namespace:
@@ -66,7 +68,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--scale", default=1.0, type=float, help="multiplies all sizes; it may be a fraction")
     parser.add_argument("--large-mb", type=int, help="the size of the large topic, instead of 500 times the scale")
     parser.add_argument("--seconds", default=15.0, type=float, help="of each phase (default: 15)")
-    parser.add_argument("--slowdown", default=3.0, type=float, help="of the crowd's rates, 1 to 4 (default: 3)")
+    parser.add_argument("--slowdown", type=float, help="of the crowd's rates, 1 to 8 (default: 3; 8 on three nodes)")
     parser.add_argument("--no-turns", action="store_true", help="do not record the turns of the event loops")
     parser.add_argument("--json", type=Path, help="write the figures of all runs to this file")
     options = parser.parse_args()
@@ -75,7 +77,7 @@ def parse_options() -> argparse.Namespace:
         parser.error(f"--systems: {', '.join(sorted(unknown))} is not one of {', '.join(SYSTEMS)}")
     if not (0 < options.scale < inf and 1 <= options.seconds < inf) or (options.large_mb or 0) < 0:
         parser.error("--scale must be positive, --seconds at least 1, and --large-mb not negative")
-    if not 1 <= options.slowdown <= MAX_SLOWDOWN:
+    if options.slowdown is not None and not 1 <= options.slowdown <= MAX_SLOWDOWN:
         parser.error(f"--slowdown must be from 1 to {MAX_SLOWDOWN}")
     if options.nodes == "3" and any(issubclass(SYSTEMS[name], GrownKafka) for name in systems):
         parser.error("Kafka runs on one node only; use --nodes 1 or --nodes 1,3")
@@ -103,7 +105,7 @@ def measure(
             tempfile.TemporaryDirectory(prefix="nebula-grown-") as folder,
             closing(start_servers(system, Path(folder), nodes, not options.no_turns)) as servers,
         ):
-            run = Scenario(servers, program, population, options.seconds, options.slowdown).run()
+            run = Scenario(servers, program, population, options.seconds, options.slowdown or SLOWDOWNS[nodes]).run()
     finally:
         os.sync()  # the next run is not to pay for this one's writeback
     summary = summarize(run)

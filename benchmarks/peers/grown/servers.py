@@ -87,7 +87,7 @@ class GrownNebula(SecuredServers, GrownServers):
     def start(self) -> None:
         # All clients have one address, and a consumer has up to four connections to a node.
         connections = str(resource.getrlimit(resource.RLIMIT_NOFILE)[1] // 2)
-        self.settings = {**self.settings, "MAX_CONNECTIONS": connections, "MAX_CONNECTIONS_PER_IP": connections}
+        self.settings = {"MAX_CONNECTIONS": connections, "MAX_CONNECTIONS_PER_IP": connections}
         self.settings["RETENTION_CHECK"] = "10"  # it rolls segments by age, so otherwise no log would become due
         self.wrapper = (self.python, "-P", turns.__file__) if self.records_turns else ()
         super().start()

@@ -45,7 +45,7 @@ class GrownTests(SynchronousTestCase):
         """If this failed, a mistyped option would give a traceback after minutes."""
         for options, reason in (
             ("--scale 0", "must be positive"),
-            ("--slowdown 9", "from 1 to 4"),
+            ("--slowdown 9", "from 1 to 8"),
             ("--scale 1e9", "open files"),
             ("--systems kafka --nodes 3", "one node only"),
             ("--systems nats", "is not one of"),

@@ -13,6 +13,9 @@ import (
 
 const reportInterval = 250 * time.Millisecond
 
+// A session of 45 s needs three heartbeats.
+const maxHeartbeatInterval = 14 * time.Second
+
 // The clients of one kind that start at once. At a fixed rate, a slow machine would begin with a reconnection storm.
 const maxStarting = 3
 
@@ -70,7 +73,7 @@ func (crowd *Crowd) poll(client *kgo.Client) int {
 func (crowd *Crowd) consume(access *Access, member Member, started func()) {
 	ready := sync.OnceFunc(func() { crowd.add(&crowd.counts.Ready, 1) })
 	client := access.connect(kgo.ConsumerGroup(member.Group), kgo.ConsumeTopics(member.Topic),
-		kgo.FetchMaxWait(seconds(0.5*crowd.Slowdown)), kgo.HeartbeatInterval(seconds(3*crowd.Slowdown)),
+		kgo.FetchMaxWait(seconds(0.5*crowd.Slowdown)), kgo.HeartbeatInterval(min(seconds(3*crowd.Slowdown), maxHeartbeatInterval)),
 		kgo.AutoCommitInterval(seconds(5*crowd.Slowdown)),
 		kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, assigned map[string][]int32) {
 			if len(assigned) > 0 {
