@@ -35,6 +35,7 @@ from collections.abc import Callable
 from functools import partial
 from itertools import count, islice
 from math import inf
+from typing import NamedTuple
 
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.turns import Once, at_turn_end
@@ -42,11 +43,12 @@ from nebula.broker.replicas.slow_followers import QuorumReplica, SlowFollowers
 from nebula.model import GroupID, NodeName
 from nebula.native.boundary import NEVER
 
-QUEUE_DELAY_S, MAX_DELAY_S = 0.06, 0.5
-"""Beside light producers, the target delay is the first, plus twice the time that a commit takes without a queue.
-Otherwise, and at most, it is the second: larger writes and syncs use a disk and a CPU better."""
+QUEUE_DELAY_S = 0.06
+"""While a light producer is active, the target delay is this plus twice the time of a commit without a queue."""
+MAX_DELAY_S = 0.5
+"""The highest target delay. It applies without light producers, because larger writes use a disk and a CPU better."""
 LIGHT_PRODUCER_S = 3.0
-"""The short delay applies for so long after a request of a producer that has not had to wait for as long."""
+"""A producer is light if it has not waited within this time. It counts as active for this time after each request."""
 BULK_PRODUCER_S = 60.0
 """A producer that has waited with a request above `MIN_BYTES` is not light for so long, even if its next ones fit."""
 MIN_BYTES, MAX_BYTES = 128 << 10, 32 << 20
@@ -120,6 +122,14 @@ class ReservedBytes:
         self.accepted_at = accepted_at
 
 
+class QueuedRequest(NamedTuple):
+    """A waiting request. Requests are granted by virtual finish time, and then by arrival."""
+
+    finish_time: int
+    arrival: int
+    account: BudgetAccount
+
+
 class BudgetQueue:
     """The uncommitted bytes in front of one bottleneck, and the requests that wait for them."""
 
@@ -138,8 +148,8 @@ class BudgetQueue:
         self.granted: Counter[str] = Counter()
         """The bytes that each client has had to wait for."""
         self._reservations: dict[ReservedBytes, None] = {}
-        self._queue: list[tuple[int, int, BudgetAccount]] = []
-        """A heap by virtual finish time, and then by arrival."""
+        self._queue: list[QueuedRequest] = []
+        """A heap."""
         self._behind_stalled: dict[BudgetAccount, None] = {}
         self._light_producer_at = -inf
         self._virtual_time = 0
@@ -190,7 +200,7 @@ class BudgetQueue:
         heavy_s = BULK_PRODUCER_S if size > MIN_BYTES else LIGHT_PRODUCER_S
         account.heavy_until = max(account.heavy_until, account.queued_at + heavy_s)
         if is_probe and not account.stalled:
-            heapq.heappush(self._queue, (PROBE, next(self._arrivals), account))
+            heapq.heappush(self._queue, QueuedRequest(PROBE, next(self._arrivals), account))
             self._grant_soon()
         else:
             self._add_waiting(account)
@@ -203,7 +213,7 @@ class BudgetQueue:
 
     def accounts(self) -> list[BudgetAccount]:
         """The connections that wait here, or have bytes that count here."""
-        waiting = [*(row[2] for row in self._queue), *self._behind_stalled]
+        waiting = [*(row.account for row in self._queue), *self._behind_stalled]
         return list(dict.fromkeys(waiting + [each.account for each in self._reservations]))
 
     def move(self, account: BudgetAccount, to: BudgetQueue) -> None:
@@ -274,39 +284,47 @@ class BudgetQueue:
 
     def _remove_waiting(self, account: BudgetAccount) -> None:
         self._behind_stalled.pop(account, None)
-        self._queue = sorted(row for row in self._queue if row[2] is not account)
+        self._queue = sorted(row for row in self._queue if row.account is not account)
         self._grant_soon()
 
     def _enqueue(self, account: BudgetAccount) -> None:
         self._behind_stalled.pop(account, None)
-        heapq.heappush(self._queue, (self._virtual_time + self._grant_size(account), next(self._arrivals), account))
+        finish_time = self._virtual_time + self._grant_size(account)
+        heapq.heappush(self._queue, QueuedRequest(finish_time, next(self._arrivals), account))
         self._grant_soon()
 
     def _excess(self) -> int:
         """The bytes that must be committed before the first waiting request fits. Half of it may exceed the limit,
         so that large requests meet the limit on average."""
-        return self.uncommitted + self._grant_size(self._queue[0][2]) // 2 - self.limit
+        return self.uncommitted + self._grant_size(self._queue[0].account) // 2 - self.limit
 
     def _grant(self) -> None:
         """End the round if it is over, accept the waiting requests that fit, and begin the next round."""
-        is_owed = has_granted = False
-        if self._round_bytes and (withdrawn := self._round_end - self.committed - self.uncommitted) > 0:
-            self._round_end -= withdrawn  # credit that was not used, or the bytes of a closed connection
-            self._round_bytes = max(1, self._round_bytes - withdrawn)
-        if self._round_bytes and self.committed >= self._round_end:
-            is_owed = not self._is_measuring
-            if self._is_measuring:
-                self._adjust_limit()
-            self._round_bytes, self._is_measuring = 0, False
-        while self._queue and (
-            is_owed or self._queue[0][0] == PROBE or self.uncommitted <= LIGHT_BYTES or self._excess() <= 0
-        ):
-            is_owed = False
+        must_grant_one = self._end_round_if_over()
+        has_granted = False
+        while self._queue and (must_grant_one or self._first_fits()):
+            must_grant_one = False
             self._grant_first()
             has_granted = True
         if (has_granted and not self._is_measuring) or (self._queue and not self._round_bytes):
             self._round_bytes, self._round_end = self.uncommitted, self.committed + self.uncommitted
             self._round_began, self._is_measuring = self._clock.seconds(), has_granted and self.uncommitted > 0
+
+    def _end_round_if_over(self) -> bool:
+        """Return whether a round has ended that measured nothing. A request is then granted to begin one that does."""
+        if self._round_bytes and (withdrawn := self._round_end - self.committed - self.uncommitted) > 0:
+            self._round_end -= withdrawn  # credit that was not used, or the bytes of a closed connection
+            self._round_bytes = max(1, self._round_bytes - withdrawn)
+        if not self._round_bytes or self.committed < self._round_end:
+            return False
+        was_measuring = self._is_measuring
+        if was_measuring:
+            self._adjust_limit()
+        self._round_bytes, self._is_measuring = 0, False
+        return not was_measuring
+
+    def _first_fits(self) -> bool:
+        return self._queue[0].finish_time == PROBE or self.uncommitted <= LIGHT_BYTES or self._excess() <= 0
 
     def _grant_first(self) -> None:
         finish_time, _arrival, account = heapq.heappop(self._queue)
@@ -353,8 +371,8 @@ class BudgetQueue:
         self._reservations.clear()
         self.uncommitted = self.on_fast_path = self._round_bytes = 0
         self.limit, self._stalled_since, self._is_measuring = MIN_BYTES, self._round_began, False
-        self._behind_stalled.update((row[2], None) for row in self._queue if row[2].stalled)
-        self._queue = sorted(row for row in self._queue if not row[2].stalled)
+        self._behind_stalled.update((row.account, None) for row in self._queue if row.account.stalled)
+        self._queue = sorted(row for row in self._queue if not row.account.stalled)
         self._grant_soon()
 
 
