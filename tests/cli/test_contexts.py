@@ -6,6 +6,7 @@ import json
 import os
 import ssl
 import stat
+from contextlib import chdir
 from typing import Any
 from unittest import mock
 from unittest.mock import Mock
@@ -101,6 +102,18 @@ class ContextTests(SynchronousTestCase):
         self.assertEqual(os.environ["NEBULA_CA"], ca)
         cluster.apply_context("plain", overrides_environment=True)
         self.assertNotIn("NEBULA_CA", os.environ)
+
+    def test_files_named_system(self) -> None:
+        """If this failed, a password file named `system` would be found only from the directory of `context add`."""
+        directory = os.path.realpath(self.mktemp())
+        os.makedirs(directory)
+        with chdir(directory):
+            with open("system", "w") as file:
+                file.write("secret\n")
+            self.good("context", "add", "a", "127.0.0.1:1", "--ca=system", "--user=alice", "--password-file=system")
+        saved = context_files.load("a")
+        assert saved is not None
+        self.assertEqual((saved.ca, saved.password_file), ("system", os.path.join(directory, "system")))
 
     def test_logins(self) -> None:
         """Broken: whoever uses two clusters sends the password of one to the other."""

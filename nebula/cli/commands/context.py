@@ -20,6 +20,7 @@ COMMANDS = {
     "remove": (AT + "remove", "Remove a context."),
 }
 ALIASES = {"ls": "list", "new": "add", "create": "add", "select": "use", "rm": "remove", "delete": "remove"}
+LOGIN_USAGE = "--user and --password-file must be given together, and the file must exist"
 NAME = click.argument("name", shell_complete=names.contexts)
 
 
@@ -62,14 +63,19 @@ def check_context_name(name: str) -> None:
 @click.option("--password-file", help="File that contains the user's password.")
 def add(name: str, brokers: BrokerList, ca: str | None, user: str | None, password_file: str | None) -> None:
     """Add the context NAME for the cluster at BROKERS (host:port,...).
-    The first context that you add becomes the current one."""
+    An existing context of that name is replaced. The first context that you add becomes the current one."""
     check_context_name(name)
-    if ca not in (None, "system") and not os.path.isfile(str(ca)):
-        raise click.UsageError(f"--ca {ca}: there is no such file")
-    if (user is None) != (password_file is None) or (password_file and not os.path.isfile(password_file)):
-        raise click.UsageError("--user and --password-file must be given together, and the file must exist")
+    if ca is not None and ca != "system":
+        if not os.path.isfile(ca):
+            raise click.UsageError(f"--ca {ca}: there is no such file")
+        ca = os.path.abspath(ca)
+    if (user is None) != (password_file is None):
+        raise click.UsageError(LOGIN_USAGE)
+    if password_file:
+        if not os.path.isfile(password_file):
+            raise click.UsageError(LOGIN_USAGE)
+        password_file = os.path.abspath(password_file)
     is_first = context_files.current_name() is None
-    ca, password_file = (os.path.abspath(path) if path and path != "system" else path for path in (ca, password_file))
     context_files.save(context_files.Context(name, tuple(map(text_of, brokers)), ca, user, password_file))
     if is_first:
         context_files.choose(name)
