@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
 from nebula.client.core.client import Consume
-from nebula.client.core.connections.apis import FETCH
+from nebula.client.core.connections.apis import FETCH, LIST_OFFSETS
 from nebula.client.core.consuming.consumer import Consumer, one_by_one
 from nebula.errors.client import CorruptRecords, NotAuthorised, OffsetOutOfRange
 from nebula.model import TopicPartition
@@ -123,6 +123,15 @@ class ConsumerTests(SynchronousTestCase):
         reader = consumer(world, start=99, reset="earliest")
         world.logs["stars", 0].start = 0
         self.assertEqual(drain(world, reader, 1, most=1), [0])
+
+    def test_an_offset_out_of_range_is_fetched_once(self) -> None:
+        """If this failed, a consumer would repeat a refused fetch without a pause while it asks for the bounds."""
+        world = filled()
+        world.on_request = lambda _link, request: request.api_key == LIST_OFFSETS  # no response
+        consumer(world, start=99)
+        world.run(1.0)
+        keys = [request.api_key for _node, request in world.requests]
+        self.assertEqual((keys.count(FETCH), keys.count(LIST_OFFSETS)), (1, 1))
 
     def test_seek_drops_what_was_fetched(self) -> None:
         """If this failed, records of before a seek would be delivered after it."""

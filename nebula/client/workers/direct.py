@@ -43,7 +43,7 @@ class DirectFetcher:
         try:
             with thread.turn:
                 loop.now = monotonic()
-                if (sender := source.sender_in_turn()) is None:
+                if (sender := source.direct_sender()) is None:
                     return None
                 link = cast("SocketLink", sender.connection.link)
                 thread.short_loans[link] = deadline = loop.now + WAIT_MS / 1000

@@ -1,6 +1,7 @@
 """Reading the records of partitions.
 
-- `consumer`: fetches from the assigned partitions.
+- `consumer`: gives the program the records of the assigned partitions.
+- `fetcher`: fetches those records ahead.
 - `positions`: a consumer's position in one partition.
 - `starts`: parses the position at which reading begins or ends.
 - `start_offsets`: resolves such a position to an offset.

@@ -120,7 +120,7 @@ class BufferedSource(Generic[PartitionT]):
         self._started_by = self._loop.now + START_S
         self._tick = Alarm(self._loop, self.pump)
         self._is_pump_scheduled = self._is_ending = False
-        consumer.on_news, consumer.waits_for_group_kind = self.pump_soon, False
+        consumer.on_pollable, consumer.waits_for_group_kind = self.pump_soon, False
         self.pump_soon()
 
     # The `JobSource`, for any thread.

@@ -203,8 +203,8 @@ class GroupConsumer(Consumer):
             await self._commit_done(self._cluster.settings.request_timeout)
 
     def _idle_too_long(self) -> bool:
-        if self.came_back:
-            self.came_back, self.polled_at = False, self._loop.now
+        if self.has_requested_record:
+            self.has_requested_record, self.polled_at = False, self._loop.now
         limit = REST_S if self._may_leave_while_idle() else self._cluster.settings.max_poll_interval
         late = self._loop.now - self.polled_at >= limit
         return late and self.worker is None and not self._waiting and self.membership.joined
@@ -216,7 +216,7 @@ class GroupConsumer(Consumer):
         await self.membership.leave()
         self._lose()
         if is_idle:
-            while self.loop_over and self.closed is None:
+            while self.has_timed_out and self.closed is None:
                 self.leave_if_dropped()
                 await self._loop.sleep(4 * DROP_S)
             return
@@ -239,21 +239,21 @@ class GroupConsumer(Consumer):
 
     def leave_if_dropped(self) -> Promise[None] | None:
         """Leave permanently if the program has let go of a loop that is over. The promise is resolved after that."""
-        if self._leaving is None and self.dropped and self.loop_over:
+        if self._leaving is None and self.dropped and self.has_timed_out:
             self._leaving = self._loop.background(self.leave(self._cluster.settings.timeout))
         return self._leaving
 
     def _may_leave_while_idle(self) -> bool:
         """Whether the member can leave until the program reads again, and then continue as if it had stayed."""
-        if not self.loop_over or self.dropped:
-            return self.loop_over
+        if not self.has_timed_out or self.dropped:
+            return self.has_timed_out
         stays = self._polls or self.membership.instance is not None or any(p.paused for p in self.positions.values())
         return not stays and (self._auto_commit or not self._pending_commits(done=False))
 
     async def records(self, max_records: int, timeout: float | None, mark: bool = True) -> list[Message]:
         """Like `Consumer.records`, except that a short timeout does not end the loop while the member
         rejoins its group."""
-        self.loop_over, self.polled_at = False, self._loop.now
+        self.has_timed_out, self.polled_at = False, self._loop.now
         has_left, self._left_while_idle, until = self._left_while_idle, False, self._loop.now + RETURN_S
         while has_left and not mark and not self.positions and self.closed is None and self._loop.now < until:
             await self._loop.sleep(DROP_S)

@@ -185,7 +185,7 @@ class JobFetcher(ShareFetcher):
 
     def _may_group(self, position: JobPosition) -> bool:
         """Whether a partition's acknowledgements may wait for those of further jobs."""
-        return self.receiver.is_grouping and not self.receiver.is_stopping and position.only_accepts
+        return self.receiver.is_delaying_requests and not self.receiver.is_stopping and position.only_accepts
 
     def _can_fetch_carry(self, session: JobSession, position: JobPosition) -> bool:
         return position.only_accepts and position in session.positions and self.receiver.slots.fetches_all_partitions

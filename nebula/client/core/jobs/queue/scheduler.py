@@ -40,7 +40,7 @@ class JobReceiver(Protocol):
 
     slots: JobSlots
     is_stopping: bool
-    is_grouping: bool
+    is_delaying_requests: bool
 
     @property
     def ready(self) -> int: ...

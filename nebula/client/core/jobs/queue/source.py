@@ -42,7 +42,8 @@ QUIET_TICK_S = 2.0
 """Seconds between the checks of an idle source that has no `stop` event and no timeout to watch."""
 HANDOVER_S = 0.001
 """The longest time for which the next fetch waits until handlers have taken the new jobs. Short jobs have ended by
-then, so one request serves all handlers. Otherwise they would stay in two groups that take turns."""
+then, so one request serves all handlers. Otherwise half of the handlers would run jobs while the other half waits
+for a fetch, and each request would serve only one half."""
 PREFETCH_TICK_S = 0.005
 """Seconds between the checks of a source with prefetched jobs, so that it fetches more before they run out."""
 PAUSE_CHECK_S = 0.5
@@ -72,7 +73,7 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
         )
         self.slots.prefetches |= options.prefetch > 0
         self._window = PrefetchWindow(options.prefetch, self.backlog) if options.prefetch else None
-        self.is_grouping = False
+        self.is_delaying_requests = False
         """Whether fetches and acknowledgements wait until more jobs have finished."""
         self._handed_over_by = -math.inf
         self._withdrawn: set[QueueJob] = set()
@@ -80,7 +81,7 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
         they were here, so another worker may have run them meanwhile."""
         self._restrictions = 0
         self._pause = HandlerPause(cluster, self.group, options.clock_ahead_ms)
-        self._released: list[float] = []
+        self._delayed_due_times: list[float] = []
         """A heap of the times at which the jobs that wait in their partitions are due."""
         self.on_delivery: Callable[[list[QueueJob]], object] | None = None
         """Called with the jobs of each fetch."""
@@ -110,7 +111,9 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
     # Fetched jobs.
 
     def _capacity(self) -> int:
-        if self.is_grouping or (self._pause.until_ms and self._pause.remaining_s()):
+        if self.is_delaying_requests:
+            return 0
+        if self._pause.until_ms and self._pause.remaining_s():  # the first test saves a call if there is no pause
             return 0
         if self._window is None or self._restrictions:
             return self._free_handlers()
@@ -123,12 +126,19 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
     def deliver(self, position: JobPosition, records: list[Message]) -> None:
         """Add fetched jobs to the backlog, and return those to the queue for which the worker has no place.
         A job that comes again while it is still here, as after a change of leader, is not started twice."""
-        active, identity, jobs = self.fetcher.active, position.identity, []
-        wanted = len(records)
-        if self.is_stopping or (self._pause.until_ms and self._pause.remaining_s() and self.fetcher.can_return_jobs):
+        active, identity = self.fetcher.active, position.identity
+        jobs = []
+        if self.is_stopping:
             wanted = 0
-        elif self.options.slots is None and self.fetcher.can_return_jobs:
-            wanted = max(0, self._free_handlers() + (0 if self._restrictions else self.options.prefetch))
+        elif not self.fetcher.can_return_jobs:
+            wanted = len(records)
+        elif self._pause.until_ms and self._pause.remaining_s():
+            wanted = 0
+        elif self.options.slots is None:
+            prefetch = 0 if self._restrictions else self.options.prefetch
+            wanted = max(0, self._free_handlers() + prefetch)
+        else:
+            wanted = len(records)
         for record in records:
             job = FetchedJob(record, identity, None)
             known = active.setdefault((identity, record.offset), job)
@@ -201,10 +211,10 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
             self._window.drop_overdue(fetcher.active.values(), now)
             self.collect()
         if self._window is not None and self._window.size:
-            self.is_grouping = self._window.may_delay_requests(now)
+            self.is_delaying_requests = self._window.may_delay_requests(now)
         else:
-            self.is_grouping = now < self._handed_over_by and self.backlog.ready > 0
-        if self.is_grouping and now < self._handed_over_by:
+            self.is_delaying_requests = now < self._handed_over_by and self.backlog.ready > 0
+        if self.is_delaying_requests and now < self._handed_over_by:
             self._tick.by(self._handed_over_by)
         fetcher.pump_soon()
         return bool(fetcher.active)
@@ -220,7 +230,7 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
             jobs = [settled.popleft() for _ in range(len(settled))]
             self._acknowledge(jobs)
             fetcher.pump_soon()
-            finished = countOf(map(_OUTCOME, jobs), FINISHED)
+            finished = countOf(map(_OUTCOME, jobs), FINISHED)  # for speed: no Python code runs per job
         if self._window is not None and fetcher.can_return_jobs:
             self._window.note_finished(0 if self._restrictions else finished, self._loop.now)
 
@@ -237,13 +247,17 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
         self.fetcher.settle(jobs)
         self.fetcher.pump_soon()
 
-    # A lone handler's own requests (`nebula.client.workers.direct`).
+    # Requests that a worker's only handler sends from its own thread (`nebula.client.workers.direct`).
 
-    def sender_in_turn(self) -> NextJobsSender | None:
-        """The sender for the leader of the worker's only job, if that is settled and the leader still has its turn."""
+    def direct_sender(self) -> NextJobsSender | None:
+        """The sender with which the handler may acknowledge the worker's only job and request the next one.
+
+        None if that job is not settled, the sender is busy, or the scheduler must choose the next leader to ask.
+        """
         settled, fetcher, must_stop = self.backlog.settled, self.fetcher, self.options.must_stop
         if not settled or len(fetcher.active) != 1 or self.is_stopping or (must_stop is not None and must_stop()):
             return None
+        # The record begins with its topic and partition. For speed, no `TopicPartition` is built from them.
         position = fetcher.positions.get(settled[0].record[:2])  # type: ignore[call-overload]  # an equal tuple
         if position is None or (sender := fetcher.senders.get(position.leader)) is None:
             return None
@@ -251,7 +265,7 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
         return sender if is_ready else None
 
     def send_next(self, sender: NextJobsSender) -> bool:
-        """Acknowledge that job, and ask for one more. False: the core must do both."""
+        """Acknowledge the worker's only job, and ask for one more. False: the core must do both."""
         self._acknowledge([self.backlog.settled.popleft()])
         self._busy_at = self._loop.now
         return sender.send(1)
@@ -269,13 +283,15 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
             self._pause.extend(attempt.pause)
             if self.fetcher.can_return_jobs:
                 self._withdraw_unstarted()
-        while self._released and self._released[0] <= self._loop.now:
-            heappop(self._released)
+        while self._delayed_due_times and self._delayed_due_times[0] <= self._loop.now:
+            heappop(self._delayed_due_times)
         has_delivery = counted_deliveries(job.record) < self.delivery_limit
-        limits = QueueLimits(has_delivery, self.fetcher.delay_max_ms / 1000, len(self._released), has_retry_topic)
+        limits = QueueLimits(
+            has_delivery, self.fetcher.delay_max_ms / 1000, len(self._delayed_due_times), has_retry_topic
+        )
         match choose_wait(self.options.rules, attempt, limits):
             case WaitingPlace.PARTITION:
-                heappush(self._released, self._loop.now + attempt.pause)
+                heappush(self._delayed_due_times, self._loop.now + attempt.pause)
                 job.delay = attempt.pause
                 self.backlog.settle(job, JobOutcome.RELEASED)
                 self.pump_soon()
