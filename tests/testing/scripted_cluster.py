@@ -52,7 +52,7 @@ class ScriptedCluster(ProcessCluster):
             SimpleNamespace(metadata=lambda _topics: self.metadata, call=lambda *_request: self.metadata)
         )
 
-    def page(self, name, path):
+    def fetch_page(self, name, path):
         if path == "readyz" and name in self.unready:
             raise HTTPError(path, 503, "", None, BytesIO())
         return "ok"

@@ -4,10 +4,17 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable
+from enum import Enum
 
 from nebula.testing.history.judge import Violation
 
-OUTCOMES = {True: "committed", False: "not committed", None: "perhaps committed"}
+
+class TransactionOutcome(Enum):
+    """The outcome of a transaction, as far as its producer knows. The values are used in messages."""
+
+    COMMITTED = "committed"
+    NOT_COMMITTED = "not committed"
+    UNKNOWN = "perhaps committed"
 
 
 class RecordedTransactions:
@@ -17,22 +24,21 @@ class RecordedTransactions:
     """
 
     def __init__(self) -> None:
-        self.outcomes: dict[bytes, bool | None] = {}
-        """Whether each transaction committed; None if its producer never learned the outcome."""
+        self.outcomes: dict[bytes, TransactionOutcome] = {}
         self._record_counts: dict[bytes, Counter[int]] = {}
 
     def begins(self, name: bytes, partitions: Iterable[int]) -> None:
         """Register a transaction and the partition of each of its records, before the first one is sent."""
         self._record_counts[name] = Counter(partitions)
-        self.outcomes[name] = False
+        self.outcomes[name] = TransactionOutcome.NOT_COMMITTED
 
     def commits(self, name: bytes) -> None:
         """Record a commit before it is requested. It may take effect even without a response."""
-        self.outcomes[name] = None
+        self.outcomes[name] = TransactionOutcome.UNKNOWN
 
     def ended(self, name: bytes, committed: bool) -> None:
         """Record the outcome that the producer has learned."""
-        self.outcomes[name] = committed
+        self.outcomes[name] = TransactionOutcome.COMMITTED if committed else TransactionOutcome.NOT_COMMITTED
 
     def judge(
         self, found: Iterable[tuple[bytes, int]], seen: Iterable[bytes] = (), still_open: Iterable[str] = ()
@@ -53,10 +59,12 @@ class RecordedTransactions:
         nothing = Counter[int]()
         for name, outcome in self.outcomes.items():
             expected, visible = self._record_counts[name], stored_counts.pop(name, nothing)
-            if visible not in {True: [expected], False: [nothing], None: [expected, nothing]}[outcome]:
+            is_valid_commit = visible == expected and outcome is not TransactionOutcome.NOT_COMMITTED
+            is_valid_abort = visible == nothing and outcome is not TransactionOutcome.COMMITTED
+            if not is_valid_commit and not is_valid_abort:
                 records = f"{visible.total()} of {expected.total()} records are there"
                 problems.append(
-                    f"{name.decode()} was {OUTCOMES[outcome]}, and {records}: {dict(visible)} of {dict(expected)}"
+                    f"{name.decode()} was {outcome.value}, and {records}: {dict(visible)} of {dict(expected)}"
                 )
         problems += [f"{name.decode(errors='replace')} is no transaction, and has records" for name in stored_counts]
         torn = [Violation("torn", "transactions", what) for what in problems]

@@ -8,6 +8,8 @@ everything is healed and comes to rest, all records are read back, and the judge
     series.py       many storms, several at the same time
     shelter.py      processes, mounts and a network that end with the storm
     machines.py     the nodes and their network
+    drop_rules.py   the nftables rules that cut links
+    disk_images.py  disks that can lose their power or fill up
     plan.py         what a storm consists of, drawn from its seed
     storm.py        one storm from its beginning to its verdict: it writes, plays, and reads everything back
     operations.py   the operations, which simulated clusters play too: one function each
@@ -26,7 +28,8 @@ everything is healed and comes to rest, all records are read back, and the judge
     writers.py      threads that write
     readers.py      threads that read, alone and in groups
     transactors.py  programs that write in transactions
-    queue_users.py  a queue and how its workers work, which simulated clusters have too
+    queue_users.py  threads that write the tasks of a queue, and threads that work on them
+    queue_work.py   the creation of that queue and the steps of a worker, which simulated clusters use too
     new_queues.py   share groups that begin to read while a link is cut
     copiers.py      programs that copy a topic exactly once
     nodes.py        checks of processes, logs and files

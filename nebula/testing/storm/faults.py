@@ -18,7 +18,7 @@ from nebula.testing.storm import disk_faults as disks
 from nebula.testing.storm import link_outages
 from nebula.testing.storm import partial_faults as partial
 from nebula.testing.storm.diagnosis import Diagnosis, Symptoms
-from nebula.testing.storm.machines import CLIENTS, Way
+from nebula.testing.storm.drop_rules import CLIENTS, DirectedLink
 from nebula.testing.storm.shelter import Privileges
 from nebula.testing.storm.tampering import has_compiler
 from nebula.testing.storm.world import READY_S, StormContext
@@ -123,7 +123,7 @@ def freeze_store(world: StormContext, _names: Sequence[str], _rng: Random) -> It
     world.cluster.store.thaw()
 
 
-def _cut(choose: Callable[[StormContext, Sequence[str], Random], Sequence[Way]]) -> FaultContext:
+def _cut(choose: Callable[[StormContext, Sequence[str], Random], Sequence[DirectedLink]]) -> FaultContext:
     @contextmanager
     def cut(world: StormContext, names: Sequence[str], rng: Random) -> Iterator[None]:
         dropped = world.cluster.cut(choose(world, names, rng))
@@ -133,19 +133,19 @@ def _cut(choose: Callable[[StormContext, Sequence[str], Random], Sequence[Way]])
     return cut
 
 
-def _isolating_links(world: StormContext, names: Sequence[str], rng: Random) -> Sequence[Way]:
+def _isolating_links(world: StormContext, names: Sequence[str], rng: Random) -> Sequence[DirectedLink]:
     """The links between a node and the others, in both directions. In half of the cases clients still reach it."""
     others = [name for name in world.cluster.names if name not in names] + [CLIENTS] * rng.choice((0, 1))
     return [*product(names, others), *product(others, names)]
 
 
-def _one_way_links(world: StormContext, names: Sequence[str], rng: Random) -> Sequence[Way]:
+def _one_way_links(world: StormContext, names: Sequence[str], rng: Random) -> Sequence[DirectedLink]:
     """The links from a node to the others, or from them to it."""
     others = [name for name in world.cluster.names if name not in names]
     return list(product(names, others) if rng.random() < 0.5 else product(others, names))
 
 
-def _pair_links(_world: StormContext, names: Sequence[str], _rng: Random) -> Sequence[Way]:
+def _pair_links(_world: StormContext, names: Sequence[str], _rng: Random) -> Sequence[DirectedLink]:
     """The links between two nodes. Both still reach all others."""
     first, second = names
     return [(first, second), (second, first)]

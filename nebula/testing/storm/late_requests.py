@@ -26,14 +26,14 @@ one, nor the next transaction of a client without KIP-890."""
 
 
 class LateRequests:
-    """Delays one request at a time for each target, while `is_ordered` returns true.
+    """Delays one request at a time for each target, while `is_enabled` returns true.
 
     `count` is called with the number of requests that have arrived late.
     """
 
-    def __init__(self, node: NebulaNode, is_ordered: Callable[[], bool], count: Callable[[int], None]) -> None:
+    def __init__(self, node: NebulaNode, is_enabled: Callable[[], bool], count: Callable[[int], None]) -> None:
         self._node = node
-        self._is_ordered = is_ordered
+        self._is_enabled = is_enabled
         self._report_count = count
         self._injector: FaultInjector | None = None
         self._held_since: dict[PendingFault, float] = {}
@@ -43,14 +43,14 @@ class LateRequests:
         if not self._node.running:
             return
         self._node.reactor.callLater(TICK_INTERVAL_S, self.tick)
-        if self._injector is None and self._is_ordered():
+        if self._injector is None and self._is_enabled():
             self._injector = FaultInjector(self._node.reactor)
             self._injector.attach(self._node)
         if self._injector is None:
             return
         self._report_count(len(self._injector.injected))
         self._injector.injected.clear()
-        if self._is_ordered():
+        if self._is_enabled():
             self._renew(self._injector)
         else:
             self._injector.detach(self._node)

@@ -3,12 +3,12 @@ if the storm has the privileges for that."""
 
 from __future__ import annotations
 
-import fcntl
 import os
-import shutil
 import subprocess
 import urllib.request
 from collections.abc import Callable, Iterable, Mapping
+from concurrent.futures import Future
+from http.client import HTTPException
 from threading import Lock, Thread
 from typing import Self
 
@@ -16,25 +16,21 @@ from nebula.ports import Ports
 from nebula.testing import fork_server
 from nebula.testing.processes import ProcessCluster
 from nebula.testing.s3_server import S3Process
+from nebula.testing.storm.disk_images import DiskImage
+from nebula.testing.storm.drop_rules import DirectedLink, DropRule, apply_drop_rules
 from nebula.testing.storm.shelter import Privileges, enter_network
-from nebula.testing.storm.tampering import Tampering, allow_late_requests, build_disk_calls, obey, prepare_nodes
+from nebula.testing.storm.tampering import (
+    Tampering,
+    allow_late_requests,
+    apply_faults_from,
+    build_disk_calls,
+    prepare_nodes,
+)
 
 BRIDGE, SUBNET = "storm", "10.77.0"
 """All links end in one bridge, where the clients are too. Only this storm sees the bridge and the subnet."""
-TABLE = """table bridge storm {{
-  chain others {{ type filter hook forward priority 0; {forward} }}
-  chain in {{ type filter hook input priority 0; {input} }}
-  chain out {{ type filter hook output priority 0; {output} }}
-}}"""
-"""The bridge's drop rules, in the language of nft(8)."""
 START_S = 400.0
 """A cluster has started after this time at the latest, on a machine with many other things to do."""
-CLIENTS = "clients"
-"""The name of the clients' end of a connection, beside the names of the nodes."""
-Way = tuple[str, str]
-"""One direction of a link: (source, destination)."""
-Drop = tuple[str, str, str]
-"""A way, and an expression of nft(8) for the packets that are dropped on it; empty for all."""
 
 
 class Machines(ProcessCluster):
@@ -48,18 +44,19 @@ class Machines(ProcessCluster):
         settings: Mapping[str, str],
         privileges: Privileges,
         images: bool,
-        before: str = "",
+        earlier_version: str = "",
         tier_server: str = "",
         *,
         disk_calls: bool = False,
         late_requests: bool = False,
     ) -> None:
-        """Create the machines, before the storm starts any thread. With `images` each node has a disk that can lose its
-        power.
+        """Create the machines. Call this before the storm starts any thread.
 
-        `before` is a directory with an earlier version of this package. The nodes begin with that one. `tier_server` is
-        the program of an S3 server, which becomes the cluster's tier. It runs where the clients are. `disk_calls` and
-        `late_requests` prepare the nodes for faults in `tampering.py` that need it.
+        :param images: give each node a disk that can lose its power.
+        :param earlier_version: a directory with an earlier version of this package, with which the nodes begin.
+        :param tier_server: the program of an S3 server, which becomes the cluster's tier. It runs beside the clients.
+        :param disk_calls: prepare the nodes for faults in their disk calls (see `tampering.py`).
+        :param late_requests: prepare the nodes for delayed requests (see `late_requests.py`).
         """
         self.privileges = privileges
         if disk_calls:
@@ -67,18 +64,18 @@ class Machines(ProcessCluster):
         else:
             fork_server.fork_from_here(prepare_nodes)
         self._late_requests = late_requests
-        self._before = before
-        self._cuts: list[frozenset[Drop]] = []
+        self._earlier_version = earlier_version
+        self._cuts: list[frozenset[DropRule]] = []
         self._cuts_lock = Lock()
         """Held from a change of the cuts until Linux has applied it.
         Otherwise an earlier state could be applied last, and stay."""
-        # The cluster is open, and beyond this machine as far as a node can tell. An earlier version ignores a variable
-        # that it does not know.
+        # INSECURE lets a node without authentication listen on an address other than loopback. An earlier version that
+        # does not know this variable ignores it.
         super().__init__(size, 5001 if privileges.network else None, directory, {**settings, "INSECURE": "true"})
-        self.old = set(self.names if before else ())
+        self.old = set(self.names if earlier_version else ())
         """The nodes that run the earlier version."""
         self.tampering = {name: Tampering(os.path.join(directory, f"{name}.orders")) for name in self.names}
-        self.images = {name: Image(self.data_dir(name)) for name in self.names if images}
+        self.images = {name: DiskImage(self.data_dir(name)) for name in self.names if images}
         if privileges.network:
             _ip("link", "add", BRIDGE, "type", "bridge")
             _ip("addr", "add", f"{SUBNET}.1/24", "dev", BRIDGE)
@@ -114,13 +111,14 @@ class Machines(ProcessCluster):
         return [*inside, *super().command(name)]
 
     def environ(self, name: str) -> dict[str, str]:
-        return super().environ(name) | ({"PYTHONPATH": self._before} if name in self.old else {})
+        return super().environ(name) | ({"PYTHONPATH": self._earlier_version} if name in self.old else {})
 
     def _first(self, name: str) -> fork_server.FunctionCalls:
+        """The calls that prepare a forked node's process: it enters its network, and becomes subject to faults."""
         inside = [(enter_network, self._network(name))] if self.privileges.network else []
         calls: list[tuple[Callable[[str], None], str]] = [
             *inside,
-            (obey, os.path.join(self.directory, f"{name}.orders")),
+            (apply_faults_from, os.path.join(self.directory, f"{name}.orders")),
         ]
         calls += [(allow_late_requests, "")] if self._late_requests else []
         return [(f"{call.__module__}:{call.__name__}", argument) for call, argument in calls]
@@ -148,149 +146,52 @@ class Machines(ProcessCluster):
     def _network(self, name: str) -> str:
         return f"/run/netns/{name}" if self.privileges.network else ""
 
-    def page(self, name: str, page: str) -> str:
+    def fetch_page(self, name: str, path: str) -> str:
         """Fetch a page from a node's HTTP port.
 
-        :raises OSError: it does not respond.
+        :raises OSError: it does not respond, or its response is incomplete.
         :raises HTTPError: it responds with an error.
         """
-        answer: list[str | OSError] = []
+        url = f"http://127.0.0.1:{Ports.of(self.port(name)).http}/{path}"
+        body: Future[str] = Future()
 
-        def ask() -> None:
+        def fetch() -> None:
             try:
                 if self.privileges.network:
                     enter_network(self._network(name))  # the port is on the node's own loopback
-                with urllib.request.urlopen(
-                    f"http://127.0.0.1:{Ports.of(self.port(name)).http}/{page}", timeout=10
-                ) as response:
-                    answer.append(response.read().decode())
-            except OSError as error:
-                answer.append(error)
+                with urllib.request.urlopen(url, timeout=10) as response:
+                    body.set_result(response.read().decode())
+            except Exception as error:  # the calling thread raises it
+                body.set_exception(error)
 
-        thread = Thread(target=ask, daemon=True)
+        thread = Thread(target=fetch, daemon=True)  # only this thread enters the node's network namespace
         thread.start()
         thread.join()
-        if isinstance(answer[0], OSError):
-            raise answer[0]
-        return answer[0]
+        try:
+            return body.result()
+        except HTTPException as error:
+            raise ConnectionError(f"the response of {name} is incomplete or malformed: {error!r}") from error
 
-    def cut(self, links: Iterable[Way], match: str = "") -> frozenset[Drop]:
-        """Drop all packets on these links, or those that `match` selects.
+    def cut(self, links: Iterable[DirectedLink], match: str = "") -> frozenset[DropRule]:
+        """DropRule all packets on these links, or those that `match` selects.
 
         Pass the result to `restore_links` to undo it.
         """
-        dropped = frozenset((source, destination, match) for source, destination in links)
+        dropped = frozenset(DropRule(source, destination, match) for source, destination in links)
         with self._cuts_lock:
             self._cuts.append(dropped)
             self._apply_drop_rules()
         return dropped
 
-    def restore_links(self, dropped: frozenset[Drop]) -> None:
+    def restore_links(self, dropped: frozenset[DropRule]) -> None:
         """Undo one `cut`."""
         with self._cuts_lock:
             self._cuts.remove(dropped)
             self._apply_drop_rules()
 
     def _apply_drop_rules(self) -> None:
-        links = sorted({link for dropped in self._cuts for link in dropped})
-        rules = {
-            "forward": [f'iifname "{a}" oifname "{b}" {match} drop;' for a, b, match in links if CLIENTS not in (a, b)],
-            "input": [f'iifname "{a}" {match} drop;' for a, b, match in links if b == CLIENTS],
-            "output": [f'oifname "{b}" {match} drop;' for a, b, match in links if a == CLIENTS],
-        }
-        text = "table bridge storm\ndelete table bridge storm\n" + TABLE.format_map(
-            {hook: " ".join(drops) for hook, drops in rules.items()}
-        )
-        subprocess.run(["nft", "-f", "-"], input=text, text=True, check=True, capture_output=True, timeout=30)
+        apply_drop_rules({rule for dropped in self._cuts for rule in dropped})
 
 
 def _ip(*arguments: str) -> None:
     subprocess.run(["ip", *arguments], check=True, capture_output=True, timeout=30)
-
-
-SHUTDOWN, WITHOUT_FLUSH = 0x8004587D, b"\x02\0\0\0"
-"""EXT4_IOC_SHUTDOWN and EXT4_GOING_FLAGS_NOLOGFLUSH of Linux's fs/ext4/ext4.h.
-What was not synced is lost, and every call fails."""
-IMAGE_BYTES = 400 << 20
-"""Bytes of an image. Its file takes only as much as was written."""
-
-
-class Image:
-    """One node's disk: an ext4 image that is mounted at its data directory, and can simulate a power loss."""
-
-    def __init__(self, path: str) -> None:
-        self._path = path
-        self._image = f"{path}.ext4"
-        self.make()
-
-    def make(self) -> None:
-        """Begin with an empty file system."""
-        with open(self._image, "wb") as file:
-            file.truncate(IMAGE_BYTES)
-        _run(
-            "mkfs.ext4",
-            "-q",
-            "-F",
-            "-m",
-            "0",
-            "-J",
-            "size=8",
-            "-E",
-            "lazy_itable_init=1,lazy_journal_init=1",
-            self._image,
-        )
-        self.mount()
-
-    def mount(self) -> None:
-        os.makedirs(self._path, exist_ok=True)
-        _run("mount", "-o", "loop", self._image, self._path)
-        shutil.rmtree(os.path.join(self._path, "lost+found"), ignore_errors=True)
-
-    def unmount(self) -> None:
-        _run("umount", self._path)
-
-    def remount(self) -> None:
-        """Mount the image again, with only the data that has reached the disk."""
-        self.unmount()
-        self.mount()
-
-    def cut_power(self) -> None:
-        """Lose everything that was not synced. Until it is mounted again, every call fails."""
-        descriptor = os.open(self._path, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            fcntl.ioctl(descriptor, SHUTDOWN, WITHOUT_FLUSH)
-        finally:
-            os.close(descriptor)
-
-    def fill(self) -> None:
-        """Fill the disk. Space that a node releases meanwhile stays free."""
-        usage = os.statvfs(self._path)
-        free = usage.f_bavail * usage.f_frsize
-        with open(self._filler, "wb") as file:
-            filled, step = 0, free
-            while step >= 4096:
-                try:
-                    os.posix_fallocate(file.fileno(), filled, step)
-                    filled += step
-                    step = free - filled
-                except OSError:  # the file system needs some blocks to describe the file
-                    step //= 2
-
-    def free_space(self) -> None:
-        os.unlink(self._filler)
-
-    @property
-    def _filler(self) -> str:
-        return os.path.join(self._path, "somebody-elses-file")
-
-    def preserve_files(self) -> None:
-        """Put the files into an ordinary directory, where they outlast the storm."""
-        shutil.copytree(self._path, f"{self._path}.kept")
-        self.unmount()
-        os.rmdir(self._path)
-        os.rename(f"{self._path}.kept", self._path)
-        os.unlink(self._image)
-
-
-def _run(*command: str) -> None:
-    subprocess.run(command, check=True, capture_output=True, timeout=60)

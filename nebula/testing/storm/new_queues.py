@@ -15,7 +15,8 @@ from nebula.errors.client import ClientError
 from nebula.testing.history.judge import Violation
 from nebula.testing.history.tasks import RecordedTasks
 from nebula.testing.storm.awaited import AwaitedClient, finished
-from nebula.testing.storm.queue_users import FINISH_S, PAUSE_S, accept
+from nebula.testing.storm.queue_users import FINISH_S, PAUSE_S
+from nebula.testing.storm.queue_work import accept
 from nebula.testing.storm.transactors import coordinated_name
 from nebula.testing.storm.world import OPERATION_TIMEOUT_S, StormContext
 

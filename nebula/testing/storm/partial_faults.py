@@ -20,7 +20,7 @@ from nebula.testing.processes import eventually
 from nebula.testing.storm import disk_faults
 from nebula.testing.storm.delay_line import forwarded_late
 from nebula.testing.storm.diagnosis import PROBE
-from nebula.testing.storm.machines import Way
+from nebula.testing.storm.drop_rules import DirectedLink
 from nebula.testing.storm.world import READY_S, StormContext
 
 MAX_PACKET_BYTES = 1400
@@ -31,14 +31,14 @@ CLOSED_REPLICA = re.compile(r"NEB-1304 \S+ this replica cannot be opened")
 REFUSAL = re.compile(r"NEB-1[23]\d\d")
 
 
-def _links(world: StormContext, name: str) -> tuple[list[Way], list[Way]]:
+def _links(world: StormContext, name: str) -> tuple[list[DirectedLink], list[DirectedLink]]:
     """The directed links from a node to the others, and those in the opposite direction."""
     others = [each for each in world.cluster.names if each != name]
     return list(product([name], others)), list(product(others, [name]))
 
 
 @contextmanager
-def _dropping_packets(world: StormContext, links: Sequence[Way], match: str = "") -> Iterator[None]:
+def _dropping_packets(world: StormContext, links: Sequence[DirectedLink], match: str = "") -> Iterator[None]:
     dropped = world.cluster.cut(links, match)
     try:
         yield
@@ -182,7 +182,9 @@ def _damaged(world: StormContext, names: Sequence[str], rng: Random, damage: Cal
     world.cluster.spawn(name)
     process = world.cluster.processes[name]
     eventually(
-        f"{name} starts or ends", lambda: process.poll() is not None or world.cluster.page(name, "healthz"), READY_S
+        f"{name} starts or ends",
+        lambda: process.poll() is not None or world.cluster.fetch_page(name, "healthz"),
+        READY_S,
     )
     ended_by_itself = process.poll() is not None
     yield

@@ -287,7 +287,7 @@ async def measure(world: StormContext, _rng: Random) -> None:
         for name in world.cluster.names:
             if not world.atlas.has(name):
                 with suppress(OSError):  # its fault began just now
-                    world.cluster.page(name, "metrics")
+                    world.cluster.fetch_page(name, "metrics")
 
 
 OPERATIONS: dict[Callable[[Any, Random], Coroutine[Any, Any, None]], int] = {

@@ -65,7 +65,7 @@ def _replace() -> None:
     time.time = lambda: real() + _orders().ahead_s
 
 
-def obey(path: str) -> None:
+def apply_faults_from(path: str) -> None:
     """Apply the faults that the file specifies to this process from now on."""
     global _shared_memory
     _shared_memory = _open(path)

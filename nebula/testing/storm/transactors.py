@@ -16,7 +16,7 @@ from nebula.broker.coordinators.shard import coordinating_partition
 from nebula.client import NebulaClient
 from nebula.errors.client import ClientError, TransactionAborted
 from nebula.testing.history.judge import Violation
-from nebula.testing.history.transactions import OUTCOMES, RecordedTransactions
+from nebula.testing.history.transactions import RecordedTransactions
 from nebula.testing.storm.world import StormContext
 
 TOPIC, PARTITIONS = "ledger", 3
@@ -293,7 +293,7 @@ class StormLedger:
 
     def judge(self, world: StormContext) -> list[Violation]:
         """Read what was committed, once every transaction has ended."""
-        outcomes = Counter(OUTCOMES[each] for each in self.recorded.outcomes.values())
+        outcomes = Counter(each.value for each in self.recorded.outcomes.values())
         counts = ", ".join(f"{count} {outcome}" for outcome, count in sorted(outcomes.items()))
         world.timeline.note(f"the transactions are checked: {counts}")
         until = time.monotonic() + CALM_S

@@ -89,7 +89,7 @@ class StormContext:
         if code is not None:
             self.unexpected_exits.append(f"{name} exited unexpectedly, with status {code}")
             self.cluster.spawn(name)
-        return bool(self.cluster.page(name, "healthz"))
+        return bool(self.cluster.fetch_page(name, "healthz"))
 
     def is_ready(self, name: str) -> bool:
         """Whether the node has caught up with its partitions' leaders. :raises OSError: it does not listen."""
@@ -110,7 +110,7 @@ class StormContext:
     def unready_reasons(self, name: str) -> str:
         """The reasons on the node's `readyz` page; empty if it is ready. :raises OSError: the node is not listening."""
         try:
-            self.cluster.page(name, "readyz")
+            self.cluster.fetch_page(name, "readyz")
         except urllib.error.HTTPError as error:
             return error.read().decode().strip() or "it does not say why"
         return ""

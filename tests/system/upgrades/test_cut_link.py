@@ -27,7 +27,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.cluster.transactions.records import TOPIC as TRANSACTION_LOG
 from nebula.levels import NEWEST, SIXTH
 from nebula.model import TopicPartition
-from nebula.testing.history.transactions import RecordedTransactions
+from nebula.testing.history.transactions import RecordedTransactions, TransactionOutcome
 from nebula.testing.processes import eventually
 from nebula.testing.storm.machines import Machines
 from nebula.testing.storm.operations import ELECT_LEADERS
@@ -120,7 +120,7 @@ class Upgrade:
             found = [(record.key or b"", record.partition) for record in records]
         return {
             "violations": [each.what for each in self._recorded.judge(found)],
-            "committed": sum(outcome is True for outcome in self._recorded.outcomes.values()),
+            "committed": sum(outcome is TransactionOutcome.COMMITTED for outcome in self._recorded.outcomes.values()),
             "tracebacks": [line for line in self._cluster.surprises() if RELEASE.path not in line],
             "levels": levels,
         }
@@ -138,7 +138,7 @@ class Upgrade:
 
     def _wait_until_ready(self) -> None:
         for name in NODES:
-            eventually(f"{name} is ready", partial(self._cluster.page, name, "readyz"), LONG_S)
+            eventually(f"{name} is ready", partial(self._cluster.fetch_page, name, "readyz"), LONG_S)
 
     def _elect_preferred(self) -> bool:
         """Whether every node names the preferred leaders. If not, request their election."""
@@ -199,7 +199,7 @@ def play(directory: str, release: str, privileges: Privileges) -> int:
     """Run the scenario in a storm's namespaces, and write `result.json`."""
     if not privileges.network:
         raise RuntimeError("no network namespace could be created")
-    with Machines(len(NODES), directory, SETTINGS, privileges, images=False, before=release) as cluster:
+    with Machines(len(NODES), directory, SETTINGS, privileges, images=False, earlier_version=release) as cluster:
         result = Upgrade(cluster).run()
     with open(os.path.join(directory, "result.json"), "w") as file:
         json.dump(result, file)

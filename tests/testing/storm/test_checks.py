@@ -14,7 +14,7 @@ from nebula.errors.client import TimedOut, TransactionAborted
 from nebula.model import TopicPartition
 from nebula.storage.layout import LogLayout
 from nebula.testing.history.tasks import RecordedTasks
-from nebula.testing.history.transactions import RecordedTransactions
+from nebula.testing.history.transactions import RecordedTransactions, TransactionOutcome
 from nebula.testing.processes import ClusterFailed
 from nebula.testing.storm import (
     copiers,
@@ -26,6 +26,7 @@ from nebula.testing.storm import (
     partial_faults,
     producers,
     queue_users,
+    queue_work,
     readers,
     storm,
     transactors,
@@ -208,7 +209,7 @@ class NodeTests(WorldCase):
 
     def test_a_node_that_does_not_respond_after_its_fault(self):
         """If this failed, a node that hangs after a restart would pass."""
-        self.cluster.page = lambda _name, _path: ""
+        self.cluster.fetch_page = lambda _name, _path: ""
         faults.play(self.world, "kill", Random(1))
         self.assertEqual(len(self.world.unexpected_exits), 1)
 
@@ -364,11 +365,11 @@ class ProgramTests(WorldCase):
         self.patch(transactors, "log", Mock())
         self.client.transaction = nullcontext
         for draw, error, expected in (
-            (0, None, True),
-            (0, TransactionAborted, False),
-            (0, TimedOut, None),
-            (1, None, False),
-            (1, TimedOut, False),
+            (0, None, TransactionOutcome.COMMITTED),
+            (0, TransactionAborted, TransactionOutcome.NOT_COMMITTED),
+            (0, TimedOut, TransactionOutcome.UNKNOWN),
+            (1, None, TransactionOutcome.NOT_COMMITTED),
+            (1, TimedOut, TransactionOutcome.NOT_COMMITTED),
         ):
             recorded, self.client.publish_later.side_effect = RecordedTransactions(), error
             rng = SimpleNamespace(random=lambda draw=draw: draw, choice=min, randrange=int)
@@ -419,8 +420,8 @@ class ProgramTests(WorldCase):
         """If this failed, a task that is never redelivered would count as done."""
         tasks, consumer = RecordedTasks(), Mock(poll=Mock(side_effect=[records(b"a"), records(b"b")]))
         tasks.stored([b"a", b"b"])
-        work = queue_users.work_on_tasks(AwaitedClient(consumer), tasks, lambda: True, Mock(side_effect=[False, True]))
-        self.assertRaises(queue_users.GivesUp, finished, work)
+        work = queue_work.work_on_tasks(AwaitedClient(consumer), tasks, lambda: True, Mock(side_effect=[False, True]))
+        self.assertRaises(queue_work.GivesUp, finished, work)
         self.assertIn("1 tasks (b)", tasks.judge({})[0].what)
 
     def test_a_producer_reports_each_result(self):

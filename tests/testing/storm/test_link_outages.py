@@ -13,7 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.coordinators.shard import coordinating_partition
 from nebula.model import TopicPartition
 from nebula.testing import processes
-from nebula.testing.history.transactions import RecordedTransactions
+from nebula.testing.history.transactions import RecordedTransactions, TransactionOutcome
 from nebula.testing.storm import copiers, transactors
 from nebula.testing.storm.link_outages import draw_link, exposed_links
 from nebula.testing.storm.transactors import LONG_OPEN_S, Alternating, Hold, coordinated_name
@@ -90,7 +90,9 @@ class AlternatingTests(SynchronousTestCase):
         self.patch(transactors, "time", client)
         self.patch(transactors, "TRANSACTORS", {"scripted": lambda *_given: client})
         program.run()
-        self.assertEqual(list(recorded.outcomes.values()), [True, False, True, False])
+        self.assertEqual(
+            list(recorded.outcomes.values()), [TransactionOutcome.COMMITTED, TransactionOutcome.NOT_COMMITTED] * 2
+        )
         self.assertEqual([seconds == LONG_OPEN_S for seconds in client.holds], [False, False, True, False])
 
 

@@ -1,10 +1,13 @@
-"""The network commands of a storm, without a real network."""
+"""The network commands and HTTP requests of a storm, without a real network."""
 
 from __future__ import annotations
 
 import os
+import urllib.request
+from http.client import IncompleteRead
 from threading import Event, Thread
 from typing import Any
+from unittest.mock import Mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -48,3 +51,17 @@ class CutTests(SynchronousTestCase):
         for thread in threads:
             thread.join(PATIENCE_S)
         self.assertEqual([text.count("drop;") for text in inputs[-2:]], [1, 0])
+
+
+class PageTests(SynchronousTestCase):
+    """Requests to a node's HTTP port."""
+
+    def test_errors_reach_the_caller(self) -> None:
+        """If this failed, a node that is killed in the middle of a response would end the storm with an IndexError."""
+        directory = self.mktemp()
+        os.makedirs(directory)
+        self.patch(machines.fork_server, "fork_from_here", lambda _prepare: None)  # later tests need theirs
+        cluster = machines.Machines(3, directory, {}, Privileges(), False)
+        for error, expected in (IncompleteRead(b""), OSError), (TimeoutError(), TimeoutError), (KeyError(), KeyError):
+            self.patch(urllib.request, "urlopen", Mock(side_effect=error))
+            self.assertRaises(expected, cluster.fetch_page, "n1", "healthz")

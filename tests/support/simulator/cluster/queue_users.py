@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from nebula.errors.client import ClientError
 from nebula.testing.history.tasks import RecordedTasks
-from nebula.testing.storm.queue_users import GROUP, TOPIC, GivesUp, finish, work_on_tasks
+from nebula.testing.storm.queue_work import GROUP, TOPIC, GivesUp, drain_queue, work_on_tasks
 from tests.support.simulator.cluster.users import User
 
 if TYPE_CHECKING:
@@ -79,6 +79,6 @@ class Inspector(User):
         """Every record ends, and nothing that was done comes again."""
         until = self.cluster.clock.now + PATIENCE_S
         async with await self.client.consume(TOPIC, group=GROUP, protocol="share", timeout=5.0) as records:
-            found = await finish(self.client, records, self._tasks, lambda: self.cluster.clock.now < until)
+            found = await drain_queue(self.client, records, self._tasks, lambda: self.cluster.clock.now < until)
         for wrong in found:
             self.cluster.fail(f"{wrong.rule}: {wrong.what}")

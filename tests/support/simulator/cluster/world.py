@@ -13,7 +13,7 @@ import random
 from nebula.testing.history.tasks import RecordedTasks
 from nebula.testing.history.transactions import RecordedTransactions
 from nebula.testing.storm.operations import create_kept
-from nebula.testing.storm.queue_users import make_queue
+from nebula.testing.storm.queue_work import make_queue
 from tests.support.simulator.cluster.cluster import SimulatedCluster
 from tests.support.simulator.cluster.faults import SCRUBBED_S, Faults
 from tests.support.simulator.cluster.files import SYNC_S
