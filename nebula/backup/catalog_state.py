@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import replace
-from typing import TypeVar
+from typing import Any, NotRequired, TypedDict, TypeVar
 
 from nebula.backup.catalog import Catalog, CatalogOffset
 from nebula.backup.cluster_access import (
     NODE_SOURCE,
     SHORT_TIMEOUT_S,
     ClusterAccess,
+    ShareProgress,
     configs_set_at,
     is_transient,
     send_concurrently,
@@ -31,6 +32,42 @@ from nebula.model import TopicPartition
 T = TypeVar("T")
 SHARE = "share"
 """The kind of groups that commit no offsets."""
+
+
+class ReportedMirror(TypedDict):
+    """The fields of a mirror in the report `mirrors` that a backup uses."""
+
+    name: str
+    state: str
+    topics: str
+    groups: str
+    access: bool
+    users: NotRequired[bool]
+    lost_tombstones: NotRequired[list[str]]
+    """The names of the partitions that may differ from their sources, as TOPIC-PARTITION."""
+
+
+def _mirror_options(mirror: ReportedMirror) -> dict[str, Any]:
+    """Build an entry of `Catalog.mirrors`."""
+    options: dict[str, Any] = {
+        "name": mirror["name"],
+        "topics": mirror["topics"],
+        "groups": mirror["groups"],
+        "access": mirror["access"],
+    }
+    if mirror.get("users"):
+        options["users"] = mirror["users"]
+    return options
+
+
+def _share_row(tp: TopicPartition, position: ShareProgress) -> list[Any]:
+    """Build a row of `Catalog.share_groups`."""
+    return [tp.topic, tp.partition, position.start, *(position.spans or ())]
+
+
+def _partition_of(share_row: list[Any]) -> TopicPartition:
+    topic, partition, *_position = share_row
+    return TopicPartition(topic, partition)
 
 
 class CatalogState:
@@ -70,7 +107,7 @@ class CatalogState:
                 raise
             is_list_incomplete = True
             groups = self._client.groups()
-            self.catalog.incomplete.append(["", f"some groups ({error.text or error.what})"])
+            self._note_incomplete("some groups", error)
         if self._cluster.may_hide_groups():
             self.notes.append(
                 "this user may not describe the cluster, so any groups that it cannot see are not backed up. See"
@@ -83,8 +120,14 @@ class CatalogState:
                 self.catalog.groups.setdefault(name, commits)
         for name, rows in self._previous.share_groups.items():
             if is_list_incomplete or name in stale:
-                known = {tuple(row[:2]) for row in self.catalog.share_groups.setdefault(name, [])}
-                self.catalog.share_groups[name] += [row for row in rows if tuple(row[:2]) not in known]
+                current_rows = self.catalog.share_groups.setdefault(name, [])
+                known = {_partition_of(row) for row in current_rows}
+                current_rows.extend(row for row in rows if _partition_of(row) not in known)
+
+    def _note_incomplete(self, what: str, error: ClientError) -> None:
+        """Record in the catalog that some state, which belongs to no topic, could not be read."""
+        no_topic = ""
+        self.catalog.incomplete.append([no_topic, f"{what} ({error.text or error.what})"])
 
     def _read_group(self, group: GroupRow, topics: Collection[str] | None) -> bool:
         """Add a group's positions to the catalog. Return False if its coordinator does not respond."""
@@ -99,9 +142,7 @@ class CatalogState:
                         CatalogOffset(tp.topic, tp.partition, *position) for tp, position in commits
                     ]
             elif positions := selected(self._cluster.share_positions(group.name)):
-                self.catalog.share_groups[group.name] = [
-                    [*tp, position.start, *(position.spans or ())] for tp, position in positions
-                ]
+                self.catalog.share_groups[group.name] = [_share_row(tp, position) for tp, position in positions]
                 if any(position.spans is None for _tp, position in positions):
                     self.notes.append(
                         f"share group {group.name}: this cluster reports only the first unsettled job of each"
@@ -111,7 +152,7 @@ class CatalogState:
         except ClientError as error:
             if not is_transient(error):
                 raise
-            self.catalog.incomplete.append(["", f"group {group.name} ({error.text or error.what})"])
+            self._note_incomplete(f"group {group.name}", error)
             return False
         return True
 
@@ -167,21 +208,21 @@ class CatalogState:
         listed = None if rules is None else [rule._asdict() for rule in rules]
         self.catalog = replace(self.catalog, users=users, rules=listed)
 
+    def _reported_mirrors(self) -> list[ReportedMirror]:
+        """Request the report `mirrors`. Kafka has none. :raises ClientError: the report is refused."""
+        report = require_report(self._client, "mirrors") or {}
+        return list(report.get("mirrors", ()))
+
     def _read_mirrors(self) -> None:
         """The options of the active mirrors. Kafka and earlier releases report none."""
         try:
-            report = require_report(self._client, "mirrors") or {}
+            mirrors = self._reported_mirrors()
         except UnknownReport:
             return
         except InvalidRequest as error:
             self.notes.append(f"mirrors are not backed up: {error.text}")
             return
-        for mirror in report.get("mirrors", ()):
-            if mirror["state"] == "active":
-                keys = ["name", "topics", "groups", "access"]
-                if mirror.get("users"):
-                    keys.append("users")
-                self.catalog.mirrors.append({key: mirror[key] for key in keys})
+        self.catalog.mirrors.extend(_mirror_options(mirror) for mirror in mirrors if mirror["state"] == "active")
 
     def mirror_losses(self) -> dict[str, list[str]]:
         """By topic, what the mirrors know to differ from their sources. A restored mirror could not find that out.
@@ -190,10 +231,11 @@ class CatalogState:
         """
         losses: dict[str, list[str]] = {}
         with suppress(InvalidRequest, NotAuthorised):  # a backup of some topics needs no permission on the cluster
-            for mirror in (require_report(self._client, "mirrors") or {}).get("mirrors", ()):
+            for mirror in self._reported_mirrors():
                 for partition in mirror.get("lost_tombstones", ()):
                     text = f"the mirror may differ or have lost tombstones, so that deleted keys remain: {partition}"
-                    losses.setdefault(partition.rpartition("-")[0], []).append(text)
+                    topic, _, _number = partition.rpartition("-")
+                    losses.setdefault(topic, []).append(text)
         return losses
 
     def _read_acls(self) -> list[Acl] | None:

@@ -13,7 +13,7 @@ from nebula.errors.words import format_count
 from nebula.levels import DRAIN_ORDER
 from nebula.operations.errors import OperationFailed
 from nebula.operations.feedback import Feedback
-from nebula.operations.nodes import NamedNode, machines, order_through_any, racks
+from nebula.operations.nodes import NamedNode, machines, racks, send_to_controller
 from nebula.operations.reassignment import (
     POLL_S,
     WantedReplicas,
@@ -64,7 +64,7 @@ def drain_node(
 def undrain_node(client: NebulaClient, nodes: Sequence[NamedNode], node: NamedNode) -> None:
     """Let a drained node get new replicas again."""
     if node.drained:
-        order_through_any(client, nodes, "undrain", node.name)
+        send_to_controller(client, nodes, "undrain", node.name)
 
 
 def count_replicas(client: NebulaClient, node: NamedNode) -> int:
@@ -105,7 +105,7 @@ def _mark_drained(client: NebulaClient, nodes: Sequence[NamedNode], node: NamedN
     with suppress(NotAuthorised):
         levels = upgrade_levels(client)
         if levels is not None and levels["finalized"] >= DRAIN_ORDER:
-            order_through_any(client, nodes, "drain", node.name)
+            send_to_controller(client, nodes, "drain", node.name)
             return True
     feedback.note(
         f"{node.name} cannot be marked as drained, so it may get replicas again: "

@@ -23,7 +23,9 @@ def create_mirror(
     """Create a mirror, or change its options, which the help of `nebula mirror create` explains."""
     if not nodes_finish_promotions(client) and users:  # both came with level 7, and older nodes would ignore `users`
         raise OperationFailed("the cluster's level is too low for --users. Run `nebula upgrade`")
-    send_order(client, "create", name=name, topics=topics, groups=groups, access=access, users=users, readopt=readopt)
+    send_operation(
+        client, "create", name=name, topics=topics, groups=groups, access=access, users=users, readopt=readopt
+    )
 
 
 def verify_mirror(client: NebulaClient, name: str, accept: Sequence[str], compare_records: bool) -> MirrorVerification:
@@ -59,12 +61,12 @@ def statuses(client: NebulaClient, name: str | None = None) -> list[MirrorStatus
     return found
 
 
-def send_order(client: NebulaClient, order: str, **fields: Any) -> None:
-    """Send an order to the first node that can be reached. Every order is idempotent."""
+def send_operation(client: NebulaClient, operation: str, **fields: Any) -> None:
+    """Send a mirror operation to the first node that can be reached. Every operation is idempotent."""
     nodes = sorted(client.nodes(), key=lambda node: not node.running)
     for node in nodes:
         try:
-            return client.order(node.id, f"mirror-{order}", json.dumps(fields))
+            return client.order(node.id, f"mirror-{operation}", json.dumps(fields))
         except ClientError as failed:
             if failed.kafka_code is not None:
                 raise OperationFailed(failed.text) from None

@@ -59,6 +59,6 @@ def machines(nodes: Iterable[NamedNode]) -> dict[int, str]:
     return {node.id: machine_of(node.name) for node in nodes}
 
 
-def order_through_any(client: NebulaClient, nodes: Sequence[NamedNode], order: str, subject: str) -> None:
-    """Send an order that any running node can forward to the controller."""
-    client.order(next((node.id for node in nodes if node.up), nodes[0].id), order, subject)
+def send_to_controller(client: NebulaClient, nodes: Sequence[NamedNode], operation: str, subject: str) -> None:
+    """Send an administrative operation to any running node, which forwards it to the controller."""
+    client.order(next((node.id for node in nodes if node.up), nodes[0].id), operation, subject)

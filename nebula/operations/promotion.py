@@ -55,7 +55,7 @@ def promote_mirror(
     with _signals_as_interrupts(), SourceFence(client, name, fence, feedback) as source:
         source.extend(mirror)
         if now:
-            mirrors.send_order(client, "promote", name=name, now=True)
+            mirrors.send_operation(client, "promote", name=name, now=True)
         else:
             mirror = _promote_when_ready(
                 client, mirror, wait, {"accept": accept, "fenced": fence}, [schedules.hold, source.extend], feedback
@@ -87,7 +87,7 @@ def delete_mirror(client: NebulaClient, name: str, feedback: Feedback, *, dry_ru
         return
     schedules = MirroredSchedules(client, feedback)
     schedules.hold(mirror)
-    mirrors.send_order(client, "delete", name=name)
+    mirrors.send_operation(client, "delete", name=name)
     # A registry that has caught up stays equal to its source, so that another mirror can adopt it.
     _reserve_schema_ids(client, (row for row in mirror["partitions"] if row["lag_records"] != 0), feedback)
     feedback.note(f"deleted mirror {name}{opened}")
@@ -200,7 +200,7 @@ class SourceFence(AbstractContextManager["SourceFence"]):
         if self._is_wanted and (is_reopened or not topics <= self.topics):
             self.topics |= topics
             try:
-                mirrors.send_order(self._client, "fence", name=self._name)
+                mirrors.send_operation(self._client, "fence", name=self._name)
             except OperationFailed as failed:
                 if is_reopened and mirrors.statuses(self._client, self._name)[0]["state"] == "promoted":
                     return  # the status was outdated, and the nodes have found the fence
@@ -215,7 +215,7 @@ class SourceFence(AbstractContextManager["SourceFence"]):
             return
         try:
             if mirrors.statuses(self._client, self._name)[0]["state"] == "active":
-                mirrors.send_order(self._client, "fence", name=self._name, withdraw=True)
+                mirrors.send_operation(self._client, "fence", name=self._name, withdraw=True)
                 self._feedback.note("removed the fence of this promotion from the source")
         except (OperationFailed, ClientError):
             self._feedback.note(f"warning: topics at the source may be fenced. To open one, delete its config {FENCED}")
@@ -286,7 +286,7 @@ def _promote_when_ready(
     deadline = time.monotonic() + wait
     shown: list[str] = []
     try:
-        mirrors.send_order(client, "promote", name=name, **fields)
+        mirrors.send_operation(client, "promote", name=name, **fields)
         while True:
             (latest,) = mirrors.statuses(client, name)
             if latest["state"] == "promoted":
@@ -301,13 +301,13 @@ def _promote_when_ready(
                     feedback.note(f"waiting: {printable(obstacle)}")
             shown = mirror["obstacles"]
             time.sleep(POLL_S)
-            mirrors.send_order(client, "promote", name=name, again=True, **fields)
+            mirrors.send_operation(client, "promote", name=name, again=True, **fields)
     except (KeyboardInterrupt, OperationFailed):
-        mirrors.send_order(client, "promote", name=name, withdraw=True)
+        mirrors.send_operation(client, "promote", name=name, withdraw=True)
         if mirrors.statuses(client, name)[0]["state"] == "promoted":
             feedback.note(f"{name} is already promoted")
         raise
-    mirrors.send_order(client, "promote", name=name, withdraw=True)
+    mirrors.send_operation(client, "promote", name=name, withdraw=True)
     if mirrors.statuses(client, name)[0]["state"] == "promoted":
         return mirror
     why = printable("; ".join(mirror["obstacles"])) or "the last check has not finished"

@@ -72,12 +72,12 @@ def _start(client: NebulaClient, store: CredentialStore, expelled: int | None) -
     store.save_pending(secret)
     if secret is not pending and any(report["first_login"] for report in reports.values()):
         store.add_next_password(secret)
-    _send_order(client, secret, expelled, reports)
+    _request_rotation(client, secret, expelled, reports)
     return secret
 
 
 def _wait(connect: Callable[[], NebulaClient], secret: Secret, expelled: int | None) -> None:
-    """Wait until all nodes accept only `secret`. Repeat the order if its node has failed before distributing it."""
+    """Wait until all nodes accept only `secret`. Repeat the request if its node has failed before distributing it."""
     deadline, pause, awaited = time.monotonic() + ROTATION_TIMEOUT_S, POLL_S, ""
     while time.monotonic() < deadline:
         time.sleep(pause)
@@ -89,7 +89,7 @@ def _wait(connect: Callable[[], NebulaClient], secret: Secret, expelled: int | N
                     return
                 if reports and secret.name not in _valid_secrets(reports):
                     _check_no_other_rotation(secret, reports)
-                    _send_order(client, secret, expelled, reports)
+                    _request_rotation(client, secret, expelled, reports)
             awaited = ", ".join(f"{node} ({reason})" if reason else node for node, reason in sorted(waits.items()))
             pause = POLL_S
         except ClientError as error:  # the password may be changing just now, and repeated failures cause a lockout
@@ -107,7 +107,7 @@ def _check_no_other_rotation(secret: Secret, reports: Mapping[int, SecurityRepor
         )
 
 
-def _send_order(
+def _request_rotation(
     client: NebulaClient, secret: Secret, expelled: int | None, reports: Mapping[int, SecurityReport]
 ) -> None:
     client.order(next(iter(reports)), f"rotate/{expelled or ''}", secret.reveal())

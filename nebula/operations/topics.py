@@ -10,7 +10,7 @@ from nebula.model import TopicPartition
 from nebula.operations.errors import OperationFailed
 from nebula.operations.feedback import Feedback
 from nebula.operations.groups import list_groups
-from nebula.operations.nodes import list_nodes, order_through_any
+from nebula.operations.nodes import list_nodes, send_to_controller
 from nebula.operations.reassignment import WantedReplicas, run_moves, start_moves
 from nebula.operations.reports import cluster_report
 
@@ -39,9 +39,9 @@ def move_topic(
     else:
         name = f"{topic.name}-{partition}"
         moves[TopicPartition(topic.name, partition)] = nodes[:replicas]
-    other_factors = {len(each.replicas) for each in topic.partitions if partition in (None, each.partition)} - {
-        len(nodes)
-    }
+    moved = [each for each in topic.partitions if partition in (None, each.partition)]
+    current_factors = {len(each.replicas) for each in moved}
+    other_factors = current_factors - {len(nodes)}
     if replicas is None and other_factors:
         feedback.note(
             f"the replication factor of {name} changes from {min(other_factors)} to {len(nodes)}. "
@@ -61,19 +61,21 @@ def cancel_moves(client: NebulaClient, topic: str, partition: int | None) -> int
 
 def find_lost_partitions(client: NebulaClient, topic: str, partition: int | None) -> list[int]:
     """Return the partitions of a topic that have lost all their replicas. `partition` restricts the search to one."""
-    numbers = [each.partition for each in client.describe_topic(topic, offsets=False).partitions]
+    described = client.describe_topic(topic, offsets=False).partitions
+    selected = [TopicPartition(topic, each.partition) for each in described if partition in (None, each.partition)]
     report = cluster_report(client)
-    lost = {each["name"] for each in report.get("lost", ()) if each["empty"]} if report else set()
-    return [number for number in numbers if partition in (None, number) and f"{topic}-{number}" in lost]
+    lost_names = {each["name"] for each in report.get("lost", ()) if each["empty"]} if report else set()
+    return [tp.partition for tp in selected if str(tp) in lost_names]
 
 
 def recreate_partitions(client: NebulaClient, topic: str, partitions: list[int], feedback: Feedback) -> bool:
     """Recreate lost partitions without records, and reset the groups that read them. Return whether all were reset."""
     from nebula.client.core.administration.groups import GROUP_TOPICS
 
-    nodes, names = list_nodes(client, feedback), [f"{topic}-{number}" for number in partitions]
+    nodes = list_nodes(client, feedback)
+    names = [str(TopicPartition(topic, number)) for number in partitions]
     for name in names:
-        order_through_any(client, nodes, "recreate", name)
+        send_to_controller(client, nodes, "recreate", name)
     feedback.note(f"recreated {', '.join(names)} without records")
     return topic in GROUP_TOPICS or reset_groups(client, topic, partitions, feedback)
 

@@ -6,19 +6,31 @@ a permission for the group alone is never enough.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from typing import NamedTuple
 
 from nebula.cluster.access.acls import AccessDecision, Operation, Resource
 from nebula.records.retries import RetryOwner, retry_topic
 
-NEEDED = {
-    Operation.DESCRIBE: (Operation.DESCRIBE, any, Operation.DESCRIBE),
-    Operation.DESCRIBE_CONFIGS: (Operation.DESCRIBE, any, Operation.DESCRIBE),
-    Operation.READ: (Operation.DESCRIBE, all, Operation.READ),
-    Operation.WRITE: (Operation.READ, all, Operation.READ),
-    Operation.ALTER_CONFIGS: (Operation.DESCRIBE, all, Operation.ALTER_CONFIGS),  # a promotion fences it
+
+class RequiredPermissions(NamedTuple):
+    """The permissions from which one operation on a retry topic follows."""
+
+    on_group: Operation
+    quantifier: Callable[[Iterable[bool]], bool]
+    """Whether `on_topics` must be allowed for `any` or for `all` topics of the group's jobs."""
+    on_topics: Operation
+
+
+REQUIRED_PERMISSIONS = {
+    Operation.DESCRIBE: RequiredPermissions(Operation.DESCRIBE, any, Operation.DESCRIBE),
+    Operation.DESCRIBE_CONFIGS: RequiredPermissions(Operation.DESCRIBE, any, Operation.DESCRIBE),
+    Operation.READ: RequiredPermissions(Operation.DESCRIBE, all, Operation.READ),
+    Operation.WRITE: RequiredPermissions(Operation.READ, all, Operation.READ),
+    # A promotion fences the retry topic.
+    Operation.ALTER_CONFIGS: RequiredPermissions(Operation.DESCRIBE, all, Operation.ALTER_CONFIGS),
 }
-"""For an operation on a retry topic: the operation on its group, and that on any or all topics of its jobs."""
+"""The required permissions for each operation on a retry topic."""
 
 
 def decide_by_owner(
@@ -26,8 +38,9 @@ def decide_by_owner(
 ) -> AccessDecision:
     """The decision for a retry topic. `decide` evaluates the user's ACLs for one resource."""
     own = decide(operation, Resource.TOPIC, retry_topic(owner.group))
-    if own == AccessDecision(False) and operation in NEEDED and owner.topics:
-        on_group, quantifier, on_topics = NEEDED[operation]
+    no_rule_matched = not own.allowed and own.rule is None
+    if no_rule_matched and operation in REQUIRED_PERMISSIONS and owner.topics:
+        on_group, quantifier, on_topics = REQUIRED_PERMISSIONS[operation]
         decision = decide(on_group, Resource.GROUP, owner.group)
         if decision.allowed and quantifier(decide(on_topics, Resource.TOPIC, each).allowed for each in owner.topics):
             return decision

@@ -154,13 +154,13 @@ class Switches(MirrorMachine):
         standby = self.standby
         options = ["--now"] if "now" in way else ["--wait", "30", *["--fence"] * (way == "fenced")]
         if "killed" in way:
-            order = mirrors.send_order
+            order = mirrors.send_operation
 
             def order_and_die(*arguments, **fields) -> None:
                 order(*arguments, **fields)
                 kill()
 
-            with suppress(Killed), mock.patch.object(mirrors, "send_order", order_and_die):
+            with suppress(Killed), mock.patch.object(mirrors, "send_operation", order_and_die):
                 standby.run("mirror", "promote", name, *options)
 
             def is_promoted() -> bool:  # on a busy machine, the command's only request can expire
@@ -213,7 +213,7 @@ class Failovers(MirrorMachine):
 
         def stop_consumer() -> None:
             if is_reopened:
-                mirrors.send_order(site.client, "fence", name=self.name, withdraw=True)
+                mirrors.send_operation(site.client, "fence", name=self.name, withdraw=True)
             stack.close()
 
         with ExitStack() as stack, at_call(mirrors, "statuses", 2, stop_consumer):
@@ -538,7 +538,7 @@ class Failovers(MirrorMachine):
         with self.consumer_at_source():
             if number == signal.SIGKILL:
                 for order in ("fence", "promote"):
-                    mirrors.send_order(site.client, order, name=name)
+                    mirrors.send_operation(site.client, order, name=name)
                 result = site.run(*command, "--wait", "0")
             else:
                 earlier = signal.signal(number, lambda *_: self.require(False, "a signal is not handled", number))
