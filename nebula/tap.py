@@ -203,9 +203,9 @@ def makeService(options: Options) -> IService:
     from nebula.broker.control.securing import secret_path
     from nebula.broker.node import NebulaNode
     from nebula.broker.process.ownership import creating_for
-    from nebula.broker.process.reactor import tune_process
     from nebula.broker.process.signals import stop_on_signals
     from nebula.broker.process.supervisor import Supervisor
+    from nebula.broker.process.tuning import tune_process
     from nebula.cli.first_start import FirstStart
 
     tune_process()

@@ -14,7 +14,7 @@ from nebula import tap
 from nebula.broker import node
 from nebula.broker.http import server
 from nebula.broker.network import listeners
-from nebula.broker.process import blocked_loop, garbage, reactor, signals
+from nebula.broker.process import blocked_loop, garbage, signals, tuning
 from nebula.broker.process.supervisor import Supervisor
 from nebula.cli.first_start import FirstStart
 from nebula.model import AddressUnavailable, StartRefused
@@ -90,7 +90,7 @@ class ServiceTests(TapCase):
         self.node, self.process = mock.Mock(trust=None), mock.Mock(environ=os.environ)
         self.enterContext(mock.patch.multiple(tap, gc=self.process, os=self.process, time=self.process))
         self.patch(twisted.internet, "reactor", self.process)
-        self.patch(reactor, "tune_process", self.process.tune)
+        self.patch(tuning, "tune_process", self.process.tune)
         self.patch(signals, "stop_on_signals", self.process.stop_on_signals)
         self.patch(blocked_loop, "BlockedLoopWatch", self.process.watch)
         self.patch(garbage, "GarbageCollection", self.process.garbage_collection)

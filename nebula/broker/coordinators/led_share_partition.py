@@ -116,7 +116,7 @@ class LedSharePartition:
         """The reason why the next dead letter cannot be written; empty if none is waiting."""
         self.machine: SharePartition | None = None
         """The state machine; None until the state is loaded and the group's start offset is stored."""
-        self.ended = 0
+        self.end_code = 0
         """The error code with which serving ended; 0 while it continues."""
         self.used_at = clock.seconds()
         """The time of a member's last request; negative after `LedSharePartitions.forget`."""
@@ -142,7 +142,7 @@ class LedSharePartition:
     @property
     def alive(self) -> bool:
         """Whether this node has led the partition ever since this object was created."""
-        return not self.ended and self.replica.first_led_term == self.term >= 0
+        return not self.end_code and self.replica.first_led_term == self.term >= 0
 
     @property
     def is_quiescent(self) -> bool:
@@ -181,7 +181,7 @@ class LedSharePartition:
     def is_fetchable(self) -> bool:
         """Whether a member would get records or an error. The queue is notified of the log's next change."""
         if not self.alive:
-            return not self.ended  # members hear of a lost leadership before the partition is dropped
+            return not self.end_code  # members hear of a lost leadership before the partition is dropped
         machine, replica = self.machine, self.replica
         if not self._watching:
             self._watching = True
@@ -197,7 +197,8 @@ class LedSharePartition:
         return True
 
     def has_backlog(self) -> bool:
-        """Whether records follow all that were read. This watches nothing."""
+        """Whether the log has records that were never delivered.
+        Unlike `is_fetchable`, this does not subscribe to the log's changes."""
         return self.machine is not None and self.machine.end < self.replica.peek_high_watermark()
 
     def _log_changed(self) -> None:
@@ -211,7 +212,7 @@ class LedSharePartition:
 
     def notify_available(self) -> None:
         """Notify the queue that more records may be available."""
-        if not self.ended:
+        if not self.end_code:
             self.queue.notify_available(self)
 
     # ── the persistent state ──────────────────────────────────────────────────────────────────────────────────────────
@@ -230,11 +231,7 @@ class LedSharePartition:
                     raise ShareRefused(errors.NOT_LEADER_OR_FOLLOWER)
                 # Records that arrive while the member waits count as new.
                 end = self.replica.high_watermark if end is None else end
-                self._state = await self._states.read(self.key, self.term)
-                if self._state.start == UNKNOWN:
-                    # Another node may just have accepted a config that sets the start offset.
-                    await self._catch_up()
-                start = self._state.start if self._state.start != UNKNOWN else await self._initial_start_offset(end)
+                start = await self._read_state(end)
             except ShareRefused as refused:
                 if refused.kafka_code == errors.FENCED_LEADER_EPOCH:
                     self.end(errors.NOT_LEADER_OR_FOLLOWER)
@@ -242,18 +239,34 @@ class LedSharePartition:
             except (CorruptLog, NotLocal, OSError) as error:
                 self.replica.read_failed(error)
             else:
-                machine = SharePartition(start, self._state.spans, self.outcomes, *self._clock_readings())
-                machine.restore_uncounted(self._sync_volatile_state().uncounted)
-                if not self._state.serial:  # the next leader must begin here too, and expect earlier deliveries
-                    machine.version += 1
-                self._stored_machine = machine
-                await self.persist()  # before any record is delivered
-                if not self.ended:
-                    self.machine = machine
-                    self._start_dead_letters(machine, machine.pending_dead_letters())
-                    self.notify_available()
+                await self._start_serving(start)
                 return
             await pause(self._clock, RETRY_BACKOFF_S)
+
+    async def _read_state(self, end: Offset) -> Offset:
+        """Read the stored state, and return the group's start offset. `end` is the offset that `latest` stands for.
+
+        :raises ShareRefused: the state cannot be read now.
+        :raises CorruptLog, NotLocal, OSError: the log cannot be read.
+        """
+        self._state = await self._states.read(self.key, self.term)
+        if self._state.start == UNKNOWN:
+            await self._catch_up()  # another node may just have accepted a config that sets the start offset
+            return await self._initial_start_offset(end)
+        return self._state.start
+
+    async def _start_serving(self, start: Offset) -> None:
+        """Build the state machine from the state that was read, and store it before any record is delivered."""
+        machine = SharePartition(start, self._state.spans, self.outcomes, *self._clock_readings())
+        machine.restore_uncounted(self._sync_volatile_state().uncounted)
+        if not self._state.serial:  # the next leader must begin here too, and expect earlier deliveries
+            machine.mark_dirty()
+        self._stored_machine = machine
+        await self.persist()
+        if not self.end_code:
+            self.machine = machine
+            self._start_dead_letters(machine, machine.pending_dead_letters())
+            self.notify_available()
 
     def _sync_volatile_state(self) -> VolatileState:
         """Return the volatile state, after clearing it if the loaded state is new: in a new term, or after a reset."""
@@ -289,8 +302,8 @@ class LedSharePartition:
         """Store the current state, and call `done` with an error code, or with 0 once it is durable.
         See `StateWriteBatcher.add`."""
         machine, in_flight = self._stored_machine, self._in_flight
-        if self.ended or machine is None:
-            done(self.ended or errors.NOT_LEADER_OR_FOLLOWER)
+        if self.end_code or machine is None:
+            done(self.end_code or errors.NOT_LEADER_OR_FOLLOWER)
         elif machine.version == self._stored_version:
             done(0)
         elif in_flight is not None and in_flight.version == machine.version:
@@ -305,11 +318,11 @@ class LedSharePartition:
         self.when_stored(done.callback, may_delay)
         return done
 
-    def verify(self) -> None:
+    def probe_state_epoch(self) -> None:
         """Store the state although it has not changed.
         If an operator has replaced it, the write is fenced and serving ends."""
         if self.machine is not None:
-            self.machine.version += 1
+            self.machine.mark_dirty()
             self.store_changes()
 
     def begin_write(self) -> ShareState | None:
@@ -341,7 +354,7 @@ class LedSharePartition:
             self._waiting[:0] = write.callers
             if code in FATAL_ERRORS or not self.alive:
                 self.end(code if code == errors.UNKNOWN_SERVER_ERROR else errors.NOT_LEADER_OR_FOLLOWER)
-            return bool(self.ended)
+            return bool(self.end_code)
         self._stored_version, self._written_at = write.version, self._clock.seconds()
         if self.machine is not None:
             self._start_dead_letters(self.machine, write.pending_dead_letters)
@@ -356,7 +369,7 @@ class LedSharePartition:
                 self.log.failure("responding to an acknowledgement has failed")
 
     def _start_dead_letters(self, machine: SharePartition, letters: list[RecordSpan]) -> None:
-        if letters and not self.ended:
+        if letters and not self.end_code:
             self._writing_dead_letters = True
             Deferred.fromCoroutine(self._dead_letter_and_archive(machine, letters)).addErrback(self._failed)
 
@@ -370,7 +383,7 @@ class LedSharePartition:
                 return
             machine.mark_dead_lettered(letter)
         self._writing_dead_letters = False
-        machine.version += 1  # this write also finds the records that were given up meanwhile
+        machine.mark_dirty()  # this write also finds the records that were given up meanwhile
         self.persist()
 
     def _failed(self, failure: object) -> None:
@@ -381,7 +394,7 @@ class LedSharePartition:
 
     def end(self, code: int) -> None:
         """Stop serving the partition, and fail waiting callers with `code`."""
-        self.ended = self.ended or code
+        self.end_code = self.end_code or code
         self._unwatch()
         self.queue.ended(self)
         if self.queue.limiter is not None:
@@ -397,8 +410,8 @@ class LedSharePartition:
 
         :raises ShareRefused: one of them is invalid, and none is applied.
         """
-        if self.ended:
-            raise ShareRefused(self.ended)
+        if self.end_code:
+            raise ShareRefused(self.end_code)
         if self.machine is None:
             raise ShareRefused(errors.INVALID_RECORD_STATE, "no records have been delivered yet")
         for row in rows:
@@ -433,7 +446,7 @@ class LedSharePartition:
         if expired or deleted or (self.tp not in self.queue.ready and self.is_fetchable()):
             self.notify_available()
         if now - self._written_at > REWRITE_INTERVAL_S and now - self.used_at < UNUSED_S:
-            machine.version += 1
+            machine.mark_dirty()
         self.store_changes()
 
     def store_changes(self) -> None:

@@ -144,7 +144,7 @@ class LedSharePartitions:
         queue = self._queues[group]
         if limits.is_limited and not self.is_stopping:
             if queue.limiter is None:
-                partitions = [led for led in self._partitions_of(group) if not led.ended]
+                partitions = [led for led in self._partitions_of(group) if not led.end_code]
                 ask = partial(self._allocators.ask, group)
                 queue.limiter = ShareLimiter(queue, partitions, ask, self._clock, self._turns.soon)
             queue.limiter.limits = limits
@@ -224,7 +224,7 @@ class LedSharePartitions:
         led = self._led.get(key)
         if led is not None and led.alive:
             if kind == REPLACED:
-                led.verify()
+                led.probe_state_epoch()
         elif kind == DEAD_LETTERS and self.settings(key.group).dead_letter_topic:
             self.get(key, replica)
 

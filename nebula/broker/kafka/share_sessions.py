@@ -26,13 +26,13 @@ from nebula.broker.kafka.connection import Caller, KafkaConnection
 from nebula.broker.kafka.refusals import CallRefused
 from nebula.wire import bodies, errors
 
-SESSIONS = 2_000
+MAX_SESSIONS = 2_000
 """group.share.max.share.sessions: as many as Kafka lets a broker have."""
-PARTITIONS = 100_000
+MAX_PARTITIONS = 100_000
 """The maximum number of partitions in all sessions. Each costs a few hundred bytes."""
-BEGINS, ENDS = 0, -1
-"""Epochs."""
-LAST_EPOCH = 2**31 - 1
+INITIAL_EPOCH, FINAL_EPOCH = 0, -1
+"""The epochs of the requests that open and close a session."""
+MAX_EPOCH = 2**31 - 1
 
 
 class MemberKey(NamedTuple):
@@ -42,7 +42,7 @@ class MemberKey(NamedTuple):
     member: str
 
 
-class ShortPath(Protocol):
+class SteadyHandler(Protocol):
     """The handler of a session's requests in steady state (`apis/steady_member.py`)."""
 
     def accepts(self, body: bodies.ShareFetchRequest, caller: Caller, now: float) -> bool: ...
@@ -64,13 +64,13 @@ class ShareSession:
         """Called when its connection ends."""
         self.may_block = False
         """Whether a job can keep the member from renewing its locks."""
-        self.checked: object = None
+        self.checked_conditions: object = None
         """The conditions under which all its partitions were last found without errors;
         None if the next fetch must check them."""
-        self.led: dict[TopicIdIndex, LedSharePartition] = {}
-        """The partitions as they were found then."""
-        self.steady: ShortPath | None = None
-        self.wakes: dict[Callable[[], None], None] = {}
+        self.led_partitions: dict[TopicIdIndex, LedSharePartition] = {}
+        """The led partitions that the last check found."""
+        self.steady_handler: SteadyHandler | None = None
+        self.waiting_fetches: dict[Callable[[], None], None] = {}
         """For each fetch that waits on the general path, the call that attempts it again."""
         self.unstored: dict[LedSharePartition, None] = {}
         """The partitions in which NextJobs has applied acknowledgements that may be only in memory."""
@@ -82,18 +82,18 @@ class ShareSession:
 
     def advance(self) -> None:
         """Expect the next request."""
-        self.epoch = self.epoch + 1 if self.epoch < LAST_EPOCH else 1
+        self.epoch = self.epoch + 1 if self.epoch < MAX_EPOCH else 1
 
-    def close_short_path(self) -> None:
-        steady, self.steady = self.steady, None
+    def close_steady_handler(self) -> None:
+        steady, self.steady_handler = self.steady_handler, None
         if steady is not None:
             steady.close()
 
     def wake_fetches(self) -> None:
         """Attempt the waiting fetches again, on the general path."""
-        self.checked = None
-        self.close_short_path()
-        for wake in list(self.wakes):
+        self.checked_conditions = None
+        self.close_steady_handler()
+        for wake in list(self.waiting_fetches):
             wake()
 
     def rotate(self, partitions: Iterable[TopicIdIndex]) -> None:
@@ -105,11 +105,16 @@ class ShareSession:
 
 
 class ShareSessions:
-    def __init__(self, over: Callable[[MemberKey], None], limit: int = SESSIONS, partitions: int = PARTITIONS) -> None:
-        """`over` is called with the member whose session has ended."""
-        self._over = over
-        self._most = limit
-        self._partitions = partitions
+    def __init__(
+        self,
+        on_end: Callable[[MemberKey], None],
+        max_sessions: int = MAX_SESSIONS,
+        max_partitions: int = MAX_PARTITIONS,
+    ) -> None:
+        """`on_end` is called with the member whose session has ended."""
+        self._on_end = on_end
+        self._max_sessions = max_sessions
+        self._max_partitions = max_partitions
         self._sessions: dict[MemberKey, ShareSession] = {}
         self._size = 0
         """The number of partitions in all sessions."""
@@ -136,14 +141,14 @@ class ShareSessions:
         before = self._sessions.pop(key, None)
         if before is not None:
             self._forget(before)
-        elif len(self._sessions) >= self._most:
-            text = f"This node has reached its maximum of {self._most} share sessions."
+        elif len(self._sessions) >= self._max_sessions:
+            text = f"This node has reached its maximum of {self._max_sessions} share sessions."
             raise CallRefused(errors.SHARE_SESSION_LIMIT_REACHED, text)
         session = self._sessions[key] = ShareSession(key, connection, partial(self.end, key))
         connection.at_close.add(session.ended)
         return session
 
-    def of(self, key: MemberKey, epoch: int) -> ShareSession:
+    def resume(self, key: MemberKey, epoch: int) -> ShareSession:
         """Return a request's session and advance its epoch.
 
         :raises CallRefused: there is none, or its epoch differs.
@@ -151,10 +156,10 @@ class ShareSessions:
         session = self._sessions.get(key)
         if session is None:
             raise CallRefused(errors.SHARE_SESSION_NOT_FOUND, f"Member {key.member} has no share session on this node.")
-        if epoch not in (ENDS, session.epoch):
+        if epoch not in (FINAL_EPOCH, session.epoch):
             text = f"The share session is at epoch {session.epoch}, not {epoch}."
             raise CallRefused(errors.INVALID_SHARE_SESSION_EPOCH, text)
-        if epoch != ENDS:
+        if epoch != FINAL_EPOCH:
             session.advance()
         return session
 
@@ -165,14 +170,15 @@ class ShareSessions:
             for row in topic["partitions"]:
                 tp = TopicIdIndex(bytes(topic["topic_id"]), row["partition_index"])
                 if tp not in session.partitions:
-                    session.partitions[tp] = session.checked = None
+                    session.partitions[tp] = None
+                    session.checked_conditions = None
         for topic in forgotten:
             for index in topic["partitions"]:
                 session.partitions.pop(TopicIdIndex(bytes(topic["topic_id"]), index), None)
         self._size += len(session.partitions) - before
-        if self._size > self._partitions:
+        if self._size > self._max_partitions:
             self.end(session.key)
-            text = f"The share sessions of this node have reached their limit, at {self._partitions} partitions."
+            text = f"The share sessions of this node have reached their limit, at {self._max_partitions} partitions."
             raise CallRefused(errors.SHARE_SESSION_LIMIT_REACHED, text)
 
     def end(self, key: MemberKey) -> None:
@@ -180,7 +186,7 @@ class ShareSessions:
         session = self._sessions.pop(key, None)
         if session is not None:
             self._forget(session)
-            self._over(key)
+            self._on_end(key)
 
     def stop_delivering(self) -> None:
         """Respond to all fetches at once, and without records (rule 5)."""

@@ -31,7 +31,7 @@ class ReplicaRow(NamedTuple):
     matches: tuple[tuple[NodeName, Offset], ...]
     """The match offset of each follower. Only a leader reports them."""
     is_intact: bool
-    """Whether the replica's log is intact, and its disk is the one that has the vote."""
+    """Whether the replica's log is intact, and the group's voter on this node has this disk, not a replaced one."""
     newest_ms: int = -1
     """The largest timestamp of its records; -1 if it is not known."""
 
@@ -41,7 +41,9 @@ class NodeFacts(TypedDict):
 
     version: str
     kernel: str
+    """The implementation of `nebula.native` that the node uses: "C" or "Python". This is not the system's kernel."""
     kernel_reason: str
+    """Why the node uses that implementation of `nebula.native`."""
     fast_path: NotRequired[str]
     fast_path_disabled: NotRequired[bool]
     python: str
@@ -79,9 +81,11 @@ class NodeGauges(TypedDict):
     """The peers whose response to a probe is overdue."""
     troubles: NotRequired[list[HealthProblem]]
     minor_troubles: NotRequired[list[HealthProblem]]
-    """The health problems that leave the verdict's status as it is, but whose kinds 0.4.0 would take for serious."""
+    """Health problems that do not change the cluster's status.
+    They are not in `troubles`, because a node of 0.4.0 would treat their kinds as serious."""
     lost_jobs: NotRequired[list[HealthProblem]]
-    """The health problems about lost jobs. They leave the status as it is, but 0.5.0 would take them for serious."""
+    """Health problems about lost jobs, which do not change the cluster's status.
+    They have their own key, because a node of 0.5.0 would treat them as serious."""
     long_turns: NotRequired[tuple[int, str | None]]
     """The number of recent event-loop stalls, and a description of the longest. Earlier releases report neither these
     nor health problems.
@@ -100,8 +104,10 @@ class GroupFigures(LagForecast):
     protocol: str
     generation: int
     trouble: str | None
+    """A sentence that describes the group's problem; None if it has none."""
     held_up: NotRequired[bool]
-    """Releases up to 0.3.0 do not report it."""
+    """Whether the group has members, and is stalled or at its limit of record locks in some partition.
+    Releases up to 0.3.0 do not report it."""
 
 
 class GroupReport(GroupFigures):
@@ -122,6 +128,7 @@ class DetailedGroupReport(GroupFigures):
     waits_s: float | None
     history: LagSeries
     current: NotRequired[bool]
+    """Whether the lag of every partition was measured for this request, instead of by the last periodic scan."""
 
 
 class NodeReport(TypedDict):
@@ -142,5 +149,5 @@ class NodeReport(TypedDict):
     """Whether another part follows."""
     groups: tuple[int, list[GroupReport], list[str]]
     beats: Sequence[tuple[int, float, float, float | None]]
-    """The new traffic samples."""
+    """The traffic samples that the requester does not have yet, each with the fields of a `TrafficSample`."""
     events: list[Event]

@@ -50,7 +50,7 @@ from nebula.broker.network.tls import TLSFactory, TLSProtocol, why_no_handshake
 from nebula.broker.network.tls_or_plain import TLSOrPlain
 from nebula.broker.network.transport import FramedProtocol, connect_tcp
 from nebula.broker.network.waiting_frames import FIRST_MESSAGE, WaitingFrames
-from nebula.broker.process.reactor import weaken_owner_references
+from nebula.broker.process.tuning import weaken_owner_references
 from nebula.broker.process.turns import TIME_SLICE_S, SlicedQueue, SocketClass
 from nebula.broker.replicas.commit_budget import LIGHT_BYTES
 from nebula.broker.replicas.environment import Hello

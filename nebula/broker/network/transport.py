@@ -34,7 +34,7 @@ from nebula.addresses import is_address, is_loopback, text_of
 from nebula.broker.network.host_names import NamedConnection
 from nebula.broker.network.tls import TLSProtocol, error_reason
 from nebula.broker.process.limited_warnings import LimitedWarnings
-from nebula.broker.process.reactor import weaken_owner_references
+from nebula.broker.process.tuning import weaken_owner_references
 from nebula.broker.process.turns import SocketClass
 from nebula.model import Buffer, DecodeError
 from nebula.native.boundary import Endpoint

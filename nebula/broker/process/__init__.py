@@ -9,6 +9,6 @@ This package does not depend on topics, replicas or Kafka. Every other layer may
 - `stalls`: event-loop stalls and their causes. `blocked_loop`: disconnects the clients while the loop is blocked.
 - `memory`: the limits of buffers and caches.
 - `ownership`: the owner of the files under `twistd --uid`.
-- `garbage`: when garbage is collected.
+- `garbage`: when garbage is collected. `tuning`: the settings of the garbage collector and of malloc.
 - `signals`: graceful shutdown. `supervisor`: notifications to systemd.
 """

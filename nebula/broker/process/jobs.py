@@ -27,7 +27,7 @@ Job = Generator[None, None, R]
 JobCallback = Callable[[R | None, BaseException | None], None]
 """Called with (result, None) or (None, error)."""
 REST_S = 0.001
-"""Seconds; the reactor shares with a step (`reactor.SWITCH_S` says how), and then has at least this long for itself."""
+"""Seconds; the reactor shares with a step (`tuning.SWITCH_S` says how), and then has at least this long for itself."""
 
 
 class ThreadedReactor(Protocol):

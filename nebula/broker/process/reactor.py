@@ -1,34 +1,11 @@
-"""The `nebula` reactor, and settings of the process."""
+"""Creates, installs and closes the `nebula` reactor."""
 
 from __future__ import annotations
 
-import atexit
-import ctypes
-import gc
 import select
-import sys
-from types import MethodType
 from typing import Any
-from weakref import proxy
 
-from nebula.platforms import FREE_THREADED, LINUX, raise_open_files
-
-M_TRIM_THRESHOLD, M_TOP_PAD, M_MMAP_THRESHOLD = -1, -2, -3
-"""Parameters of glibc's mallopt(3), from malloc.h."""
-
-OLD_GLIBC_MMAP_MAX = 32 << 20
-"""Older glibc refuses a higher mmap threshold (HEAP_MAX_SIZE / 2)."""
-
-GC_THRESHOLDS = (10_000, 0, 500)
-"""The hot path makes no cycles. While partitions are made or opened, a collection looks through 20,000 new objects at
-most, which takes some 10 ms. All objects of 20,000 partitions would take a second, and are nearly never looked through:
-see `weaken_owner_references`. Where `garbage.py` collects in steps, only a burst within one turn reaches these."""
-
-SWITCH_S = 0.0001
-"""The interpreter's switch interval: how long a CPU-bound thread holds the GIL. A produce request needs it several
-times: the reactor wakes, a sync round ends, its result comes back. With Python's default of 5 ms, the p99 beside a
-compaction was 2.1 ms. With this value it was 1.1 ms, and with half of it no less.
-"""
+from nebula.platforms import LINUX
 
 
 def new_reactor() -> Any:
@@ -56,46 +33,3 @@ def install() -> None:
     from twisted.internet.main import installReactor
 
     installReactor(new_reactor())
-
-
-def tune_process() -> bool:
-    """Set malloc, the collector and threads up for a broker, once, at the end of start-up.
-    True if malloc could be tuned."""
-    gc.collect()
-    gc.freeze()
-    gc.set_threshold(*(GC_THRESHOLDS[:1] if FREE_THREADED else GC_THRESHOLDS))  # there, the 0 would collect more often
-    gc.enable()
-    # At the end the system takes the memory back. A last look through all objects would take longer than the stop.
-    atexit.register(gc.freeze)
-    sys.setswitchinterval(SWITCH_S)
-    raise_open_files()
-    return _tune_malloc()
-
-
-def weaken_owner_references(owner: object, *parts: object) -> None:
-    """Let `parts` refer to their `owner` weakly so that all are freed with the last reference to it.
-
-    A long-lived reference cycle waits for a full garbage collection, which may not come for months.
-    """
-    weak = proxy(owner)
-    for part in parts:
-        for name in getattr(part, "__slots__", None) or list(getattr(part, "__dict__", ())):
-            value = getattr(part, name, None)
-            if value is owner:
-                setattr(part, name, weak)
-            elif type(value) is MethodType and value.__self__ is owner:
-                setattr(part, name, MethodType(value.__func__, weak))
-
-
-def _tune_malloc() -> bool:
-    """Keep large frames on the heap: otherwise each is mapped,
-    faulted in and unmapped again (1.5 to 5 times slower)."""
-    try:
-        libc = ctypes.CDLL(None)
-        if not hasattr(libc, "gnu_get_libc_version"):
-            return False  # another libc may give these numbers another meaning
-        threshold = libc.mallopt(M_MMAP_THRESHOLD, 1 << 30) or libc.mallopt(M_MMAP_THRESHOLD, OLD_GLIBC_MMAP_MAX)
-        others = [libc.mallopt(M_TRIM_THRESHOLD, 1 << 30), libc.mallopt(M_TOP_PAD, 64 << 20)]
-        return bool(threshold) and all(others)
-    except (OSError, AttributeError):
-        return False

@@ -13,7 +13,7 @@ from typing import Any
 
 from twisted.internet.defer import Deferred
 
-from nebula.broker.process.reactor import weaken_owner_references
+from nebula.broker.process.tuning import weaken_owner_references
 from nebula.broker.replicas.appends import (
     CommitCallback,
     CommitWaiters,

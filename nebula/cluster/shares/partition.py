@@ -90,6 +90,10 @@ class SharePartition:
                 self.end = end
         self._advance_start()
 
+    def mark_dirty(self) -> None:
+        """Require the state to be stored again, although it has not changed."""
+        self.version += 1
+
     def restore_uncounted(self, uncounted: UncountedDeliveries) -> None:
         """Continue with the uncounted deliveries of an earlier instance. The stored state may end before their
         records.

@@ -86,7 +86,7 @@ class UnwritableStateTests(QueueTestCase):
         for _ in range(int(seconds)):
             led = self.node.shares.get(self.key(), self.replica)
             self.node.run()
-            led.verify()
+            led.probe_state_epoch()
             self.node.step_on(1.0)
         return [(group, failed.code) for group, failed in self.node.shares.unwritable_states()]
 

@@ -122,8 +122,10 @@ class LedSharePartitionTests(SynchronousTestCase):
 
     def test_a_state_that_cannot_be_read_ends_serving(self):
         """If this failed, members would wait for ever at a fenced or failed leader."""
-        self.assertEqual(self.load(fail(ShareRefused(errors.FENCED_LEADER_EPOCH))).ended, errors.NOT_LEADER_OR_FOLLOWER)
-        self.assertEqual(self.load(fail(KeyError())).ended, errors.UNKNOWN_SERVER_ERROR)
+        self.assertEqual(
+            self.load(fail(ShareRefused(errors.FENCED_LEADER_EPOCH))).end_code, errors.NOT_LEADER_OR_FOLLOWER
+        )
+        self.assertEqual(self.load(fail(KeyError())).end_code, errors.UNKNOWN_SERVER_ERROR)
 
     def test_a_failed_write_confirms_nothing_and_begins_no_dead_letter(self):
         """If this failed, a retried acknowledgement would be confirmed although its state was never stored."""

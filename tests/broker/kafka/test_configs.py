@@ -9,8 +9,8 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.coordinators.group_limits import classic_limits, consumer_limits
-from nebula.broker.kafka.apis.configs import (
-    BROKERS,
+from nebula.broker.kafka.apis.config_codes import (
+    RESOURCE_BROKER,
     SOURCE_BROKER,
     SOURCE_CLUSTER,
     SOURCE_DEFAULT,
@@ -24,7 +24,7 @@ TIER = "quick"
 
 
 def described(node: ManualBroker, *names: str) -> dict[str, dict[str, Any]]:
-    row = {"resource_type": BROKERS, "resource_name": "1", "configuration_keys": list(names) or None}
+    row = {"resource_type": RESOURCE_BROKER, "resource_name": "1", "configuration_keys": list(names) or None}
     answer = settled(node, node.ask("DescribeConfigs", 4, {"resources": [row], "include_synonyms": True}))
     return {config["name"]: config for config in answer["results"][0]["configs"]}
 
@@ -106,7 +106,7 @@ class DynamicTests(SynchronousTestCase):
     def change(self, broker: str, name: str, value: str | None) -> tuple[int, str]:
         """Set or delete a config. Return Kafka's error code and the message."""
         config = {"name": name, "config_operation": 0 if value is not None else 1, "value": value}
-        row = {"resource_type": BROKERS, "resource_name": broker, "configs": [config]}
+        row = {"resource_type": RESOURCE_BROKER, "resource_name": broker, "configs": [config]}
         done = self.node.ask("IncrementalAlterConfigs", 1, {"resources": [row], "validate_only": False})
         answer = settled(self.node, done)["responses"][0]
         return answer["error_code"], answer["error_message"] or ""

@@ -139,7 +139,7 @@ class ShareSessionTests(SynchronousTestCase):
     def test_only_the_current_connection_or_a_limit_ends_a_session(self) -> None:
         """If this failed, a member would lose its jobs when its former connection closes, or sessions be unbounded."""
         ended, key = [], MemberKey("g", "m")
-        sessions = ShareSessions(ended.append, limit=1, partitions=1)
+        sessions = ShareSessions(ended.append, max_sessions=1, max_partitions=1)
         old, new = (sessions.begin(key, SimpleNamespace(at_close=set())) for _ in range(2))
         self.assertEqual((sessions.is_open(old), old.connection.at_close, ended), (False, set(), []))
         self.assertRaises(CallRefused, sessions.begin, MemberKey("h", "m"), new.connection)

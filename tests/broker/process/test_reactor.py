@@ -15,7 +15,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.process.epoll import TurnReactor
-from nebula.broker.process.reactor import GC_THRESHOLDS, SWITCH_S, tune_process
+from nebula.broker.process.tuning import GC_THRESHOLDS, SWITCH_S, tune_process
 from nebula.broker.process.turns import at_turn_end
 from nebula.platforms import raise_open_files
 from tests.support.tiers import in_tier

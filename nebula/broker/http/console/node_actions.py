@@ -9,7 +9,8 @@ from attrs import define
 from nebula.broker.http.console.internal_calls import TIMEOUT_MS, InternalCalls
 from nebula.broker.http.console.responses.changes import ChangedValue
 from nebula.broker.http.console.tables import ActionBody, ActionOutcome, BadRequest, suggest_name, text
-from nebula.broker.kafka.apis.configs import BROKERS, ORDER
+from nebula.broker.kafka.apis.config_codes import RESOURCE_BROKER
+from nebula.broker.kafka.apis.config_tunnel import OPERATION_PREFIX
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.monitoring.cluster_snapshot import ClusterSnapshot
 from nebula.broker.monitoring.partition_health import partitions_in_words
@@ -74,9 +75,9 @@ class NodeRemoval:
                 409,
             )
         if execute and state.finalized(DRAIN_ORDER):
-            order = {"name": f"{ORDER}drain", "config_operation": 0, "value": name}
+            order = {"name": f"{OPERATION_PREFIX}drain", "config_operation": 0, "value": name}
             resource = {
-                "resource_type": BROKERS,
+                "resource_type": RESOURCE_BROKER,
                 "resource_name": str(self._snapshot.id_of(self._snapshot.me)),
                 "configs": [order],
             }

@@ -3,32 +3,53 @@
 A change is validated here, committed to the controller's log, and takes effect on each node when the node applies it. A
 node's own settings appear as read-only configs, under Kafka's names where these exist.
 
-Operations that have no Kafka API also travel as configs: reports (PREFIX), orders (ORDER), and a coordinator's view of
-a group (PORTRAIT). They thus use the client's authentication and ACLs, and work from machines that cannot reach the
-node's HTTP port.
+Reports and administrative operations that have no Kafka API also travel as configs (`config_tunnel.py`), and so does
+a coordinator's description of a group.
 """
 
 from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import MISSING, dataclass
-from typing import TYPE_CHECKING, Any, NamedTuple
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
 
 from nebula.broker.control.change_refusals import ConfigRefused, NotCaughtUp, UnknownTopic, result_or_raise
 from nebula.broker.control.links import Addresses
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumer_groups import Coordinators
 from nebula.broker.coordinators.group_limits import usual_configs
-from nebula.broker.coordinators.transaction_coordinators import MAX_TRANSACTION_TIMEOUT_MS
+from nebula.broker.kafka.apis.config_codes import (
+    RESOURCE_BROKER,
+    RESOURCE_BROKER_LOGGER,
+    RESOURCE_CLIENT_METRICS,
+    RESOURCE_GROUP,
+    RESOURCE_TOPIC,
+    RESOURCE_TYPES,
+    SOURCE_BROKER,
+    SOURCE_CLUSTER,
+    SOURCE_DEFAULT,
+    SOURCE_GROUP,
+    SOURCE_STATIC,
+    SOURCE_TOPIC,
+    TYPES,
+)
+from nebula.broker.kafka.apis.config_tunnel import (
+    JOBS_PATH,
+    OPERATION_PREFIX,
+    REPORT_PREFIX,
+    TOPIC_REPORT_PREFIX,
+    execute_operation,
+    report_rows,
+)
+from nebula.broker.kafka.apis.static_configs import StaticConfig, read_only_reason, static_configs
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.operations import AdminOperations
-from nebula.broker.kafka.refusals import CODES, CallRefused
+from nebula.broker.kafka.refusals import CallRefused
 from nebula.broker.kafka.rows import Rows, echoing_row
-from nebula.broker.kafka.server import MAX_FRAME
-from nebula.broker.settings import DEPRECATED_NAMES, SETTABLE, NodeSettings, setting_descriptions
+from nebula.broker.settings import NodeSettings
 from nebula.cluster.access.acls import Operation
 from nebula.cluster.access.acls import Resource as Resource
 from nebula.cluster.commands import EditConfigs
@@ -38,7 +59,6 @@ from nebula.cluster.config_edits import (
     OPERATIONS,
     Edit,
     apply_edits,
-    in_force,
     pause_end_edits,
     topic_defaults,
     validate_topic,
@@ -51,115 +71,29 @@ from nebula.cluster.schedules import following_edits, validate_schedule_configs
 from nebula.cluster.tiering import validate_tiering
 from nebula.cluster.topics import Topic, validate_name
 from nebula.levels import FIRST
-from nebula.model import NebulaError
 from nebula.records.retries import RetryOwner
 from nebula.wire import bodies, errors
 
 if TYPE_CHECKING:
-    ConfigResource = bodies.AlterConfigsRequestResources | bodies.IncrementalAlterConfigsRequestResources
+    from nebula.broker.kafka.apis.config_tunnel import ConfigResource
 
-TOPIC, BROKERS, BROKER_LOGGER, CLIENT_METRICS, GROUP = 2, 4, 8, 16, 32
-"""Kafka's codes for config resource types."""
-PORTRAIT = Definition(
+GROUP_DESCRIPTION = Definition(
     name="nebula.portrait",
     since=FIRST,
     type="string",
     default="",
     doc="The coordinator's view of this group, as JSON: its members and rebalances.",
 )
-SOURCE_TOPIC, SOURCE_BROKER, SOURCE_CLUSTER, SOURCE_STATIC, SOURCE_DEFAULT = 1, 2, 3, 4, 5
-SOURCE_GROUP = 8
-TYPES = {"boolean": 1, "string": 2, "int": 3, "short": 4, "long": 5, "double": 6, "list": 7, "class": 8, "password": 9}
 UNSUPPORTED_RESOURCES = {
-    BROKER_LOGGER: "Nebula has no configurable loggers: a node's log level is fixed at startup.",
-    CLIENT_METRICS: "Nebula does not support client metrics push (KIP-714).",
+    RESOURCE_BROKER_LOGGER: "Nebula has no configurable loggers: a node's log level is fixed at startup.",
+    RESOURCE_CLIENT_METRICS: "Nebula does not support client metrics push (KIP-714).",
 }
 """Kafka's other resource types, with the reason why each is unsupported."""
-PREFIX = "nebula.api/"
-"""The config name prefix of reports. A path below /api follows, with its parameters."""
-TOPIC_PREFIX = PREFIX + "scheduled/"
-"""The reports that may also be requested as configs of a topic.
-They check the permissions on their topics themselves."""
-JOBS = "jobs/"
-"""The prefix of the reports and orders that travel as configs of a group. They are refused with error codes."""
-MAX_STRING_BYTES = 32_767
-"""The maximum string size in the Kafka protocol. A longer report is split into several configs of the same name."""
-
-
-class KafkaName(NamedTuple):
-    """Kafka's name for a setting."""
-
-    kafka: str
-    type: str
-    factor: float = 0
-    """The factor from seconds to Kafka's unit; 0 if the setting is not a duration."""
-
-
-MS, MINUTES = 1000, 1 / 60
-NAMES = {
-    "auto_create": KafkaName("auto.create.topics.enable", "boolean"),
-    "super_users": KafkaName("super.users", "string"),
-    "rack": KafkaName("broker.rack", "string"),
-    "data_dir": KafkaName("log.dirs", "string"),
-    "partitions": KafkaName("num.partitions", "int"),
-    "offsets_partitions": KafkaName("offsets.topic.num.partitions", "int"),
-    "group_initial_delay": KafkaName("group.initial.rebalance.delay.ms", "int", MS),
-    "group_session_min": KafkaName("group.min.session.timeout.ms", "int", MS),
-    "group_session_max": KafkaName("group.max.session.timeout.ms", "int", MS),
-    "group_max_size": KafkaName("group.max.size", "int"),
-    "group_consumer_session": KafkaName("group.consumer.session.timeout.ms", "int", MS),
-    "group_consumer_heartbeat": KafkaName("group.consumer.heartbeat.interval.ms", "int", MS),
-    "offset_metadata_max": KafkaName("offset.metadata.max.bytes", "int"),
-    "offsets_retention": KafkaName("offsets.retention.minutes", "int", MINUTES),
-    "offsets_retention_check": KafkaName("offsets.retention.check.interval.ms", "long", MS),
-    "client_idle": KafkaName("connections.max.idle.ms", "long", MS),
-    "max_connections": KafkaName("max.connections", "int"),
-    "max_connections_per_ip": KafkaName("max.connections.per.ip", "int"),
-    "retention_check": KafkaName("log.retention.check.interval.ms", "long", MS),
-}
-"""Kafka's names for settings. The others are listed as ``nebula.`` plus their own name."""
-SECRET_WORDS = ("password", "secret", "token", "join")
-"""A setting with one of these in its name is shown without its value."""
-ADDRESS_SETTINGS = ("host", "port", "listen_clients")
-
-
-class StaticConfig(NamedTuple):
-    """One config of a node that only a restart changes; `definition.default` is empty if it has none."""
-
-    definition: Definition
-    value: str
-    given: bool
-    """Whether the config was set by a flag, a variable or the file, even to its default."""
-
-
-ORDER = "nebula.do/"
-"""The config name prefix of orders. The order's name follows."""
-_DERIVED_PREFIXES = (
-    "broker.id",
-    "node.id",
-    "process.roles",
-    "log.dir",
-    "default.replication",
-    "offsets.topic.",
-    "delete.topic.",
-    "socket.",
-)
-REASONS = (
-    (_DERIVED_PREFIXES, "it is determined by the nodes' settings"),
-    (("listener", "advertised.", "ssl.", "sasl."), "listeners are configured at startup"),
-    (("log.cleaner.",), "compaction has no configurable buffers or threads"),
-    (("num.", "background."), "a node uses one thread for everything except disk I/O"),
-    (("max.connection.",), "use the IP quota connection_creation_rate to limit the connection rate"),
-    (("remote.", "log.local."), "tiered storage is set with --tier, and local retention with topic configs"),
-    (("metric.",), "metrics are scraped over HTTP"),
-)
-"""Prefixes of Kafka's config names, with the reason why they cannot be set. The first match applies."""
-RESOURCES = (TOPIC, BROKERS, BROKER_LOGGER, CLIENT_METRICS, GROUP)
 
 
 @dataclass(eq=False, repr=False)
 class ConfigApi:
-    """Handles the config APIs, including reports and orders."""
+    """Handles the config APIs, including reports and administrative operations."""
 
     cluster: ClusterView
     authorizer: Authorizer
@@ -192,11 +126,13 @@ class ConfigApi:
                     config["synonyms"] = []
                 if not body.get("include_documentation"):
                     config["documentation"] = None
-            if kind in (BROKERS, TOPIC):
-                prefix = PREFIX if kind == BROKERS else TOPIC_PREFIX
-                configs += await self._reports([key for key in keys if key.startswith(prefix)], caller)
-            elif kind == GROUP:
-                configs += await self._reports([key for key in keys if key.startswith(PREFIX + JOBS)], caller)
+            if kind in (RESOURCE_BROKER, RESOURCE_TOPIC):
+                prefix = REPORT_PREFIX if kind == RESOURCE_BROKER else TOPIC_REPORT_PREFIX
+                configs += await report_rows(self.operations, [key for key in keys if key.startswith(prefix)], caller)
+            elif kind == RESOURCE_GROUP:
+                configs += await report_rows(
+                    self.operations, [key for key in keys if key.startswith(REPORT_PREFIX + JOBS_PATH)], caller
+                )
             return {"configs": configs}
 
         return await self.DESCRIBED.each(body, describe)
@@ -206,23 +142,25 @@ class ConfigApi:
 
         :raises NebulaError: there is no such resource.
         """
-        if kind == TOPIC:
+        if kind == RESOURCE_TOPIC:
             validate_name(name)
             topic = self.cluster.topic(name)
             if topic is None:
                 raise UnknownTopic(f"unknown topic {name}")
             return topic_configs(topic.own, self.cluster.state.cluster_configs)
-        if kind == BROKERS:
+        if kind == RESOURCE_BROKER:
             self._check_broker_id(name)
             return self._broker_configs(name)
-        if kind != GROUP:
+        if kind != RESOURCE_GROUP:
             raise _unsupported_error(kind)
+        rows = self._group_configs(name)
         try:
-            return self._group_configs(name) + (self._portrait(name) if not keys or PORTRAIT.name in keys else [])
+            if not keys or GROUP_DESCRIPTION.name in keys:
+                rows += self._group_description(name)
         except GroupError as refused:
             if keys:
                 raise CallRefused(refused.kafka_code, "send this request to the group's coordinator") from None
-            return self._group_configs(name)
+        return rows
 
     def _check_broker_id(self, name: str) -> None:
         """:raises ConfigRefused: `name` is the ID of another broker."""
@@ -244,14 +182,14 @@ class ConfigApi:
             )
         return rows
 
-    def _portrait(self, name: str) -> list[bodies.DescribeConfigsResponseConfigs]:
+    def _group_description(self, name: str) -> list[bodies.DescribeConfigsResponseConfigs]:
         """The coordinator's description of a group, as a config row.
 
         :raises GroupError: another node coordinates the group.
         """
         description = self.groups.portrait(name)
-        synonym = _synonym(PORTRAIT.name, json.dumps(description), SOURCE_DEFAULT)
-        return [_row(PORTRAIT, [synonym], read_only=True)] if description else []
+        synonym = _synonym(GROUP_DESCRIPTION.name, json.dumps(description), SOURCE_DEFAULT)
+        return [_row(GROUP_DESCRIPTION, [synonym], read_only=True)] if description else []
 
     def _broker_configs(self, name: str) -> Iterable[bodies.DescribeConfigsResponseConfigs]:
         """A broker's dynamic configs (cluster-wide or its own), then its static ones. With an empty name, only the
@@ -270,85 +208,8 @@ class ConfigApi:
             chain = [_synonym(key, own_configs[key], SOURCE_BROKER)] if key in own_configs else []
             chain += [_synonym(key, cluster[key], SOURCE_CLUSTER)] if key in cluster else []
             rows.append(_row(definition, [*chain, _synonym(key, definition.default, SOURCE_DEFAULT)]))
-        rows += [_static_row(static) for static in self.static_configs()]
+        rows += [_static_row(static) for static in static_configs(self.settings, self.cluster, self.listeners)]
         return sorted(rows, key=lambda row: row["name"])
-
-    async def _reports(self, keys: Iterable[str], caller: Caller) -> list[bodies.DescribeConfigsResponseConfigs]:
-        """Build the reports among the requested configs.
-        An unknown or malformed path yields its error message instead."""
-        rows: list[bodies.DescribeConfigsResponseConfigs] = []
-        for key in keys:
-            try:
-                report = await self.operations.report(key.removeprefix(PREFIX), caller)
-            except NebulaError as error:
-                if key.startswith(PREFIX + JOBS) and isinstance(error, (CallRefused, *CODES)):
-                    raise
-                report = {"error": {"code": error.code, "text": str(error)}}
-            text = json.dumps(report)  # all of it ASCII
-            rows += [
-                {
-                    "name": key,
-                    "value": text[at : at + MAX_STRING_BYTES],
-                    "read_only": True,
-                    "is_sensitive": False,
-                    "is_default": False,
-                    "config_source": SOURCE_DEFAULT,
-                    "synonyms": [],
-                    "config_type": TYPES["string"],
-                    "documentation": None,
-                }
-                for at in range(0, len(text), MAX_STRING_BYTES)
-            ]
-        return rows
-
-    def static_configs(self) -> Iterator[StaticConfig]:
-        """Yield every setting, and the Kafka configs derived from them."""
-        settings = self.settings
-        for setting in SETTABLE:
-            value = getattr(settings, setting.name)
-            name = NAMES.get(setting.name) or KafkaName(
-                "nebula." + setting.name.replace("_", "."), _config_type(setting.name, value)
-            )
-            default = _format_value(setting.default, name) if setting.default is not MISSING else ""
-            # Settings that a test has made directly do not say which were given.
-            given = setting.name in settings.given if settings.given else value != setting.default
-            doc = f"{setting_descriptions()[setting.name]} Set at startup."
-            yield StaticConfig(_definition(name.kafka, name.type, default, doc), _format_value(value, name), given)
-            if setting.name in DEPRECATED_NAMES and setting.name not in NAMES:
-                former = "nebula." + DEPRECATED_NAMES[setting.name].replace("_", ".")
-                yield StaticConfig(
-                    _definition(former, name.type, default, f"Deprecated name of {name.kafka}."),
-                    _format_value(value, name),
-                    given,
-                )
-        for known, kind, value, given in self._derived_configs():
-            yield StaticConfig(_definition(known, kind, ""), value, given)
-
-    def _derived_configs(self) -> Iterator[tuple[str, str, str, bool]]:
-        """Kafka settings whose values are fixed in Nebula or derived from other settings."""
-        settings, me = self.settings, str(self.cluster.my_id)
-        nodes = len(self.cluster.state.nodes)
-        has_address = not settings.given.isdisjoint(ADDRESS_SETTINGS)
-        yield "broker.id", "int", me, True
-        yield "node.id", "int", me, True
-        yield "process.roles", "list", "broker,controller", False
-        yield "log.dir", "string", settings.data_dir, "data_dir" in settings.given
-        yield "listeners", "list", ",".join(self.listeners.listening_at), has_address
-        yield (
-            "advertised.listeners",
-            "list",
-            ",".join(self.listeners.advertised_as),
-            has_address or "advertise" in settings.given,
-        )
-        yield "default.replication.factor", "int", str(min(3, max(1, nodes))), False
-        yield "offsets.topic.replication.factor", "short", str(min(3, max(1, nodes))), False
-        yield "delete.topic.enable", "boolean", "true", False
-        yield "socket.request.max.bytes", "int", str(MAX_FRAME), False
-        yield "num.network.threads", "int", "1", False
-        yield "transaction.max.timeout.ms", "int", str(MAX_TRANSACTION_TIMEOUT_MS), False
-        retention_ms = int(in_force(CLUSTER["log.retention.ms"], self.cluster.state.cluster_configs))
-        hours = -1 if retention_ms < 0 else min(-(-retention_ms // 3_600_000), (1 << 31) - 1)
-        yield "log.retention.hours", "int", str(hours), False
 
     async def incremental_alter_configs(
         self, body: bodies.IncrementalAlterConfigsRequest, version: int, caller: Caller
@@ -367,16 +228,19 @@ class ConfigApi:
         times = Counter((row["resource_type"], row["resource_name"]) for row in body["resources"])
 
         async def alter(resource: ConfigResource) -> dict[str, str] | None:
-            if not body["validate_only"] and any(config["name"].startswith(ORDER) for config in resource["configs"]):
-                return await self._execute_order(resource, caller)
+            is_operation = any(config["name"].startswith(OPERATION_PREFIX) for config in resource["configs"])
+            if is_operation and not body["validate_only"]:
+                return await execute_operation(self.operations, resource, self.cluster.my_id, caller)
             if times[resource["resource_type"], resource["resource_name"]] > 1:
                 raise ConfigRefused("Each resource must appear at most once.")
             try:
                 edits = self._validated_commands(resource, plan, caller)
                 for edit in () if body["validate_only"] else edits:
                     result_or_raise(await self.cluster.submit(edit))
-            except BadConfig as bad:  # Kafka reports an invalid broker config as an invalid request
-                raise ConfigRefused(str(bad)) if resource["resource_type"] == BROKERS else bad from None
+            except BadConfig as bad:
+                if resource["resource_type"] == RESOURCE_BROKER:  # Kafka reports this as an invalid request
+                    raise ConfigRefused(str(bad)) from None
+                raise
             return None
 
         return await self.ALTERED.each(body, alter)
@@ -422,42 +286,24 @@ class ConfigApi:
             return [EditConfigs(kind, edit.name, edits, replace=edit.replace)]
         return [edit]
 
-    async def _execute_order(self, resource: ConfigResource, caller: Caller) -> dict[str, str] | None:
-        """Execute an order that was sent as a config change. :raises ConfigRefused: it cannot be executed."""
-        order, *others = resource["configs"]
-        name, value = order["name"].removeprefix(ORDER), order["value"] or ""
-        if not others and resource["resource_type"] == GROUP and name.startswith(JOBS):
-            result = await self.operations.order(name, value, caller)
-            return result and {"error_message": json.dumps(result.value)}
-        if others or resource["resource_name"] != str(self.cluster.my_id):
-            raise ConfigRefused(
-                "An administrative operation must be the only change in its request, and must name the node that "
-                "receives it."
-            )
-        try:
-            await self.operations.order(name, value, caller)
-        except NebulaError as error:
-            raise ConfigRefused(str(error)) from error
-        return None
-
     def _target(self, resource: ConfigResource) -> tuple[str, Mapping[str, str], Mapping[str, Definition]]:
         """Return the resource's kind, its current configs, and the definitions of the allowed ones."""
         kind, name, state = resource["resource_type"], resource["resource_name"], self.cluster.state
         if not self.cluster.formed:
             raise NotCaughtUp("the cluster is not formed yet")
-        if kind == TOPIC:
+        if kind == RESOURCE_TOPIC:
             if not name:
                 raise ConfigRefused("Default topic resources are not allowed.")
             if name not in state.topics.topics:
                 raise UnknownTopic(f"The topic '{name}' does not exist.")
             return "topic", state.topics.topics[name].own, DEFINITIONS
-        if kind == BROKERS:
+        if kind == RESOURCE_BROKER:
             _check_settable(resource["configs"], bool(name))
             if not name:
                 return "cluster", state.cluster_configs, CLUSTER
             self._check_broker_id(name)
             return "broker", state.broker_configs.get(name, {}), BROKER
-        if kind == GROUP:
+        if kind == RESOURCE_GROUP:
             if not name:
                 raise ConfigRefused("Default group resources are not allowed.")
             return "group", state.group_configs.get(name, {}), GROUPS
@@ -468,17 +314,17 @@ class ConfigApi:
     ) -> bodies.ListConfigResourcesResponse:
         """Handle ListConfigResources (KIP-1142).
         Version 0 lists client metrics subscriptions, of which there are none."""
-        kinds = body.get("resource_types") or (RESOURCES if version else (CLIENT_METRICS,))
-        if any(kind not in RESOURCES for kind in kinds):
+        kinds = body.get("resource_types") or (RESOURCE_TYPES if version else (RESOURCE_CLIENT_METRICS,))
+        if any(kind not in RESOURCE_TYPES for kind in kinds):
             return {"error_code": errors.UNSUPPORTED_VERSION, "config_resources": []}
         state = self.cluster.state
         names: list[tuple[int, str]] = []
-        if TOPIC in kinds:
-            names += [(TOPIC, name) for name in sorted(state.topics.topics)]
-        if BROKERS in kinds:
-            names += [(BROKERS, str(info.node_id)) for info in state.nodes.values()]
-        if GROUP in kinds:
-            names += [(GROUP, name) for name in sorted(state.group_configs)]
+        if RESOURCE_TOPIC in kinds:
+            names += [(RESOURCE_TOPIC, name) for name in sorted(state.topics.topics)]
+        if RESOURCE_BROKER in kinds:
+            names += [(RESOURCE_BROKER, str(info.node_id)) for info in state.nodes.values()]
+        if RESOURCE_GROUP in kinds:
+            names += [(RESOURCE_GROUP, name) for name in sorted(state.group_configs)]
         rows: list[bodies.ListConfigResourcesResponseConfigResources] = [
             {"resource_name": name, "resource_type": kind} for kind, name in names
         ]
@@ -557,27 +403,6 @@ def _static_row(static: StaticConfig) -> bodies.DescribeConfigsResponseConfigs:
     return row
 
 
-def _definition(name: str, kind: str, default: str, doc: str = "Derived from the node's other settings.") -> Definition:
-    return Definition(name=name, type=kind, default=default, doc=doc, since=FIRST)
-
-
-def _config_type(name: str, value: Any) -> str:
-    if any(word in name for word in SECRET_WORDS):
-        return "password"
-    kinds: dict[type, str] = {bool: "boolean", int: "int", float: "double"}
-    return kinds.get(type(value), "string")
-
-
-def _format_value(value: Any, name: KafkaName) -> str:
-    if name.factor:
-        return str(round(value * name.factor))
-    if isinstance(value, bool):
-        return str(value).lower()
-    if isinstance(value, Mapping):
-        return ",".join(f"{node}:{':'.join(map(str, address))}" for node, address in value.items())
-    return " ".join(value) if isinstance(value, tuple) else str(value)
-
-
 def _check_names(configs: Sequence[bodies.AlterConfigsRequestConfigs]) -> None:
     names = Counter(config["name"] for config in configs)
     duplicates = sorted(name for name, times in names.items() if times > 1)
@@ -592,7 +417,7 @@ def _check_settable(configs: Sequence[bodies.AlterConfigsRequestConfigs], one_br
     :raises ConfigRefused: one of them cannot be set.
     """
     for name in [config["name"] for config in configs if OPERATIONS.index("delete") != config.get("config_operation")]:
-        reason = why_not(name)
+        reason = read_only_reason(name)
         if one_broker and name in CLUSTER and name not in BROKER:
             reason = (
                 f"{name} is a cluster-wide config, because all replicas must use the same value. "
@@ -619,17 +444,3 @@ def _replacement(configs: list[bodies.AlterConfigsRequestConfigs], kind: str, na
         if config["value"] is None:
             raise ConfigRefused(f"Null value not supported for : {config['name']}")
     return EditConfigs(kind, name, tuple((config["name"], "set", config["value"]) for config in configs), replace=True)
-
-
-def why_not(name: str) -> str | None:
-    """Why a config cannot be changed at run time; None if it can, or if the name is unknown."""
-    if name in CLUSTER:
-        return None
-    for setting, known in NAMES.items():
-        if known.kafka == name:
-            return (
-                f"{name} cannot be changed while the broker is running: "
-                f"it is read at startup, from the setting {setting}."
-            )
-    reason = next((reason for prefixes, reason in REASONS if name.startswith(prefixes)), None)
-    return f"{name} cannot be set: {reason}." if reason is not None else None

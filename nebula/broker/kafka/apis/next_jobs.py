@@ -33,7 +33,7 @@ def offer_next_jobs(
     if (
         session is not None
         and session.connection is caller.connection
-        and session.checked is not None
+        and session.checked_conditions is not None
         and not response["error_code"]
         and api.cluster.finalized(NEXT_JOBS_REQUEST)
         and not api.shares.settings(session.key.group).is_restricted
@@ -52,7 +52,7 @@ class NextJobsHandler:
     def __init__(self, api: ShareApi, session: ShareSession, caller: Caller, limits: FetchLimits) -> None:
         self._api, self._session, self._caller, self._limits = api, session, caller, limits
         self._queue = api.shares.queue(session.key.group)
-        self._checked = session.checked
+        self._checked = session.checked_conditions
 
     def handle(
         self, must_store: bool, max_jobs: int, accepted: Iterable[AcceptedRange]
@@ -62,7 +62,7 @@ class NextJobsHandler:
         if not self._is_current(now):
             return []
         for topic_id, number, first, last in accepted:
-            if (led := session.led.get((topic_id, number))) is None:  # type: ignore[call-overload]  # an equal tuple
+            if (led := session.led_partitions.get((topic_id, number))) is None:  # type: ignore[call-overload]  # an equal tuple
                 return []
             try:
                 led.acknowledge(session.key.member, (AcknowledgementBatch(first, last, _ACCEPT),))
@@ -76,7 +76,7 @@ class NextJobsHandler:
     def _is_current(self, now: float) -> bool:
         caller = self._caller
         return (
-            self._checked == self._session.checked == self._api.conditions(self._queue, caller, now)
+            self._checked == self._session.checked_conditions == self._api.conditions(self._queue, caller, now)
             and caller.principal == caller.connection.principal
         )
 
@@ -90,7 +90,7 @@ class NextJobsHandler:
         found: list[PartitionJobs] = []
         room = min(limits.nbytes, session.connection.max_response_bytes())
         for tp in queue.ready_among(session.partitions):
-            led = session.led[tp]
+            led = session.led_partitions[tp]
             if led.volatile.uncounted.total:
                 break
             if (given := acquire_new_records(led, session.key.member, limits, count, room, now)) is None:

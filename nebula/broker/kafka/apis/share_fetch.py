@@ -38,7 +38,7 @@ from nebula.broker.kafka.long_poll import MAX_WAIT_MS, LongPoll
 from nebula.broker.kafka.partition_servers import PartitionServers
 from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.refusals import CallRefused, code_of, message_of, unsupported_code
-from nebula.broker.kafka.share_sessions import BEGINS, ENDS, MemberKey, ShareSession, ShareSessions
+from nebula.broker.kafka.share_sessions import FINAL_EPOCH, INITIAL_EPOCH, MemberKey, ShareSession, ShareSessions
 from nebula.broker.process.clock import pause
 from nebula.broker.process.turns import Turns
 from nebula.cluster.access.acls import Operation, Resource
@@ -89,11 +89,11 @@ class ShareFetchAttempts:
 
     def watch(self, _wake: Callable[[], None]) -> None:
         """Wait in the group's queue, which decides when to attempt again."""
-        self._queue.waiting[self] = self._session.wakes[self.attempt_now] = None
+        self._queue.waiting[self] = self._session.waiting_fetches[self.attempt_now] = None
 
     def unwatch(self, _wake: Callable[[], None]) -> None:
         self._queue.waiting.pop(self, None)
-        self._session.wakes.pop(self.attempt_now, None)
+        self._session.waiting_fetches.pop(self.attempt_now, None)
 
     def attempt_now(self) -> None:
         self._poll.attempt_now()
@@ -105,16 +105,16 @@ class ShareFetchAttempts:
         """The partitions that may have records or an error. After any change that may cause an error, those are all."""
         api, session = self._api, self._session
         conditions = api.conditions(self._queue, self._caller, api.shares.now())
-        if session.checked == conditions:
+        if session.checked_conditions == conditions:
             return self._queue.ready_among(session.partitions)
-        failed, session.led = set(), {}
+        failed, session.led_partitions = set(), {}
         for tp in list(session.partitions):
             try:
-                session.led[tp] = api.led_partition(self._caller, session.key.group, tp)
-                self._queue.visited(session.led[tp])
+                session.led_partitions[tp] = api.led_partition(self._caller, session.key.group, tp)
+                self._queue.visited(session.led_partitions[tp])
             except CallRefused:
                 failed.add(tp)
-        session.checked = None if failed else conditions
+        session.checked_conditions = None if failed else conditions
         return [tp for tp in session.partitions if tp in failed or tp in self._queue.ready]
 
     def _attempt(self, last: bool) -> tuple[ShareRows, bool]:
@@ -138,7 +138,7 @@ class ShareFetchAttempts:
 
     def _must_run_alone(self, tp: TopicIdIndex) -> bool:
         """Whether the partition's next record was in a crash, and waits for a worker without other records."""
-        led = self._session.led.get(tp)
+        led = self._session.led_partitions.get(tp)
         if led is None or not led.alive or led.machine is None or not led.machine.uncounted.crashes:
             return False
         portion = led.machine.next_delivery(led.settings, only_crashed=True)
@@ -175,7 +175,7 @@ class ShareFetchAttempts:
                 wanted = wanted._replace(nbytes=wanted.nbytes - waiting_bytes(led, wanted))
             except (CallRefused, CorruptLog, NotLocal, OSError):
                 return True  # the attempt hits the error again and reports it
-            if led.ended or wanted.nbytes <= 0:
+            if led.end_code or wanted.nbytes <= 0:
                 return True
         return False
 
@@ -189,8 +189,8 @@ class ShareFetchAttempts:
             if wanted.is_worker and code_of(refused) == errors.TOPIC_AUTHORIZATION_FAILED and self._has_retries(tp):
                 return None, NOTHING  # the error would stop a worker of 0.6.0. Its next heartbeat revokes the partition
             return self._refused(tp, AcknowledgementOutcome(code_of(refused), message_of(refused))), NOTHING
-        if led.ended:
-            return self._refused(tp, AcknowledgementOutcome(led.ended)), NOTHING
+        if led.end_code:
+            return self._refused(tp, AcknowledgementOutcome(led.end_code)), NOTHING
         try:
             given = acquire_records(led, self._session.key.member, wanted, self._api.shares.now())
         except (CorruptLog, NotLocal, OSError) as error:
@@ -246,16 +246,18 @@ class ShareApi:
         if wrong:
             text = f"A request that renews locks cannot fetch records: {', '.join(wrong)} must be 0."
             raise CallRefused(errors.INVALID_REQUEST, text)
-        if epoch == BEGINS and has_acknowledgements:
+        if epoch == INITIAL_EPOCH and has_acknowledgements:
             raise CallRefused(
                 errors.INVALID_REQUEST, "The first request of a share session cannot acknowledge records."
             )
         sessions = self.share_sessions
-        session = sessions.begin(member, caller.connection) if epoch == BEGINS else sessions.of(member, epoch)
+        session = (
+            sessions.begin(member, caller.connection) if epoch == INITIAL_EPOCH else sessions.resume(member, epoch)
+        )
         if body.get("may_block") and not session.may_block:
             session.may_block = True
             probe_often(caller.connection)
-        if epoch != ENDS:
+        if epoch != FINAL_EPOCH:
             sessions.update(session, body["topics"], body["forgotten_topics_data"])
         return session
 
@@ -283,13 +285,13 @@ class ShareApi:
         outcomes: Mapping[TopicIdIndex, AcknowledgementOutcome],
     ) -> bodies.ShareFetchResponse:
         """Complete a ShareFetch whose acknowledgements are stored or refused."""
-        member, ends, renews = session.key, body["share_session_epoch"] == ENDS, bool(body.get("is_renew_ack"))
+        member, ends, renews = session.key, body["share_session_epoch"] == FINAL_EPOCH, bool(body.get("is_renew_ack"))
         rows: ShareRows = {}
         attempts = ShareFetchAttempts(self, body, caller, session)
         if not ends and not renews and caller.connection.open:
             found = attempts.start()
             rows = await found if isinstance(found, Deferred) else found
-        if body["share_session_epoch"] == BEGINS:  # as in Kafka, the first response lists all partitions
+        if body["share_session_epoch"] == INITIAL_EPOCH:  # as in Kafka, the first response lists all partitions
             rows = {tp: rows.get(tp) or empty_row(tp) for tp in session.partitions}
         if ends:
             self.share_sessions.end(member)
@@ -417,15 +419,15 @@ class ShareApi:
         epoch, renews = body["share_session_epoch"], bool(body.get("is_renew_ack"))
         try:
             member = self.member_of(body)
-            if epoch == BEGINS:
+            if epoch == INITIAL_EPOCH:
                 raise CallRefused(
                     errors.INVALID_SHARE_SESSION_EPOCH, "A share session must begin with a ShareFetch request."
                 )
-            self.share_sessions.of(member, epoch)
+            self.share_sessions.resume(member, epoch)
         except CallRefused as refused:
             return {"error_code": code_of(refused), "error_message": message_of(refused), "responses": []}
         outcomes = await self.acknowledge(caller, member, body["topics"], renews=renews)
-        if epoch == ENDS:
+        if epoch == FINAL_EPOCH:
             self.share_sessions.end(member)
         rows = [
             (

@@ -11,7 +11,7 @@ from nebula.broker.coordinators.share_partition_manager import LedSharePartition
 from nebula.broker.coordinators.share_queue import TopicIdIndex
 from nebula.broker.coordinators.share_write_batcher import MAX_DELAY_S
 from nebula.broker.kafka.refusals import CallRefused
-from nebula.broker.kafka.share_sessions import ENDS
+from nebula.broker.kafka.share_sessions import FINAL_EPOCH
 from nebula.cluster.shares import AcknowledgeType
 from nebula.cluster.shares.acknowledgements import AcknowledgementBatch
 from nebula.wire import bodies, errors
@@ -58,7 +58,7 @@ def fetch_limits(body: bodies.ShareFetchRequest, shares: LedSharePartitions, gro
 def may_delay(body: bodies.ShareFetchRequest) -> bool:
     """Whether a request is prepared to wait for records for longer than the write of its
     acknowledgements may be put off."""
-    return body["max_wait_ms"] >= 1000 * MAX_DELAY_S and body["share_session_epoch"] != ENDS
+    return body["max_wait_ms"] >= 1000 * MAX_DELAY_S and body["share_session_epoch"] != FINAL_EPOCH
 
 
 def records_row(led: LedSharePartition, given: AcquiredRecords, is_worker: bool) -> bodies.ShareFetchResponsePartitions:

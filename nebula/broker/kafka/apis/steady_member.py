@@ -43,11 +43,11 @@ class SteadyShareApi(ShareApi):
 
     def _fetch(self, body: bodies.ShareFetchRequest, caller: Caller) -> Deferred[bodies.ShareFetchResponse]:
         session, now = self.share_sessions.find(body["group_id"] or "", body["member_id"] or ""), self.shares.now()
-        if session is not None and session.checked is not None and not self.quotas.on:
-            steady = session.steady = session.steady or SteadyMember(self, session)
+        if session is not None and session.checked_conditions is not None and not self.quotas.on:
+            steady = session.steady_handler = session.steady_handler or SteadyMember(self, session)
             if steady.accepts(body, caller, now):
                 return steady.take(body, caller, now)
-            session.close_short_path()
+            session.close_steady_handler()
         return Deferred.fromCoroutine(self.acknowledge_and_fetch(body, caller))
 
 
@@ -75,7 +75,10 @@ class SteadyMember:
 
     def _is_current(self, caller: Caller, now: float) -> bool:
         session = self._session
-        return session.checked == self._api.conditions(self._queue, caller, now) and session.steady is self
+        return (
+            session.checked_conditions == self._api.conditions(self._queue, caller, now)
+            and session.steady_handler is self
+        )
 
     def accepts(self, body: bodies.ShareFetchRequest, caller: Caller, now: float) -> bool:
         """Whether this is the session's next request, and changes nothing about it."""
@@ -103,7 +106,9 @@ class SteadyMember:
             for row in topic["partitions"]:
                 if batches := row["acknowledgement_batches"]:
                     tp = TopicIdIndex(bytes(topic["topic_id"]), row["partition_index"])
-                    found = api.apply_acknowledgements(caller, session.key, tp, batches, False, session.led[tp])
+                    found = api.apply_acknowledgements(
+                        caller, session.key, tp, batches, False, session.led_partitions[tp]
+                    )
                     if isinstance(found, AcknowledgementOutcome):
                         self._outcomes[tp] = found
                     else:
@@ -166,7 +171,7 @@ class SteadyMember:
             return rows
         count, room = wanted.records, min(wanted.nbytes, self._caller.connection.max_response_bytes())
         for tp in queue.ready_among(session.partitions):
-            led = session.led[tp]
+            led = session.led_partitions[tp]
             given = acquire_new_records(led, session.key.member, wanted, count, room, now)
             if given is None:
                 if not rows:

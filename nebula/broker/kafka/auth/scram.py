@@ -10,7 +10,7 @@ import hmac
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from scramp import ScramException, ScramMechanism
 from twisted.internet.defer import Deferred
@@ -30,6 +30,27 @@ class TokenCredentials(Protocol):
 
     def proved(self, token_id: str) -> AuthenticatedUser:
         """The identity that a token authenticates. :raises CredentialsRejected: the token has expired."""
+
+
+class ClientFirstMessage(NamedTuple):
+    """A client's first message, split around the user's name. The three parts together are the whole message."""
+
+    before_name: str
+    """The GS2 header, and ``n=``."""
+    escaped_name: str
+    after_name: str
+    """The nonce and any extensions, with the comma before them."""
+
+    @classmethod
+    def parse(cls, message: str) -> ClientFirstMessage:
+        """Split a message without validating it, which `scramp` does. A missing name is empty."""
+        header, name_attribute, rest = message.partition(",n=")
+        escaped_name, comma, attributes = rest.partition(",")
+        return cls(header + name_attribute, escaped_name, comma + attributes)
+
+    @property
+    def name(self) -> str:
+        return self.escaped_name.replace("=2C", ",").replace("=3D", "=")
 
 
 class ScramExchange:
@@ -53,16 +74,18 @@ class ScramExchange:
         self._by_token = False
         self._refused_name = ""
         """The user's name, if `scramp` refuses it."""
-        self._auth_message = self._proof = b""
+        self._auth_message = b""
+        self._proof = b""
         """AuthMessage and ClientProof of RFC 5802, once the client has sent its final message."""
 
     def _look_up(self, user: str) -> tuple[bytes, bytes, bytes, int]:
-        self._user = user = self._refused_name or user
-        credential = self._expected = self._token_credential or self._credential(user, self._mechanism)
-        salt, stored, server = (
-            bytes.fromhex(key) for key in (credential.salt, credential.stored_key, credential.server_key)
-        )
-        return salt.ljust(USUAL_SALT), stored, server, credential.iterations  # `_begin` sends the real salt
+        self._user = self._refused_name or user
+        credential = self._token_credential or self._credential(self._user, self._mechanism)
+        self._expected = credential
+        salt = bytes.fromhex(credential.salt).ljust(USUAL_SALT)  # `_begin` sends the real salt
+        stored_key = bytes.fromhex(credential.stored_key)
+        server_key = bytes.fromhex(credential.server_key)
+        return salt, stored_key, server_key, credential.iterations
 
     def answer(self, token: bytes) -> Reply | Deferred[Reply]:
         """Handle either of the client's two messages. :raises CredentialsRejected: (possibly as failure) it is invalid,
@@ -70,12 +93,15 @@ class ScramExchange:
         """
         if len(token) > MAX_MESSAGE_BYTES:
             raise CredentialsRejected("its message is too long", self._user)
-        step, self._begun = (self._finish if self._begun else self._begin), True
+        is_first = not self._begun
+        self._begun = True
         with self._rejecting_errors():
             message = token.decode()
-            if step == self._begin and message.endswith(TOKEN_EXTENSION):
+            if not is_first:
+                return self._finish(message)
+            if message.endswith(TOKEN_EXTENSION):
                 return self._begin_by_token(message.removesuffix(TOKEN_EXTENSION))
-            return step(message)
+            return self._begin(message)
 
     @contextmanager
     def _rejecting_errors(self) -> Iterator[None]:
@@ -87,13 +113,11 @@ class ScramExchange:
             raise CredentialsRejected(str(reason), self._user, self._matches) from None
 
     def _begin(self, message: str) -> Reply:
-        header, named, rest = message.partition(",n=")
-        escaped, comma, end = rest.partition(",")
-        name = escaped.replace("=2C", ",").replace("=3D", "=")
-        if is_refused(name):  # `scramp` sees another name, and the proof covers this one
-            self._refused_name = name
-            self._server.set_client_first(f"{header}{named}user{comma}{end}")
-            self._server.client_first_bare = f"n={rest}"
+        first = ClientFirstMessage.parse(message)
+        if is_refused(first.name):  # `scramp` sees another name, and the proof covers this one
+            self._refused_name = first.name
+            self._server.set_client_first(f"{first.before_name}user{first.after_name}")
+            self._server.client_first_bare = f"n={first.escaped_name}{first.after_name}"
         else:
             self._server.set_client_first(message)
         assert self._expected is not None
@@ -104,7 +128,7 @@ class ScramExchange:
         """`scramp` rejects extensions with names of several characters.
         So it gets the message without it, while the proof covers all of it."""
         self._by_token = True
-        token_id = message.partition(",n=")[2].partition(",")[0]
+        token_id = ClientFirstMessage.parse(message).escaped_name
         self._credential(token_id, self._mechanism)  # the lockout after repeated failures applies here too
 
         def on_credential(credential: SetCredential | None) -> Reply:
@@ -139,9 +163,8 @@ class ScramExchange:
         self._server.set_client_final(message)
         if self._by_token:
             proved = self._tokens.proved(self._user)
-        elif (
-            self._credential(self._user, self._mechanism) != self._expected
-        ):  # a client may take its time for the proof
+        elif self._credential(self._user, self._mechanism) != self._expected:
+            # A client may take its time for the proof.
             raise CredentialsRejected(
                 "the password was changed or removed during authentication", self._user, self._matches
             )

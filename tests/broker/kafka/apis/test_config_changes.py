@@ -1,6 +1,11 @@
 """AlterConfigs and IncrementalAlterConfigs."""
 
-from nebula.broker.kafka.apis.configs import BROKER_LOGGER, BROKERS, GROUP, TOPIC
+from nebula.broker.kafka.apis.config_codes import (
+    RESOURCE_BROKER,
+    RESOURCE_BROKER_LOGGER,
+    RESOURCE_GROUP,
+    RESOURCE_TOPIC,
+)
 from nebula.cluster.access.acls import Filter, Operation, RemoveRules, Resource
 from nebula.cluster.group_configs import LETTERS_TO
 from nebula.cluster.mirrors import MIRROR
@@ -13,7 +18,7 @@ TIER = "quick"
 SET, DELETE = 0, 1
 
 
-def resource(configs, kind=TOPIC, name="t", operation=SET):
+def resource(configs, kind=RESOURCE_TOPIC, name="t", operation=SET):
     rows = [{"name": key, "value": value, "config_operation": operation} for key, value in configs.items()]
     return {"resource_type": kind, "resource_name": name, "configs": rows}
 
@@ -33,7 +38,7 @@ class ConfigChangeTests(ApiTestCase):
         self.assert_ok(self.alter({"retention.bytes": "5"}))
         self.assert_ok(self.alter({"retention.ms": "1"}, validate_only=True))
         self.assertEqual(self.own(), {"retention.ms": "-1", "retention.bytes": "5"})
-        self.assert_ok(self.alter({"retention.bytes": None}, TOPIC, "t", DELETE))
+        self.assert_ok(self.alter({"retention.bytes": None}, RESOURCE_TOPIC, "t", DELETE))
         self.assertEqual(self.own(), {"retention.ms": "-1"})
         self.assert_ok(self.ask("AlterConfigs", resources=[resource({"retention.bytes": "6"})]))
         self.assertEqual(self.own(), {"retention.bytes": "6"})
@@ -51,10 +56,10 @@ class ConfigChangeTests(ApiTestCase):
             ({**valid, "configs": valid["configs"] * 2}, errors.INVALID_REQUEST),
             (resource({}, name="missing"), errors.UNKNOWN_TOPIC_OR_PARTITION),
             (resource({}, name=""), errors.INVALID_REQUEST),
-            (resource({}, GROUP, ""), errors.INVALID_REQUEST),
-            (resource({}, BROKERS, "2"), errors.INVALID_REQUEST),
-            (resource({}, BROKER_LOGGER, "1"), errors.INVALID_REQUEST),
-            (resource({"log.retention.ms": "1"}, BROKERS, "1"), errors.INVALID_REQUEST),
+            (resource({}, RESOURCE_GROUP, ""), errors.INVALID_REQUEST),
+            (resource({}, RESOURCE_BROKER, "2"), errors.INVALID_REQUEST),
+            (resource({}, RESOURCE_BROKER_LOGGER, "1"), errors.INVALID_REQUEST),
+            (resource({"log.retention.ms": "1"}, RESOURCE_BROKER, "1"), errors.INVALID_REQUEST),
         ):
             for dry_run in (True, False):
                 self.assert_errors(self.ask("IncrementalAlterConfigs", resources=[row], validate_only=dry_run), code)
@@ -66,33 +71,39 @@ class ConfigChangeTests(ApiTestCase):
         self.create_mirrored("copy")
         self.create_mirrored("table", cleanup_policy="compact")
         for policy in ("compact", "delete,compact"):
-            self.assert_errors(self.alter({"cleanup.policy": policy}, TOPIC, "copy"), errors.INVALID_CONFIG)
-        self.assert_errors(self.alter({"log.cleanup.policy": "compact"}, BROKERS, ""), errors.INVALID_REQUEST)
+            self.assert_errors(self.alter({"cleanup.policy": policy}, RESOURCE_TOPIC, "copy"), errors.INVALID_CONFIG)
+        self.assert_errors(self.alter({"log.cleanup.policy": "compact"}, RESOURCE_BROKER, ""), errors.INVALID_REQUEST)
         self.assert_errors(self.ask("AlterConfigs", resources=[resource({}, name="copy")]), errors.INVALID_CONFIG)
         for name in ("copy", "table"):
-            self.assert_ok(self.alter({"retention.ms": "-1"}, TOPIC, name))
+            self.assert_ok(self.alter({"retention.ms": "-1"}, RESOURCE_TOPIC, name))
         self.assert_ok(self.alter({"cleanup.policy": "compact"}))
 
     def test_a_schedule_topic_stays_compacted(self):
         """If this failed, retention could delete scheduled records before they are due."""
         self.node.create(SCHEDULES_OF + "t", cleanup_policy="compact")
-        self.assert_errors(self.alter({"cleanup.policy": "delete"}, TOPIC, SCHEDULES_OF + "t"), errors.INVALID_CONFIG)
+        self.assert_errors(
+            self.alter({"cleanup.policy": "delete"}, RESOURCE_TOPIC, SCHEDULES_OF + "t"), errors.INVALID_CONFIG
+        )
 
     def test_a_dead_letter_topic_needs_write_permission(self):
         """If this failed, a user could write to any topic by making it a group's dead letter topic."""
         self.allow(Operation.ALTER_CONFIGS, "g", Resource.GROUP)
         self.allow(Operation.READ, "dlq.a")
-        self.assert_errors(self.alter({LETTERS_TO.name: "dlq.a"}, GROUP, "g"), errors.TOPIC_AUTHORIZATION_FAILED)
+        self.assert_errors(
+            self.alter({LETTERS_TO.name: "dlq.a"}, RESOURCE_GROUP, "g"), errors.TOPIC_AUTHORIZATION_FAILED
+        )
         self.allow(Operation.WRITE, "dlq.a")
-        self.assert_ok(self.alter({LETTERS_TO.name: "dlq.a"}, GROUP, "g"))
-        self.assert_errors(self.alter({LETTERS_TO.name: "dlq.b"}, GROUP, "g"), errors.TOPIC_AUTHORIZATION_FAILED)
+        self.assert_ok(self.alter({LETTERS_TO.name: "dlq.a"}, RESOURCE_GROUP, "g"))
+        self.assert_errors(
+            self.alter({LETTERS_TO.name: "dlq.b"}, RESOURCE_GROUP, "g"), errors.TOPIC_AUTHORIZATION_FAILED
+        )
         self.node.submit(RemoveRules((Filter(name="dlq.a"),)))
-        self.assert_ok(self.alter({"share.auto.offset.reset": "earliest"}, GROUP, "g"))
-        self.assert_ok(self.alter({LETTERS_TO.name: None}, GROUP, "g", DELETE))
+        self.assert_ok(self.alter({"share.auto.offset.reset": "earliest"}, RESOURCE_GROUP, "g"))
+        self.assert_ok(self.alter({LETTERS_TO.name: None}, RESOURCE_GROUP, "g", DELETE))
 
     def test_secret_settings_have_no_value(self):
         """If this failed, DescribeConfigs would reveal a node's secrets."""
-        response = self.ask("DescribeConfigs", resources=[resource({}, BROKERS, "1")], include_synonyms=True)
+        response = self.ask("DescribeConfigs", resources=[resource({}, RESOURCE_BROKER, "1")], include_synonyms=True)
         for word in ("secret", "password", "nebula.join"):
             rows = [row for row in response["results"][0]["configs"] if word in row["name"]]
             self.assertEqual(({*values(rows, "value")}, {*values(rows, "is_sensitive")}), ({None}, {True}))

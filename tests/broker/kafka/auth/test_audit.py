@@ -10,7 +10,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import levels
 from nebula.broker.control.controller import OLDER_NODES
-from nebula.broker.kafka.apis.configs import BROKERS, ORDER, PREFIX, TOPIC
+from nebula.broker.kafka.apis.config_codes import RESOURCE_BROKER, RESOURCE_TOPIC
+from nebula.broker.kafka.apis.config_tunnel import OPERATION_PREFIX, REPORT_PREFIX
 from nebula.broker.kafka.audited_changes import OffsetResets
 from nebula.broker.kafka.auth import audit
 from nebula.broker.services.operations import AdminReport, LaterOutcome, ReportAcl, order_of_subject
@@ -138,14 +139,16 @@ class OperationTests(AuditedTestCase):
 
     def order(self, name, value, node="1", **options):
         return self.ask(
-            "IncrementalAlterConfigs", resources=[resource({ORDER + name: value}, BROKERS, node)], **options
+            "IncrementalAlterConfigs",
+            resources=[resource({OPERATION_PREFIX + name: value}, RESOURCE_BROKER, node)],
+            **options,
         )
 
     def restore(self, row=ROW, **options):
         return self.order("credentials", json.dumps(row), **options)
 
-    def report(self, path, kind=BROKERS, name="1"):
-        row = {**resource({}, kind, name), "configuration_keys": [PREFIX + path]}
+    def report(self, path, kind=RESOURCE_BROKER, name="1"):
+        row = {**resource({}, kind, name), "configuration_keys": [REPORT_PREFIX + path]}
         return json.loads(
             "".join(values(self.assert_ok(self.ask("DescribeConfigs", resources=[row])), "value")) or "null"
         )
@@ -182,9 +185,9 @@ class OperationTests(AuditedTestCase):
             ]
         )
         self.allow(Operation.ALL)
-        self.assertEqual(self.report("scheduled/t/x", TOPIC, "t"), "t/x")
-        self.assertIn("error", self.report("scheduled/u/t", TOPIC, "t"))
-        self.assertIsNone(self.report("health", TOPIC, "t"))
+        self.assertEqual(self.report("scheduled/t/x", RESOURCE_TOPIC, "t"), "t/x")
+        self.assertIn("error", self.report("scheduled/u/t", RESOURCE_TOPIC, "t"))
+        self.assertIsNone(self.report("health", RESOURCE_TOPIC, "t"))
 
     def test_an_order_is_logged_when_its_outcome_is_known(self):
         """If this failed, an order would run before its level, or be logged as done although it fails."""

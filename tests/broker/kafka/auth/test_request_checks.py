@@ -2,7 +2,7 @@
 
 from nebula import wire
 from nebula.broker.kafka.api_table import CALLS
-from nebula.broker.kafka.apis import configs
+from nebula.broker.kafka.apis import config_codes
 from nebula.broker.kafka.apis.cluster import GROUP_KEY, TRANSACTION_KEY
 from nebula.broker.kafka.auth.authorizer import CODES
 from nebula.broker.kafka.auth.request_checks import CheckedRequest, call_authorized
@@ -77,7 +77,11 @@ class RequiredAclTests(ApiTestCase):
         self.assert_requires("AddPartitionsToTxn", "CLUSTER_ACTION CLUSTER", (4, 5))
         self.assert_requires("FindCoordinator", "DESCRIBE GROUP", key_type=GROUP_KEY)
         self.assert_requires("FindCoordinator", "DESCRIBE TRANSACTIONAL_ID", key_type=TRANSACTION_KEY)
-        for kind, name in ((configs.TOPIC, "TOPIC"), (configs.GROUP, "GROUP"), (configs.BROKERS, "CLUSTER")):
+        for kind, name in (
+            (config_codes.RESOURCE_TOPIC, "TOPIC"),
+            (config_codes.RESOURCE_GROUP, "GROUP"),
+            (config_codes.RESOURCE_BROKER, "CLUSTER"),
+        ):
             rows = [{"resource_type": kind, "resource_name": "t"}]
             self.assert_requires("DescribeConfigs", f"DESCRIBE_CONFIGS {name}", resources=rows)
             for api in ("AlterConfigs", "IncrementalAlterConfigs"):

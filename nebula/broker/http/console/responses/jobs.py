@@ -26,12 +26,14 @@ class JobRow(TypedDict):
 
 
 class JobTotals(TypedDict):
-    """The number of a group's jobs in each state, whatever is selected. A number is null if it is unknown."""
+    """The number of a group's jobs in each state, regardless of the filters. A number is null if it is unknown."""
 
     running: Annotated[int | None, "jobs that workers hold"]
     retrying: Annotated[int | None, "jobs that wait for another attempt"]
     dead: Annotated[int | None, "dead letters that are not resent"]
-    ready: Annotated[int | None, "jobs that wait for a worker. It includes markers, unless the page has all"]
+    ready: Annotated[
+        int | None, "jobs that wait for a worker. Transaction markers count too, unless this page lists all jobs"
+    ]
 
 
 class JobsResponse(TypedDict):
@@ -45,13 +47,13 @@ class JobsResponse(TypedDict):
     incomplete: Annotated[str | None, "why jobs may be missing; null if none is"]
 
 
-JOBS = {
+JOB_LIST_PARAMETERS = {
     "state": "only jobs in this state: `running`, `retrying`, `dead` or `ready`",
     "error": "only jobs whose last error contains this text; with a leading `=`, the whole error",
     "job": "only the job with this ID, with its record",
     "raw": "`1` gives the parts of that record in base64",
     "rows": "rows per page: 30 by default, at most 500",
     "cursor": "the `next` of the previous page",
-    "current": "`1` counts the jobs now",
+    "current": "`1` measures the counts for this request, instead of using the last periodic measurement",
 }
-"""The parameters of a list of jobs."""
+"""The query parameters of /api/jobs/GROUP, with their descriptions."""

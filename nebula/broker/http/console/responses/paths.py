@@ -21,7 +21,7 @@ from nebula.broker.http.console.responses.groups import (
     QueuesResponse,
     TransactionsResponse,
 )
-from nebula.broker.http.console.responses.jobs import JOBS, JobsResponse
+from nebula.broker.http.console.responses.jobs import JOB_LIST_PARAMETERS, JobsResponse
 from nebula.broker.http.console.responses.mirrors import MirroredResponse, MirrorsResponse
 from nebula.broker.http.console.responses.partitions import HistoryResponse, MapResponse, RaftResponse
 from nebula.broker.http.console.responses.schedules import SchedulesResponse, TopicSchedulesResponse
@@ -107,4 +107,4 @@ class ApiDetailPages(TypedDict):
     groups: Annotated[
         ItemResponse[GroupResponse], {"current": "`1` measures the lag now, which reads a record of each partition"}
     ]
-    jobs: Annotated[ItemResponse[JobsResponse], JOBS]
+    jobs: Annotated[ItemResponse[JobsResponse], JOB_LIST_PARAMETERS]
