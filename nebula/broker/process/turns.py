@@ -359,22 +359,24 @@ class TimedPace(Pace):
 
     MIN_UNITS = 300
     """Work that is never interrupted, so that small requests take one turn."""
-    SHARE_OF_WAIT = 0.2
-    """A slice may also take this share of the time that it has waited, because an overloaded node has few turns."""
+    SHARE_OF_WAIT, MAX_SLICE_S = 0.2, 0.008
+    """An overloaded node has few turns, so a slice grows to this share of its wait, up to this length."""
 
     def __init__(self, turns: Turns) -> None:
         super().__init__(turns)
         self._max_turn_s = SHORT_SLICE_S
+        self._units = self.SLICE
 
     def spend(self, units: int) -> bool:
         self._left -= units
         return self._left <= 0 or (
-            self.SLICE - self._left >= self.MIN_UNITS and turn_seconds(self._turns.clock) > self._max_turn_s
+            self._units - self._left >= self.MIN_UNITS and turn_seconds(self._turns.clock) > self._max_turn_s
         )
 
     async def rest(self) -> None:
         clock = self._turns.clock
         began = clock.seconds()
         await super().rest()
-        waited_s = clock.seconds() - began
-        self._max_turn_s = turn_seconds(clock) + max(SHORT_SLICE_S, self.SHARE_OF_WAIT * waited_s)
+        slice_s = min(max(SHORT_SLICE_S, self.SHARE_OF_WAIT * (clock.seconds() - began)), self.MAX_SLICE_S)
+        self._max_turn_s = turn_seconds(clock) + slice_s
+        self._left = self._units = max(self.SLICE, int(slice_s * 1e6))

@@ -136,11 +136,11 @@ class ShortTurnTests(SynchronousTestCase):
 
     def test_slices_end_by_the_clock_unless_turns_are_few(self):
         """If this failed, cold caches would triple a slice, or the reports of an overloaded node would expire."""
-        self.start_paced(100)
+        self.start_paced(200)
         self.assertEqual([self.done, *map(self.done_in_turn, [0, 0.02, 0])], [4, 4, 14, 4])
         self.clock.work(0.025)
         self.assertEqual(self.done_in_turn(0), 17)
-        self.assertEqual(self.done_in_turn(0.1), Pace.SLICE // 100)
+        self.assertEqual(self.done_in_turn(0.1), 27)
 
     def test_little_work_takes_one_turn(self):
         """If this failed, small offset commits would queue behind scrapes and reports."""
