@@ -611,7 +611,7 @@ class GroupShards(Shards[GroupShard]):
 # Offsets expire, topics are deleted, and groups become empty. This may affect 10,000 groups at once, and each needs a
 # batch in the log, so the work is spread over many reactor turns.
 
-UNITS_PER_TICK = 1_000
+UNITS_PER_TICK = 300
 """Units of work in one tick, each some 10 µs."""
 BATCH_UNITS = 15
 """The cost of a batch, in units of work. Each of its records adds one, as does scanning twenty offsets."""

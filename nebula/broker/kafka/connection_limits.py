@@ -129,6 +129,8 @@ FREQUENT_KEEPALIVE = ((TCP_KEEPIDLE, 10), (socket.TCP_KEEPINTVL, 5), (socket.TCP
 """TCP keepalive options that end the connection to an unreachable machine within `HELD_MS`."""
 SCANS_PER_TIMEOUT = 10
 """Scans of all connections per shortest timeout, so that each is closed at most 10% late."""
+SCANNED_PER_S, MAX_SCAN_INTERVAL_S = 1000, 5.0
+"""Thousands of connections are scanned less often, because each check takes several microseconds."""
 Transfer = tuple[object, int, float]
 """A client's current transfer, its remaining bytes, and when these were first seen."""
 
@@ -168,13 +170,15 @@ class IdleClients:
         now = perf_counter()
         if now < self._next or self._scans:
             return
-        pause = min(self._after, FIRST_S) / SCANS_PER_TIMEOUT
-        late, self._next = now - self._next > FIRST_S / 2, now + pause
+        connections = list(self._connections)
+        usual_s = min(self._after, FIRST_S) / SCANS_PER_TIMEOUT
+        interval_s = max(usual_s, min(len(connections) / SCANNED_PER_S, MAX_SCAN_INTERVAL_S))
+        late, self._next = now - self._next > FIRST_S / 2, now + interval_s
         if late:
             return  # the node itself stalled, so requests may be unread
         self._held = {connection for connection in self._held if connection.open}
         before, self._moving = self._moving, {}
-        self._scans.visit(list(self._connections), partial(self._check, now, before), self._log_closed)
+        self._scans.visit(connections, partial(self._check, now, before), self._log_closed)
 
     def _check(self, now: float, before: dict[LimitedConnection, Transfer], connection: LimitedConnection) -> None:
         if not connection.open:

@@ -123,6 +123,16 @@ class IdleTests(SynchronousTestCase):
         connection.dataReceived(data)
         return transport
 
+    def test_thousands_of_connections_are_scanned_less_often(self) -> None:
+        """If this failed, idle connections would cost a tenth of a core, or stuck clients would stay for minutes."""
+        for count, expected_scans in ((10, 10), (2_000, 5), (50_000, 2)):
+            rounds, scans = connection_limits.IdleClients([None] * count, 600.0, self.clock), []
+            self.patch(rounds._scans, "visit", lambda *scan, scans=scans: scans.append(scan))
+            for _ in range(10):
+                rounds.tick()
+                self.now += 1.0
+            self.assertEqual(len(scans), expected_scans)
+
     def test_closed_after_ten_minutes(self) -> None:
         """If this failed, clients that vanish behind a NAT would keep their descriptors until no file can be opened."""
         frame = b"".join(map(bytes, wire.encode_request(Api.Metadata, 1, 1, "c", {"topics": None})))
