@@ -62,6 +62,8 @@ Small transactions of KIP-890 never get one."""
 MAX_SILENT_TICKS = 3
 """A client without a whole request for so many ticks is taken back, because Python watches idle and stuck clients
 (`IdleClients`). Ticks are counted, since clients cannot complete a request while the node is paused."""
+MAX_SILENT_FETCH_TICKS = 15
+"""The same for a consumer, whose fetch may be waiting. Some clients let it wait for 5 or 10 s."""
 
 
 @dataclass(slots=True)
@@ -229,7 +231,7 @@ class ClientSockets:
                 self._fetches.sessions.touch(client.session)
             return
         client.silent_ticks += 1
-        if client.silent_ticks >= MAX_SILENT_TICKS:
+        if client.silent_ticks >= (MAX_SILENT_TICKS if client.session is None else MAX_SILENT_FETCH_TICKS):
             self._fast_path.withdraw(client.fd)
 
     def _released(self, fast_path: FastPath, connection: RespondingConnection, released: Released) -> None:

@@ -130,6 +130,19 @@ class FastFetchTests(SocketCase):
         self.assertEqual([consumer.fetch(offsets)[1] for _ in range(2)], [False, True])
         return consumer
 
+    def test_a_long_fetch_waits_on_the_fast_path(self) -> None:
+        """If this failed, Python would serve every fetch of an idle consumer that waits for 10 s, or a consumer that
+        is stuck would never be closed."""
+        consumer = self.attached({("a", 0): 0})
+        consumer.send({("a", 0): 0}, max_wait_ms=30_000)
+        for ticks, is_attached in ((11, True), (5, False)):
+            for _ in range(ticks):
+                self.leader.server.sockets.tick()
+                self.turn()
+            self.assertEqual(consumer.connection.take_back is not None, is_attached)
+        self.append(("a", 0), commit=False)
+        self.assertEqual(ends(consumer.rows()["a", 0]), [1])
+
     @in_tier("gate")
     def test_equal_responses(self) -> None:
         """If this failed, a consumer would get something else from the fast path than from Python,
