@@ -18,7 +18,7 @@ sends 100 records of 1 KiB per second to a topic of its own, and reads them. Its
     grown      steady, changes and deletion together
 
 A backlog's figure is its largest series in any scrape of the phase. Turns are in CPU time; those up to 2 ms are shown
-as 2 ms. Recording them costs a few percent of the nodes' CPU time. The exit status is 1 if a run has no result, if the
+as 2 ms. Recording them raises the nodes' CPU time and the latency. The exit status is 1 if a run has no result, if the
 crowd does not recover from the restart, or if a record of the bystander is missing.
 
 Systems: `release` is the Nebula of the interpreter in NEBULA_RELEASE_PYTHON. `kafka` has flush.messages=1, and
@@ -56,7 +56,7 @@ from nebula.model import NebulaError
 FILES_PER_SCALE = 16_000
 """The limit of open files that scale 1 needs: half of a node's files may be connections."""
 SLOWDOWNS = {1: 3.0, 3: 8.0}
-"""The default for each number of nodes, which leaves two slow cores a third idle."""
+"""The default for each number of nodes. Three nodes need more CPU time for the same clients."""
 MAX_SLOWDOWN = 8
 """The longest fetch must end well before the clients' timeout."""
 
