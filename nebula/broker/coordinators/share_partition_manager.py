@@ -99,7 +99,7 @@ class LedSharePartitions:
         """The settings of the groups that have a queue. Each request needs them several times."""
         self._led: dict[ShareKey, LedSharePartition] = {}
         self._by_group: dict[str, dict[ShareKey, LedSharePartition]] = {}
-        """The same partitions, by their groups."""
+        """The partitions of `_led`, by their groups."""
         self._checks = SlicedQueue(clock)
         self._has_evicted = False
         """Whether the check in progress has dropped a partition."""

@@ -63,7 +63,7 @@ MAX_SILENT_TICKS = 3
 """A client without a whole request for so many ticks is taken back, because Python watches idle and stuck clients
 (`IdleClients`). Ticks are counted, since clients cannot complete a request while the node is paused."""
 MAX_SILENT_FETCH_TICKS = 15
-"""The same for a consumer, whose fetch may be waiting. Some clients let it wait for 5 or 10 s."""
+"""The limit for a consumer, whose fetch may be waiting. Some clients let it wait for 5 or 10 s."""
 
 
 @dataclass(slots=True)

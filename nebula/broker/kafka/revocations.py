@@ -30,7 +30,7 @@ class GrantScope(NamedTuple):
 
     @property
     def names(self) -> frozenset[str]:
-        """Its topics and its principal. A principal has a colon, which no topic has."""
+        """The scope's topics and principal. A principal has a colon, which no topic has."""
         return self.topics | {self.principal}
 
 

@@ -2,7 +2,7 @@
 
 A large node has tens of thousands of series. They are formatted on the event loop in slices, because a thread would
 compete for the GIL with each system call of the fast path. Prometheus' client library can only format all
-at once, and takes five times as long; a test compares its text with this one.
+series at once; a test compares its text with this one.
 """
 
 from __future__ import annotations

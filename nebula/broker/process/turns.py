@@ -38,7 +38,7 @@ MAX_PASSES = 8
 TIME_SLICE_S = 0.003
 """The most time that one kind of work gets in a turn. A turn's own overhead is a few per cent of it."""
 SHORT_SLICE_S = 0.001
-"""The time slice in steady state, where it sets the tail latency. Periodic scans never get more."""
+"""The time slice in steady state, where it sets the tail latency."""
 BACKLOG_S = 0.1
 """A node is behind once work has been left over from each of its turns for so long."""
 BUSY_TURN_S = 0.0005
