@@ -84,7 +84,6 @@ class FastPathTopic(NamedTuple):
     configs: Mapping[str, str] | None = None
     groups: tuple[GroupID, ...] = ()
     accepts_produce: bool = False
-    source: Topic | None = None
 
     @classmethod
     def of(cls, topic: Topic | None) -> FastPathTopic:
@@ -93,12 +92,12 @@ class FastPathTopic(NamedTuple):
         # `Admission` checks schedules.
         is_plain = allows_shortcut(topic.configs, fast_path=True) and not target_of(topic.name)
         groups = tuple(each.group for each in topic.partitions)
-        return cls(topic.topic_id, topic.configs, groups, is_plain and topic.name not in INTERNAL, topic)
+        return cls(topic.topic_id, topic.configs, groups, is_plain and topic.name not in INTERNAL)
 
     def describes(self, topic: Topic | None) -> bool:
         """Return whether this is still true of the topic."""
-        if topic is None or topic is self.source:
-            return topic is self.source
+        if topic is None:
+            return self.configs is None
         groups = tuple([each.group for each in topic.partitions])
         return topic.configs is self.configs and topic.topic_id == self.topic_id and groups == self.groups
 

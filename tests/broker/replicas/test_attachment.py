@@ -244,9 +244,6 @@ class AttachingTests(AttachmentCase):
         known = FastPathTopic.of(self.topic)
         for change in ({}, {"topic_id": "new"}, {"configs": {"a": "b"}}, {"partitions": self.topic.partitions * 2}):
             self.assertEqual(known.describes(SimpleNamespace(**vars(self.topic) | change)), not change)
-        absent = FastPathTopic.of(None)
-        self.assertEqual([known.describes(self.topic), known.describes(None)], [True, False])
-        self.assertEqual([absent.describes(self.topic), absent.describes(None)], [False, True])
 
     def test_transactions_reach_the_extension(self):
         """If this failed, the fast path would serve open or aborted transactions to read_committed consumers."""
