@@ -357,6 +357,8 @@ class TimedPace(Pace):
     because a unit takes several microseconds with cold CPU caches.
     """
 
+    USUAL_SLICE_S = 0.002
+    """The time that `SLICE` units take with warm caches."""
     MIN_UNITS = 300
     """Work that is never interrupted, so that small requests take one turn."""
     SHARE_OF_WAIT, MAX_SLICE_S = 0.2, 0.008
@@ -379,4 +381,4 @@ class TimedPace(Pace):
         await super().rest()
         slice_s = min(max(SHORT_SLICE_S, self.SHARE_OF_WAIT * (clock.seconds() - began)), self.MAX_SLICE_S)
         self._max_turn_s = turn_seconds(clock) + slice_s
-        self._left = self._units = max(self.SLICE, int(slice_s * 1e6))
+        self._left = self._units = int(self.SLICE * max(1.0, slice_s / self.USUAL_SLICE_S))

@@ -133,15 +133,16 @@ class FastFetchTests(SocketCase):
     def test_a_long_fetch_waits_on_the_fast_path(self) -> None:
         """If this failed, Python would serve every fetch of an idle consumer that waits for 10 s, or a consumer that
         is stuck would never be closed."""
-        consumer = self.attached({("a", 0): 0})
-        consumer.send({("a", 0): 0}, max_wait_ms=30_000)
+        consumer = self.attached({self.tp: 0})
+        consumer.send({self.tp: 0}, max_wait_ms=30_000)
         for ticks, is_attached in ((11, True), (5, False)):
             for _ in range(ticks):
                 self.leader.server.sockets.tick()
                 self.turn()
             self.assertEqual(consumer.connection.take_back is not None, is_attached)
-        self.append(("a", 0), commit=False)
-        self.assertEqual(ends(consumer.rows()["a", 0]), [1])
+        self.assertIsNone(consumer.rows())
+        self.append(self.tp)
+        self.assertEqual(ends(consumer.rows()[self.tp]), [1])
 
     @in_tier("gate")
     def test_equal_responses(self) -> None:
