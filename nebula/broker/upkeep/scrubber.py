@@ -16,9 +16,9 @@ from nebula.storage.segment import Segment
 
 BYTES_PER_TICK = 4 << 20
 """The scrubber's budget per tick of one second: a few percent of a slow disk's read rate, or 340 GB a day."""
-MIN_SEGMENT_COST = 1 << 20
-"""The minimum cost of a segment in bytes, because its job takes two refreshes and a switch of threads.
-5,000 nearly empty partitions take twenty minutes."""
+MIN_SEGMENT_COST = 256 << 10
+"""The minimum cost of a segment in bytes, because opening it takes time too.
+5,000 nearly empty partitions take five minutes."""
 BATCH_BYTES = 1 << 10
 """The extra cost of a batch in bytes.
 Without it, scrubbing would dominate a node whose producers send single records."""
