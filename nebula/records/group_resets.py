@@ -2,6 +2,10 @@
 
 Workers finish records out of order, so a position is an offset and the later records that are finished. A reset to a
 later offset keeps those, and the retries of the others. Any other reset replays all records from its target.
+
+A queue counts a job in its retry topic as finished, so its position is past that job. Only a reset that moves the queue
+forward, or to "latest", skips such a job. A replay must not, and cannot be recognized by its offset: in a partition
+without recent records, it is the log's end. So the request names the jobs to skip.
 """
 
 from __future__ import annotations
@@ -37,8 +41,8 @@ class PartitionReset(NamedTuple):
     """The metadata to commit, for a consumer group."""
     spans: bytes = b""
     """The packed spans to store, for a share group."""
-    kept_before: int = 0
-    """The finished records between the target and `offset`. Those that wait in a retry topic keep their retries."""
+    skips_before: Offset = 0
+    """A share group's jobs before this offset are skipped, even if they wait in its retry topic."""
 
 
 def plan_commit_reset(committed: tuple[Offset, str], target: Offset, may_keep: bool) -> PartitionReset:
@@ -72,24 +76,21 @@ def skip_records(committed: tuple[Offset, str], offsets: set[Offset]) -> Partiti
     return PartitionReset(first, len(unfinished) - len(remaining), metadata=metadata)
 
 
-def plan_share_reset(start: Offset, spans: bytes, target: Offset, may_keep: bool) -> PartitionReset:
-    """Like `plan_commit_reset`, for a share group's start offset and packed spans."""
+def plan_share_reset(start: Offset, spans: bytes, target: Offset, may_keep: bool, is_latest: bool) -> PartitionReset:
+    """Plan a share group's reset from its start offset and packed spans. See `plan_commit_reset`."""
     rows = list(PACKED_SPAN.iter_unpack(spans))
     finished = [range(first, end) for first, end, state, *_rest in rows if state in FINISHED_STATES]
     plan = _plan(start, finished, target, may_keep)
     if not (may_keep and 0 <= start < target):
-        return plan
+        return plan._replace(skips_before=target) if is_latest else plan
     later = (PACKED_SPAN.pack(max(first, plan.offset), end, *rest) for first, end, *rest in rows if end > plan.offset)
-    return plan._replace(spans=b"".join(later), kept_before=plan.offset - target)
+    return plan._replace(spans=b"".join(later), skips_before=target)
 
 
-def jobs_without_retries(
-    tp: TopicPartition, start: Offset, kept_before: int, spans: Iterable[Sequence[int]]
-) -> list[JobRange]:
-    """The jobs whose retries a share group's reset discards: those that it skips, and those that will run again."""
-    kept = [(start - max(0, kept_before), start), *(row[:2] for row in spans if row[2] in FINISHED_STATES)]
-    found, at = [], 0
-    for first, end in kept:
+def jobs_to_deliver(tp: TopicPartition, start: Offset, spans: Iterable[Sequence[int]]) -> list[JobRange]:
+    """The jobs that a share group gets from their partition after a reset, so that their retries would repeat them."""
+    found, at = [], start
+    for first, end in (row[:2] for row in spans if row[2] in FINISHED_STATES):
         if at < first:
             found.append(JobRange(*tp, at, first))
         at = max(at, end)

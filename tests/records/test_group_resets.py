@@ -60,5 +60,5 @@ class ShareTests(SynchronousTestCase):
             (5, (5, 2, 0, 0), [spans[2]._replace(first=5)]),
             (9, (9, 6, 0, 0), []),
         ):
-            plan = plan_share_reset(0, pack_spans(spans), target, True)
+            plan = plan_share_reset(0, pack_spans(spans), target, True, False)
             self.assertEqual((plan[:4], unpack_spans(plan.spans)), (effects, later))

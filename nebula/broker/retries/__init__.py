@@ -7,7 +7,8 @@ Rules:
 2. An existing topic gets those configs only if it has no record of a user. Either workers of 0.6.0 have used it, and it
    begins with nothing but retries; or it has never had a record, and a worker that may read and write it needs it.
 3. A topic that a mirror or a restore is filling, or that is fenced, is not changed.
-4. Retries are discarded after the group's new position is stored, so an interrupted reset loses no job.
+4. The retries of jobs that a reset repeats are discarded after the group's new position is stored, so an interrupted
+   reset loses no job. Those of the jobs that it skips are discarded before, so a rerun completes it.
 
 - `service`: the requests of the group APIs, and the timer. Begin here.
 - `ownership`: creates, adopts and grows retry topics.

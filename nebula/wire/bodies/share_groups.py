@@ -297,7 +297,7 @@ class AlterShareGroupOffsetsRequestPartitions(TypedDict, total=False):
     partition_index: int
     start_offset: int
     spans: Buffer
-    kept_before: int
+    skips_before: int
 
 
 class AlterShareGroupOffsetsRequestTopics(TypedDict, total=False):

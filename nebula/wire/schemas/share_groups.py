@@ -208,7 +208,7 @@ request 91 AlterShareGroupOffsets 0 served 0
       partition_index int32
       start_offset int64
       spans bytes 0+ tag 10000 0+
-      kept_before int64 0+ tag 10001 0+
+      skips_before int64 0+ tag 10001 0+
   retry_topic int8 0+ tag 10000 0+
 response 91 AlterShareGroupOffsets 0
   throttle_time_ms int32

@@ -69,17 +69,37 @@ class ResetTests(RetryCase):
     def reset(self, to, **options):
         return self.do(self.admin.reset_group(MAILS, MAILS, to, **options)).discarded_retries
 
-    def test_skipped_and_repeated_jobs(self):
-        """If this failed, a skipped job would run, a repeated one would run twice, or another topic's would be lost.
+    def test_a_replay_keeps_earlier_retries(self):
+        """If this failed, a repeated job would run twice, or an earlier one or another topic's would be lost.
         Half of the retries are due at the reset."""
         self.postpone(5, 12, topic=REPORTS)
         self.postpone(2, 12, 4, 12)
         self.cluster.run_for(3.5)
         lag = self.lag()
         self.assertEqual((self.reset("latest", dry_run=True), self.lag()), (4, lag))
-        self.assertEqual([self.reset(2), self.reset(2)], [2, 0])
-        self.assertEqual(self.remaining([MAILS, REPORTS]), [0, 1, 2, 3])
-        self.assertEqual({job.topic for job in self.seen if job.offset < 2}, {REPORTS})
+        self.assertEqual([self.reset(2), self.reset(2)], [0, 0])
+        self.assertEqual(self.remaining([MAILS, REPORTS]), [0, 0, 1, 1, 2, 3])
+        self.assertEqual({job.offset for job in self.seen if not job.redelivered}, {2, 3})
+
+    def test_a_replay_of_no_records(self):
+        """If this failed, a replay by time would lose the retries of each partition that has no recent record."""
+        self.postpone(4, 4)
+        self.assertEqual((self.reset(2), self.remaining()), (0, [0, 1]))
+
+    def test_a_reset_to_latest(self):
+        """If this failed, a skipped job would run, or another topic's would be lost. One retry is due at the reset."""
+        self.postpone(9, topic=REPORTS)
+        self.postpone(2, 8)
+        self.cluster.run_for(1.5)
+        self.assertEqual([self.reset("latest"), self.reset("latest")], [2, 0])
+        self.assertEqual((self.remaining([MAILS, REPORTS]), self.seen[0].topic), ([0], REPORTS))
+
+    def test_a_forward_reset(self):
+        """If this failed, a job would run although its group was reset past it."""
+        self.postpone(4, 4)
+        self.cluster.send(MAILS, ["healthy"] * 2)
+        self.cluster.run_for(0.5)
+        self.assertEqual((self.reset(3), self.remaining()), (2, [3]))
 
     def test_a_skip_keeps_later_retries(self):
         """If this failed, skipping one stuck job would delete the later jobs that wait for a retry."""

@@ -33,6 +33,13 @@ with NebulaClient(sys.argv[1]) as client:
     print(lag, client.schedules("retry.mailers")[0].pending, "retry.mailers" in client.topics())
 """
 PASSWORD = "a long password for a test"
+REPLAY = """
+import sys
+from nebula import NebulaClient
+
+with NebulaClient(sys.argv[1]) as client:
+    client.reset_group("mailers", "mails", 8)
+"""
 FAIL_ONCE = """
 import sys
 from nebula.client import NebulaClient, Retry
@@ -62,8 +69,11 @@ class WaitingRetryTests(SynchronousTestCase):
         eventually("the group owns the topic", lambda: client.topic_configs("retry.mailers")[GROUP_CONFIG].value)
         self.assertEqual(run(RELEASE, POSTPONE, address), "9 9 True\n")
         self.assertIn("would discard 9 jobs", nebula("group", "delete", "mailers", "-b", address).err)
-        self.assertIn("discards 8 jobs", nebula("group", "reset", "mailers", "--to", "8", "--yes", "-b", address).err)
-        self.assertEqual([row.lag for row in client.group_lag("mailers")], [1, 0])
+        self.assertEqual(run(RELEASE, REPLAY, address), "")
+        self.assertEqual([row.lag for row in client.group_lag("mailers")], [1, 8])
+        skip = nebula("group", "reset", "mailers", "--to", "latest", "--yes", "-b", address)
+        self.assertIn("discards 8 jobs", skip.err)
+        self.assertEqual([row.lag for row in client.group_lag("mailers")], [0, 0])
 
 
 class LostPermissionTests(SynchronousTestCase):

@@ -274,10 +274,8 @@ class Actions:
         targets = {index: at for index in indices if (at := await self._target(topic, index, to)) is not None}
         described = await self._internal_calls.group(group)
         is_share = described is not None and described.get("protocol") == "share"
-        before, plans, warning = await self._plan_reset(
-            group, topic, targets, is_share, to not in ("earliest", "latest"), reader
-        )
-        offsets = {(topic, index): at for index, at in targets.items()}
+        before, plans, warning = await self._plan_reset(group, topic, targets, is_share, to, reader)
+        offsets = {(topic, index): plan.skips_before for index, plan in plans.items()}
         retries = await self._internal_calls.retries_before(group, offsets, reader) if is_share else 0
         if execute and is_share:
             await self._internal_calls.set_share_states(group, topic, plans, reader)
@@ -294,14 +292,17 @@ class Actions:
         )
 
     async def _plan_reset(
-        self, group: str, topic: str, targets: Mapping[int, Offset], is_share: bool, may_keep: bool, reader: Caller
+        self, group: str, topic: str, targets: Mapping[int, Offset], is_share: bool, to: object, reader: Caller
     ) -> tuple[dict[int, Offset], dict[int, PartitionReset], str | None]:
         """Return each partition's present offset or -1, its plan, and a warning if the finished records are unknown."""
         calls, state, indices = self._internal_calls, self._snapshot.state, list(targets)
+        may_keep, is_latest = to not in ("earliest", "latest"), to == "latest"
         try:
             if is_share:
                 states = dict.fromkeys(indices, (-1, b"")) | await calls.share_states(group, topic, reader)
-                plans = {index: plan_share_reset(*states[index], at, may_keep) for index, at in targets.items()}
+                plans = {
+                    index: plan_share_reset(*states[index], at, may_keep, is_latest) for index, at in targets.items()
+                }
                 return {index: states[index][0] for index in indices}, plans, None
             commits = await calls.committed(group, topic, indices, reader)
             plans = {index: plan_commit_reset(commits[index], at, may_keep) for index, at in targets.items()}

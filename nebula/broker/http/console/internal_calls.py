@@ -215,7 +215,7 @@ class InternalCalls:
     ) -> None:
         """The inverse of `share_states`, for a group that has no members."""
         rows = [
-            {"partition_index": index, "start_offset": plan.offset, "kept_before": plan.kept_before}
+            {"partition_index": index, "start_offset": plan.offset, "skips_before": plan.skips_before}
             | ({"spans": plan.spans.hex()} if plan.spans else {})
             for index, plan in plans.items()
         ]

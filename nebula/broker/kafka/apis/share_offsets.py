@@ -30,7 +30,7 @@ from nebula.cluster.shares.spans import OffsetRange, StoredSpan
 from nebula.cluster.topics import Topic
 from nebula.levels import OWNED_RETRIES, SHARE_GROUPS, SHARE_SPANS
 from nebula.model import DecodeError, NebulaError, Offset, TopicPartition
-from nebula.records.group_resets import MAX_OFFSET, jobs_without_retries
+from nebula.records.group_resets import MAX_OFFSET, jobs_to_deliver
 from nebula.records.job_selection import JobRange
 from nebula.records.retries import CREATE_TOPIC, RetryTopicStatus, retry_topic
 from nebula.wire import bodies, errors
@@ -209,6 +209,7 @@ class ShareOffsetApi:
     ) -> None:
         """Set the start offsets, add each outcome to `codes`, and discard the retries that the reset replaces."""
         new: list[NewState] = []
+        skipped: list[JobRange] = []
         jobs: dict[TopicPartition, list[JobRange]] = {}
         for asked in body["topics"]:
             topic = self.cluster.topic(asked["topic_name"])
@@ -223,7 +224,11 @@ class ShareOffsetApi:
                     state = TopicIdPartition(bytes.fromhex(topic.topic_id), tp.partition)
                     new.append(NewState(tp.topic, state, row["start_offset"], spans.get(tp, ())))
                     if tp in group.partitions and not topic.copies_offsets:  # restored positions keep their retries
-                        jobs[tp] = jobs_without_retries(tp, new[-1].start, row.get("kept_before", 0), new[-1].spans)
+                        jobs[tp] = jobs_to_deliver(tp, new[-1].start, new[-1].spans)
+                        if (skips_before := row.get("skips_before", 0)) > 0:
+                            skipped.append(JobRange(*tp, 0, min(skips_before, new[-1].start)))
+        # First, because a rerun after the position is stored would not move the group forward, and so skip nothing.
+        await self.groups.retries.discard(group, skipped)
         outcomes, saved = await shard.states.initialize(group, new), 0
         group.mark_initialized([row for row, code in zip(new, outcomes, strict=True) if not code])
         try:

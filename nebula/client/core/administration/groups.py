@@ -130,7 +130,8 @@ class GroupReset(dict[TopicPartition, int]):
     is_out_of_range: bool = False
     """Whether the target is an offset that some partition does not have."""
     discarded_retries: int = 0
-    """A queue's jobs before the target that wait in its retry topic, and will not run. `skipped` omits them."""
+    """A queue's jobs that wait in its retry topic, and that a reset forward or to "latest" skips.
+    `skipped` omits them."""
 
 
 def _group_rows(response: bodies.ListGroupsResponse) -> set[GroupRow]:
@@ -524,8 +525,9 @@ class GroupCalls:
             raise InvalidArgument(f"the position {to!r} has no offset for the partitions {partitions}")
         targets = await offsets_at(cluster, starts, deadline)
         is_shared = await self._is_share_group(name, deadline)
-        plans = await self._plan_reset(name, is_shared, targets, to not in ("earliest", "latest"), deadline)
-        retries = await self.retries_before(name, targets, deadline) if is_shared else 0
+        plans = await self._plan_reset(name, is_shared, targets, to, deadline)
+        skipped = {tp: plan.skips_before for tp, plan in plans.items()}
+        retries = await self.retries_before(name, skipped, deadline) if is_shared else 0
         if is_shared and not dry:
             await self._set_share_offsets(name, plans, deadline)
         elif not dry:
@@ -540,12 +542,16 @@ class GroupCalls:
         return result
 
     async def _plan_reset(
-        self, name: str, is_shared: bool, targets: Mapping[TopicPartition, int], may_keep: bool, deadline: float
+        self, name: str, is_shared: bool, targets: Mapping[TopicPartition, int], to: Start, deadline: float
     ) -> dict[TopicPartition, PartitionReset]:
+        may_keep = to not in ("earliest", "latest")
         if is_shared:
             states = await self.share_states(name, deadline)
             rows = ((tp, *states.get(tp, (-1, None))) for tp in targets)
-            return {tp: plan_share_reset(start, spans or b"", targets[tp], may_keep) for tp, start, spans in rows}
+            return {
+                tp: plan_share_reset(start, spans or b"", targets[tp], may_keep, to == "latest")
+                for tp, start, spans in rows
+            }
         found: dict[TopicPartition, CommittedOffset] = {}
         with suppress(InvalidGroup):  # a new group has no offsets
             found = await fetch_committed(NonMemberCoordinator(self._cluster, name), targets, deadline, stable=False)
@@ -564,7 +570,7 @@ class GroupCalls:
                             "partition_index": tp.partition,
                             "start_offset": plans[tp].offset,
                             "spans": plans[tp].spans,
-                            "kept_before": plans[tp].kept_before,
+                            "skips_before": plans[tp].skips_before,
                         }
                         for tp in tps
                     ],

@@ -164,7 +164,7 @@ class EffectTests(ConsoleCase):
         topics = [
             {
                 "topic_name": "orders",
-                "partitions": [{"partition_index": 0, "start_offset": 3, "kept_before": 0, "spans": b""}],
+                "partitions": [{"partition_index": 0, "start_offset": 3, "skips_before": 3, "spans": b""}],
             }
         ]
         self.assertEqual(kafka.bodies("AlterShareGroupOffsets"), [{"group_id": "jobs", "topics": topics}])

@@ -78,8 +78,11 @@ class RetryResetWorld(JobCluster):
         if target < 0:
             self._repeat(lambda: self.admin.delete_group(GROUP).addErrback(lambda failure: failure.trap(InvalidGroup)))
             return [], jobs
-        self._repeat(lambda: self.admin.reset_group(GROUP, QUEUES[0], target))
-        return jobs[:target], jobs[target:JOBS]
+        if self.rng.random() < 0.5:
+            self._repeat(lambda: self.admin.reset_group(GROUP, QUEUES[0], "latest"))
+            return jobs[:JOBS], []
+        self._repeat(lambda: self.admin.reset_group(GROUP, QUEUES[0], target))  # a replay, which skips nothing
+        return [], jobs[target:JOBS]
 
     def _repeat(self, call: Callable[[], Any]) -> None:
         for _ in range(60):
