@@ -65,7 +65,7 @@ from nebula.errors.client import (
     MadeBeforeFork,
     NameNotResolved,
 )
-from nebula.errors.words import format_count
+from nebula.errors.words import format_count, printable_lines
 from nebula.model import Buffer
 
 if TYPE_CHECKING:
@@ -81,6 +81,14 @@ def _started(waiting: Any) -> Deferred[Any]:
     if isinstance(waiting, Deferred):
         return waiting
     return Deferred.fromCoroutine(waiting).addErrback(_without_client_traceback)
+
+
+class _EscapedFailure(Failure):
+    """A failure whose traceback has its control characters escaped, because a job's error may quote its record.
+    Error trackers still get the exception."""
+
+    def getTraceback(self, elideFrameworkCode: int = 0, detail: str = "default") -> str:
+        return printable_lines(super().getTraceback(elideFrameworkCode, detail))
 
 
 def _without_client_traceback(failure: Failure) -> Failure:
@@ -357,7 +365,7 @@ class ReactorHost(ClientHost):
 
     def log_failure(self, text: str, error: Exception) -> None:
         # Without isError, trial would fail each test in which a record becomes a dead letter.
-        self.log.failure("{dead_letter}", Failure(error), LogLevel.error, dead_letter=text, isError=False)
+        self.log.failure("{dead_letter}", _EscapedFailure(error), LogLevel.error, dead_letter=text, isError=False)
 
     def update_clock(self) -> None:
         """Set the core's clock. Call this before any call that has a deadline: the clock stands still between turns.

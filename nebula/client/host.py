@@ -18,7 +18,7 @@ from nebula.client.core.loop import Promise
 from nebula.client.core.producing.batches import Outgoing, Published, Target
 from nebula.client.core.values import MAX_TIMEOUT_S
 from nebula.errors.client import ClientClosed, ClientError, NoSuchTopic
-from nebula.errors.words import printable
+from nebula.errors.words import printable_lines
 
 if TYPE_CHECKING:
     from nebula.client.tracing import ClientTracer
@@ -32,7 +32,7 @@ def _escape_traceback(record: logging.LogRecord) -> bool:
     Formatters use `exc_text` if it is set, and error trackers still get the exception."""
     if record.exc_info and not record.exc_text:
         text = logging.Formatter().formatException(record.exc_info)
-        if (escaped := "\n".join(map(printable, text.expandtabs().split("\n")))) != text.expandtabs():
+        if (escaped := printable_lines(text)) != text.expandtabs():
             record.exc_text = escaped
     return True
 

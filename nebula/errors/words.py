@@ -18,6 +18,11 @@ def printable(value: object) -> str:
     return "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in text)
 
 
+def printable_lines(text: str) -> str:
+    """Escape the control characters of a text, such as a traceback, but keep its lines and their indentation."""
+    return "\n".join(map(printable, text.expandtabs().split("\n")))
+
+
 def join_names(names: Sequence[str]) -> str:
     """Join names as in a sentence: "n1", "n1 and n2", or "n1, n2 and n3"."""
     return " and ".join(filter(None, (", ".join(names[:-1]), names[-1])))

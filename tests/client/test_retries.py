@@ -6,7 +6,7 @@ from contextvars import ContextVar
 from traceback import extract_tb
 from uuid import UUID
 
-from twisted.logger import LogLevel, capturedLogs
+from twisted.logger import LogLevel, capturedLogs, eventAsText
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import Retry
@@ -153,6 +153,20 @@ class AttemptTests(QueueCase):
         (failure,) = (event["log_failure"] for event in events if event["log_level"] is LogLevel.error)
         self.assertEqual((failure.type, extract_tb(failure.value.__traceback__)[-1].name), (TimeoutError, "hang"))
         self.assertIn(b"in hang", dict(self.stored("stars-dead")[0].headers)["dead.traceback"])
+
+    def test_a_traceback_has_no_control_characters(self):
+        """If this failed, a record that an error quotes could steer the terminal which shows the worker's log."""
+        error = OSError("no file \x1b[2J\u202e")
+
+        def fail(_job):
+            raise error
+
+        with capturedLogs() as events:
+            self.work(fail, tries=1)
+            self.world.run(1.0)
+        event = next(event for event in events if event["log_level"] is LogLevel.error)
+        self.assertEqual(eventAsText(event).splitlines()[-1], r"builtins.OSError: no file \x1b[2J\u202e")
+        self.assertIs(event["log_failure"].value, error)
 
     def test_a_time_limit_in_an_outage(self):
         """If this failed, handlers that wait in `publish` would use up their attempts."""
