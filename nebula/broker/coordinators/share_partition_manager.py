@@ -345,6 +345,11 @@ class LedSharePartitions:
             if failed.last_at - failed.first_at >= UNWRITABLE_AFTER_S
         ]
 
+    def refused_states(self) -> list[tuple[str, str]]:
+        """Each group that this node refuses new states for lack of memory, with a description."""
+        shards = self.states.shards()
+        return [(group, shard.describe_refusal(group)) for shard in shards for group in shard.refused_groups()]
+
     def samples(self) -> Iterator[Sample]:
         """The metrics about share groups."""
         acquired = Counter[GroupTopic]()

@@ -8,6 +8,7 @@ from functools import partial
 from typing import NamedTuple
 
 from twisted.internet.defer import Deferred, fail, maybeDeferred
+from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from nebula.broker.coordinators.shard import KeyedRow, Shard
@@ -25,6 +26,10 @@ STATE_BYTES, SPAN_BYTES = 600, 120
 """Bytes of memory that a state takes beside its group's name, and each of its spans."""
 MAX_SHARD_BYTES = 256 << 20
 """The memory use of one shard's states above which new states are refused."""
+REFUSAL_REPORTED_MS = 60_000
+"""The time for which a refused group is reported. While it has members, each heartbeat requests its states again."""
+MAX_REFUSED_GROUPS = 100
+"""The maximum number of refused groups that one shard reports."""
 BATCH_BYTES = 1 << 20
 """Bytes of records at which a shard writes its batch before the reactor turn ends."""
 DEPOSED = errors.FENCED_STATE_EPOCH
@@ -47,6 +52,8 @@ class ShareStateShard(Shard):
     All changes of a reactor turn are one batch.
     """
 
+    log = Logger()
+
     def __init__(self, index: int, replica: Replica, clock: DatedClock) -> None:
         super().__init__(index, replica, clock.wall_ms)
         self.states: dict[ShareKey, ShareState] = {}
@@ -54,6 +61,8 @@ class ShareStateShard(Shard):
         """Approximate memory use in bytes."""
         self.with_dead_letters: dict[ShareKey, None] = {}
         """The states that have dead letters to write."""
+        self._refused_ms: dict[str, int] = {}
+        """The time at which each group was last refused a new state for lack of memory."""
         self._uncommitted: Counter[ShareKey] = Counter()
         """The number of uncommitted changes of each state."""
         self._coordinator_terms: dict[GroupID, Term] = {}
@@ -119,6 +128,7 @@ class ShareStateShard(Shard):
         """
         current, now_ms = self.states.get(key), self.wall_ms()
         if current is None and self.nbytes > MAX_SHARD_BYTES:
+            self._note_refusal(key.group, now_ms)
             return fail(ShareRefused(errors.POLICY_VIOLATION, "share groups are consuming too many partitions"))
         epoch = wrap_counter(max(state_epoch, current.state_epoch + 1 if current is not None else 0))
         leader_epoch = current.leader_epoch if current is not None else -1
@@ -127,6 +137,28 @@ class ShareStateShard(Shard):
         return self._store(
             key,
             ShareState(epoch, leader_epoch, 0, machine.start, machine.delivery_complete_count, spans, now_ms, now_ms),
+        )
+
+    def _note_refusal(self, group: str, now_ms: int) -> None:
+        if group not in self._refused_ms:
+            self._refused_ms = {name: self._refused_ms[name] for name in self.refused_groups()}
+            if len(self._refused_ms) >= MAX_REFUSED_GROUPS:
+                return
+            if not self._refused_ms:
+                self.log.warn("{text} `nebula doctor` lists the affected groups.", text=self.describe_refusal(group))
+        self._refused_ms[group] = now_ms
+
+    def refused_groups(self) -> list[str]:
+        """The groups that were recently refused a new state, if the memory limit is still exceeded."""
+        if self.nbytes <= MAX_SHARD_BYTES:
+            return []
+        since_ms = self.wall_ms() - REFUSAL_REPORTED_MS
+        return [group for group, at_ms in self._refused_ms.items() if at_ms >= since_ms]
+
+    def describe_refusal(self, group: str) -> str:
+        return (
+            f"Share group {group} is not assigned its new partitions, because the states in {self.replica.name} "
+            f"have reached their memory limit of {MAX_SHARD_BYTES >> 20} MiB."
         )
 
     def read(self, key: ShareKey, leader_epoch: Term) -> Deferred[ShareState]:

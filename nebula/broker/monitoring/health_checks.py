@@ -302,6 +302,9 @@ class HealthChecks:
             )
             advice = f"Check that __share_group_state has leaders, and read their logs and that of {self._me}."
             yield health_problem(ProblemKind.SHARE_STATE, group, text, advice)
+        for group, text in self._shares.refused_states():
+            advice = "Delete the share groups that are no longer needed, with `nebula group delete`."
+            yield health_problem(ProblemKind.SHARE_STATE, group, text, advice)
 
     def _dead_letters(self) -> Iterator[HealthProblem]:
         for led in self._shares.blocked_dead_letters():

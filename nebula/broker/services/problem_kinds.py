@@ -210,12 +210,13 @@ class ProblemKind(StrEnum):
     )
     SHARE_STATE = ProblemDefinition(
         "share_state",
-        "A share group has been unable to store a partition's acknowledgements for 15 s",
+        "A share group has been unable to store a partition's acknowledgements for 15 s, "
+        "or gets no new partitions because of the [memory limit](limits.md) for their states",
         ProblemAlert(
             "NebulaShareStateUnwritable",
             "1m",
             "critical",
-            "Share group {{ $labels.about }} cannot store its acknowledgements. Run `nebula doctor`.",
+            "Share group {{ $labels.about }} cannot store the state of its partitions. Run `nebula doctor`.",
         ),
         fails_clients=True,
     )

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from twisted.logger import capturedLogs, formatEvent
+
+from nebula.broker.coordinators import share_state_shard
 from nebula.broker.coordinators.lag import LagWatch
 from nebula.broker.coordinators.led_share_partition import IDLE_S
 from nebula.broker.kafka import dead_letters
@@ -43,6 +46,22 @@ class CallsTests(ShareGroupTestCase):
         (row,) = self.ask("ListGroups", 5, {"states_filter": [], "types_filter": ["share"]})["groups"]
         self.assertEqual((row["group_id"], row["protocol_type"], row["group_type"]), ("g", "share", "share"))
         self.assertEqual(self.beat("a", -1)["member_epoch"], -1)
+
+    def test_the_memory_limit_of_states_is_reported(self) -> None:
+        """If this failed, members would get no partitions, and nobody would learn why."""
+        limit = self.patch(share_state_shard, "MAX_SHARD_BYTES", -1)
+        with capturedLogs() as events:
+            epoch = self.beat("a", 0, ["t"])["member_epoch"]
+            self.beat("a", epoch)
+        [(group, text), *_other_shards] = self.node.broker.shares.refused_states()
+        self.assertEqual(group, "g")
+        self.assertIn("memory limit", text)
+        self.assertEqual(sum(text in formatEvent(event) for event in events), 1)
+        limit.restore()
+        self.assertEqual(self.node.broker.shares.refused_states(), [])
+        self.beat("a", epoch)
+        self.node.step_on()
+        self.assertEqual(self.beat("a", epoch)["assignment"]["topic_partitions"][0]["partitions"], [0, 1])
 
     def test_one_epoch_for_a_new_topic(self) -> None:
         """If this fails, with an assignment interval, a new topic and its share state each take an epoch,

@@ -47,7 +47,8 @@ class HealthProblemTests(SynchronousTestCase):
         replicas = SimpleNamespace(by_name={TopicPartition("bills", 0): self.replica}, damaged=lambda: self.damaged)
         nothing = SimpleNamespace(shards=list, recent=list, blocked_dead_letters=list, lost_jobs=list)
         nothing.by_group, nothing.problems = dict, list
-        self.unwritable = []
+        self.unwritable, self.refused = [], []
+        nothing.refused_states = lambda: self.refused
         nothing.unwritable_states = lambda: self.unwritable
         self.troubles = HealthChecks(
             clock=clock,
@@ -92,6 +93,12 @@ class HealthProblemTests(SynchronousTestCase):
         [problem] = self.troubles.all()
         self.assertEqual((problem["kind"], problem["about"], problem["status"]), ("share_state", "workers", "bad"))
         self.assertIn("cannot store its acknowledgements for jobs-0", problem["text"])
+
+    def test_a_refused_share_state_is_a_bad_problem(self):
+        """If this failed, `doctor` would say that everything works while a queue gets no partitions."""
+        self.refused = [("workers", "The cause.")]
+        [problem] = self.troubles.all()
+        self.assertEqual((problem["about"], problem["status"], problem["text"]), ("workers", "bad", "The cause."))
 
     def test_a_transaction(self) -> None:
         """If this failed, a producer that is always in some transaction would be said to hang,
