@@ -217,7 +217,7 @@ CALLS: dict[int, Call] = {
         ),
         Call(
             "ListGroups", GroupApi.list_groups, READS, (ShownRows(DESCRIBE, GROUP, or_cluster=True),),
-            Rows("", "groups", "group_id"),
+            Rows("", "groups", "group_id", encoding_units=3),
         ),
         Call(
             "DescribeGroups", GroupApi.describe_groups, READS, (EachRow(DESCRIBE, GROUP),),

@@ -254,7 +254,7 @@ class ServiceHost:
             QuotaApi(cluster, quotas, self.turns),
             UserApi(cluster, self.turns),
             TokenApi(cluster, authorizer, self.tokens, self.wall_ms, self.turns),
-            GroupApi(authorizer, groups),
+            GroupApi(authorizer, groups, self.turns),
             OffsetApi(cluster, partitions, authorizer, groups, self.transactions, self.wall_ms, self.turns),
             AssignedGroupApi(cluster, authorizer, topics, groups, self.shares, patterns, internal_topics),
             SteadyShareApi(cluster, partitions, authorizer, quotas, self.shares, self.share_sessions, self.turns),

@@ -57,7 +57,7 @@ class GroupOffsetsTests(SynchronousTestCase):
         """If this failed, a backup just after an election would lack the groups' positions, and exit 0."""
 
         def listed() -> tuple[int, list[str]]:
-            response = self.node.ask("ListGroups", 4, {})
+            response = self.successResultOf(self.node.ask("ListGroups", 4, {}))
             return response["error_code"], [row["group_id"] for row in response["groups"]]
 
         self.commit(5)

@@ -13,6 +13,7 @@ from nebula.broker.kafka.auth.authorizer import NOT_ASKED, Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.refusals import code_of
 from nebula.broker.kafka.rows import Rows
+from nebula.broker.process.turns import Pace, Turns
 from nebula.cluster.access.acls import Resource
 from nebula.cluster.groups import Group, GroupError, JoinRequest, JoinResult
 from nebula.cluster.groups.consumer import ConsumerGroup
@@ -27,6 +28,7 @@ class GroupApi:
 
     authorizer: Authorizer
     groups: Coordinators
+    turns: Turns
 
     DELETED = Rows("groups_names", "results", "group_id", in_slices=100)
 
@@ -215,25 +217,28 @@ class GroupApi:
             "protocol_data": (group.protocol or "") if stable else "",
         }
 
-    def list_groups(self, body: bodies.ListGroupsRequest, version: int, caller: Caller) -> bodies.ListGroupsResponse:
+    async def list_groups(
+        self, body: bodies.ListGroupsRequest, version: int, caller: Caller
+    ) -> bodies.ListGroupsResponse:
+        """Handle ListGroups: the groups that this node coordinates, collected in slices."""
         states = {state.lower() for state in body.get("states_filter") or []}
         types = {kind.lower() for kind in body.get("types_filter") or []}
         if self.groups.loading:
             return {"error_code": errors.COORDINATOR_LOAD_IN_PROGRESS, "groups": []}
-        for group in [group for shard in self.groups.shards() for group in shard.groups.values()]:
-            if isinstance(group, ConsumerGroup):
-                group.downgrade_if_due(self.groups.now())
-        rows: list[bodies.ListGroupsResponseGroups] = [
-            {
-                "group_id": group.name,
-                "protocol_type": group.protocol_type,
-                "group_state": group.state,
-                "group_type": _kind(group),
-            }
-            for shard in self.groups.shards()
-            for group in shard.groups.values()
-            if (not states or group.state.lower() in states) and (not types or _kind(group) in types)
-        ]
+        pace = Pace(self.turns)
+        rows: list[bodies.ListGroupsResponseGroups] = []
+        for shard in list(self.groups.shards()):
+            async for name in pace.through(shard.groups, 3):
+                if not shard.alive:  # its groups have moved, and their new coordinator may have responded already
+                    return {"error_code": errors.COORDINATOR_LOAD_IN_PROGRESS, "groups": []}
+                if isinstance(group := shard.groups.get(name), ConsumerGroup):
+                    group.downgrade_if_due(self.groups.now())
+                if (group := shard.groups.get(name)) is None:  # a downgrade replaces the group
+                    continue
+                state, kind = group.state, _kind(group)
+                if (not states or state.lower() in states) and (not types or kind in types):
+                    protocol = group.protocol_type
+                    rows.append({"group_id": name, "protocol_type": protocol, "group_state": state, "group_type": kind})
         return {"error_code": 0, "groups": rows}
 
     async def delete_groups(self, body: bodies.DeleteGroupsRequest, version: int, caller: Caller) -> Any:

@@ -1,4 +1,4 @@
-"""The work of the admin APIs in one turn, with many topics, ACLs, quotas and tokens."""
+"""The work of the admin APIs in one turn, with many topics, groups, ACLs, quotas and tokens."""
 
 from functools import partial
 from types import SimpleNamespace
@@ -12,6 +12,7 @@ from nebula.broker.trust.secret import Secret
 from nebula.cluster.access.acls import AddRules, Operation, Pattern, Resource, Rule
 from nebula.cluster.access.quotas import PRODUCED, AlterQuotas
 from nebula.cluster.access.tokens import DelegationToken, MakeToken
+from nebula.cluster.groups.records import TOPIC as GROUPS
 from tests.broker.kafka.test_acls import ADMIN, ALL
 from tests.support.simulator.broker import ManualBroker
 from tests.support.work import growth, lines_run
@@ -75,6 +76,22 @@ class LargeCountTests(SynchronousTestCase):
             response, many = self.ask_in_turns(node_with(command, 400), api, 1, body)
             self.assertEqual(list(map(name_of, response[field])), names(400))
             self.assertLess(max(many), 1.5 * max(few), api)
+
+    def test_listing_groups(self):
+        """If this failed, a monitor that lists groups would stall the node, or miss some between the slices."""
+        self.patch(Pace, "SLICE", 100)
+
+        def listing(count):
+            node = ManualBroker(login="on")
+            node.create(GROUPS)
+            for name in names(count):
+                node.broker.groups.shard(name).share_group(name)
+            return self.ask_in_turns(node, "ListGroups", 4, {})
+
+        listing(1)  # compiles the encoders
+        (_, few), (response, many) = listing(80), listing(800)
+        self.assertEqual(sorted(row["group_id"] for row in response["groups"]), names(800))
+        self.assertLess(max(many), 1.5 * max(few))
 
     def test_one_more(self):
         """If this failed, each new quota or token would go through all others."""

@@ -79,7 +79,7 @@ class CoordinatingNode:
         self.groups = Coordinators(shards, self.cluster, node.host.replicas)
         me: Any = self  # the rights; it also stands for the parts that no call here uses
         offsets = OffsetApi(self.cluster, me, me, self.groups, me, clock.wall_ms, Turns(clock))
-        self._owners = GroupApi(me, self.groups), offsets
+        self._owners = GroupApi(me, self.groups, Turns(clock)), offsets
 
     def call(self, method: Any, body: dict[str, Any], version: int, caller: Caller) -> Any:
         return bound(method, self._owners)(body, version, caller)
