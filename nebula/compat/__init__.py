@@ -1,7 +1,7 @@
 """Keeps Python programs that were written for earlier releases working. Nothing here is needed to understand Nebula.
 
 - `deprecation`: the one function that issues deprecation warnings.
-- `arguments`: renamed arguments and fields, and the two argument orders of the Twisted client's poll method.
+- `arguments`: renamed arguments, fields and methods, and the two argument orders of the Twisted client's poll.
 - `modules`: former import paths. One of them is a script, which `acls_script` implements.
 - `exports`: makes a class report its public module, so that moving its file needs no such path.
 - `pickles`: the field orders in old pickles.

@@ -1,4 +1,4 @@
-"""Accepts the names and the order that arguments had in earlier releases."""
+"""Accepts the names that arguments and methods had in earlier releases, and the former order of arguments."""
 
 from __future__ import annotations
 
@@ -58,6 +58,25 @@ def renamed_fields(current_names: Mapping[str, str], *, since: str) -> Callable[
         return cls
 
     return decorate
+
+
+def renamed_method(
+    former: str, method: Callable[Concatenate[Any, P], T], *, since: str
+) -> Callable[Concatenate[Any, P], T]:
+    """Return the method for a former name, which warns and calls `method`."""
+
+    @wraps(method)
+    def call(self: Any, /, *args: P.args, **keywords: P.kwargs) -> T:
+        warn_deprecated(former, since=since, advice=f"use {method.__name__}")
+        return method(self, *args, **keywords)
+
+    return call
+
+
+def ignored_argument(name: str, value: object, *, since: str) -> None:
+    """Warn if a call has passed an argument that no longer has an effect."""
+    if value is not None:
+        warn_deprecated(name, since=since, advice="omit it, because it has no effect")
 
 
 def accepts_both_poll_orders(poll: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any, P], T]:

@@ -63,7 +63,7 @@ class MovedModule:
 
 
 CORE_FOLDERS = {
-    "administration": "acls admin bulk_requests groups open_transactions",
+    "administration": "admin bulk_requests groups open_transactions",
     "connections": "apis cluster connection network",
     "consuming": "consumer offsets positions start_offsets starts",
     "jobs": "progress resending",
@@ -71,7 +71,7 @@ CORE_FOLDERS = {
     "producing": "batches schedules sender transactions",
     "records": "building committed_batches",
 }
-"""The modules that 0.6.0 had directly in `nebula.client.core`, by their folder."""
+"""The modules that 0.6.0 had directly in `nebula.client.core`, and that have kept all their names, by their folder."""
 MOVED = {
     "broker.clients": MovedModule("0.1.0", "broker.kafka.server"),
     "broker.peers": MovedModule("0.1.0", "broker.network.peers"),
@@ -94,6 +94,7 @@ MOVED = {
         "0.5.0", "client.serialization.models", split_off="client.serialization.instances"
     ),
     "client.core.text_forms": MovedModule("0.5.0", "client.serialization.text_forms"),
+    "client.core.acls": MovedModule("0.7.0", "client.core.administration.acls", {"Wanted": "client:AclFilter"}),
     "client.core.backlog": MovedModule(
         "0.7.0", "client.core.jobs.backlog", {"WorkItem": "client.core.jobs.backlog:FetchedJob"}
     ),

@@ -16,6 +16,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
+from nebula.compat.arguments import renamed_method
 from nebula.model import (
     GroupID,
     InvariantBroken,
@@ -622,8 +623,7 @@ class RaftNode:
         """Send a message once the current ballot is on disk."""
         (self._out if self._durable is self.ballot else self._held).append((to, message))
 
-    say = promise
-    """The released name of `promise`."""
+    say = renamed_method("say", promise, since="0.7.0")
 
     # ── steps ───────────────────────────────────────────────────────────────────────────────────────────────────────
 

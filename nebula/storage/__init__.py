@@ -108,4 +108,4 @@ __all__ = [
     "partition_directory",
 ]
 
-DamagedLog = CorruptLog  # deprecated name
+DamagedLog = CorruptLog  # a renamed exception keeps its former name

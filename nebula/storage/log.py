@@ -31,6 +31,7 @@ from itertools import islice, pairwise, takewhile
 from operator import attrgetter
 from typing import NoReturn
 
+from nebula.compat.arguments import ignored_argument
 from nebula.levels import FinalizedLevel
 from nebula.model import START, Buffer, InvariantBroken, Offset, Position
 from nebula.records.batch import Header
@@ -162,6 +163,7 @@ class NebulaLog(Outlined):
         :param removals: deletes obsolete segments. Without it `background` does.
         :raises DecodeError: the start file is corrupt. Nothing is deleted because of that.
         """
+        ignored_argument("spares", spares, since="0.3.0")
         layout = LogLayout(path)
         generation, start = decode_start(disk.read_file(layout.start))
         files = SegmentFiles(disk, layout, generation)

@@ -12,8 +12,19 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.monitoring.node_status import constant_facts
 from nebula.broker.settings import NodeSettings
-from nebula.client import Consume, Message, NebulaClient, PendingSchedule, Settings, TopicInfo, TopicSchedules
+from nebula.client import (
+    AclFilter,
+    Consume,
+    Message,
+    NebulaClient,
+    PendingSchedule,
+    Settings,
+    TopicInfo,
+    TopicSchedules,
+)
 from nebula.compat.exports import DEFINING_MODULES
+from nebula.raft.node import RaftNode
+from nebula.storage import NebulaLog
 
 TIER = "quick"
 
@@ -39,6 +50,27 @@ class WarningTests(SynchronousTestCase):
         self.assert_warned(
             "nebula.broker.peers is deprecated since Nebula 0.1.0: import from nebula.broker.network.peers"
         )
+
+    def test_a_name_that_only_a_moved_module_has(self):
+        """If this failed, a program that imports a former name would break, or not learn of the current one."""
+        with mock.patch.dict(sys.modules):
+            sys.modules.pop("nebula.client.core.acls", None)
+            self.assertIs(import_module("nebula.client.core.acls").Wanted, AclFilter)
+        self.assertEqual(len(self.flushWarnings()), 1)
+
+    def test_a_renamed_method(self):
+        """If this failed, a call by the former name would have no effect, or issue no warning."""
+        node = mock.Mock(_out=[], _durable=None, ballot=None)
+        RaftNode.say(node, "n2", "message")
+        self.assertEqual(node._out, [("n2", "message")])
+        self.assert_warned("say is deprecated since Nebula 0.7.0: use promise")
+
+    def test_an_ignored_argument(self):
+        """If this failed, a program would not learn that its argument has no effect."""
+        disk = mock.Mock(**{"read_file.side_effect": FileNotFoundError})
+        with self.assertRaises(FileNotFoundError):
+            NebulaLog.open(disk, "log", segment_bytes=1, spares=object())
+        self.assert_warned("spares is deprecated since Nebula 0.3.0: omit it, because it has no effect")
 
     def test_a_line_warns_once(self):
         """If this failed, a deprecated call in a loop would flood the program's log."""

@@ -70,10 +70,6 @@ class AclFilter(NamedTuple):
     """The client's host; None matches any."""
 
 
-Wanted = AclFilter
-"""The former name of `AclFilter`, which released programs import."""
-
-
 class AclCalls:
     """The admin requests for ACLs."""
 
