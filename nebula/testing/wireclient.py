@@ -73,13 +73,13 @@ class WireClient:
 
     def answer(self, api_key: int, version: int) -> dict[str, Any]:
         """Read the response to the request that was sent last. :raises OSError: the connection broke or timed out."""
-        size = struct.unpack(">i", self._read_exactly(4))[0]
-        correlation_id, response = wire.decode_response(api_key, version, memoryview(self._read_exactly(size)))
+        size = struct.unpack(">i", self._exactly(4))[0]
+        correlation_id, response = wire.decode_response(api_key, version, memoryview(self._exactly(size)))
         if correlation_id != self._correlation_id:
             raise OSError(f"response {correlation_id} does not match request {self._correlation_id}")
         return response
 
-    def _read_exactly(self, size: int) -> bytes:
+    def _exactly(self, size: int) -> bytes:
         parts = bytearray()
         while len(parts) < size:
             part = self._socket.recv(min(size - len(parts), 1 << 20))
