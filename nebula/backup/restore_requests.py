@@ -41,8 +41,8 @@ def group_into_requests(
 def _from_offset(
     batches: Iterable[tuple[Buffer, Offset, Offset]], at: Offset
 ) -> Iterator[tuple[Buffer, Offset, Offset]]:
-    """The same batches, each with its first offset and its end.
-    Of one that begins before `at`, each later record becomes a batch."""
+    """Yield the batches from offset `at` on, each with its first offset and its end.
+    Of a batch that begins before `at`, each later record becomes a batch."""
     for batch, base, end in batches:
         if base >= at:
             yield batch, base, end

@@ -99,7 +99,7 @@ class TestSharePartition(SynchronousTestCase):
         self.assertEqual((partition.start, partition.delivery_complete_count), (3, 0))
 
     def test_lock_ends(self) -> None:
-        """What a dead member had would be held indefinitely, or a poisonous record would come indefinitely."""
+        """If this failed, a dead member's records would stay locked, or a failing record would be delivered forever."""
         partition = SharePartition(0)
         for count in (1, 2, 3):
             self.assertEqual(partition.acquire("a", 0, 2, 9, 0, SETTINGS), [(0, 2, count)])

@@ -101,7 +101,8 @@ POLL_S = 0.5
 SETTLE_S = 1.0
 """A cause is printed once it has had no further effects for this long."""
 UNKNOWN_CAUSE_SETTLE_S = 6.0
-"""The same for effects without a known cause. Leaders change within a second, but gossip reports a failure later."""
+"""Effects without a known cause are printed once none has followed for this long.
+Leaders change within a second, but gossip reports a failure later."""
 
 
 class EventSummaries:

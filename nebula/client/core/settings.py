@@ -30,7 +30,7 @@ Tracing = Any
 CODECS = {None: 0, "none": 0, "gzip": 1, "snappy": 2, "lz4": 3, "zstd": 4}
 """The number that identifies each compression codec in a batch."""
 DEFAULT_MAX_POLL_INTERVAL = 300.0
-"""Its identity distinguishes the default from an equal value that the program has set."""
+"""The default of `max_poll_interval`. A comparison with `is` distinguishes it from an equal value of the program."""
 
 
 @fields_in_help

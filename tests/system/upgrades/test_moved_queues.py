@@ -58,7 +58,7 @@ with NebulaClient.at(sys.argv[1], timeout=120) as client:
         jobs.commit()
 print(json.dumps(sorted(seen)))
 """
-"""The same in a loop, for the releases before 0.4.0."""
+"""A program that delays jobs in a loop, for the releases before 0.4.0."""
 
 
 class MovedQueueTests(UpgradeCase):

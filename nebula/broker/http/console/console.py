@@ -695,7 +695,7 @@ def split(path: str) -> tuple[list[str], Query]:
 
 
 class LiveStream:
-    """One subscriber's stream, with its position in the events and the responses that it watches."""
+    """A subscriber's event stream, with its position in the events and the responses that it watches."""
 
     def __init__(self, reader: Caller, event_id: str, kinds: list[str], watched: list[str]) -> None:
         """:param reader: the subscriber, whose usual ACLs apply.

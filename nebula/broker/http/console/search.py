@@ -127,7 +127,7 @@ def parse_search(query: Query, partitions: int, now_ms: int) -> SearchRequest:
 
 
 class Search:
-    """One search in progress."""
+    """The state of a running search of a topic's records."""
 
     def __init__(
         self, topic: str, calls: PeerCalls, find_replica: FindReplica, turns: Turns, request: SearchRequest
