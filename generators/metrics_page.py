@@ -13,7 +13,7 @@ shows how to collect them, with alerts and a dashboard.
 
 The label `group` is the consumer group in `nebula_group_*` metrics. In all others it is a Raft group, such as `orders-0` or `controller`.
 With the setting `metrics_by = "topic"`, there is one series per topic instead of one per partition. Counters start at 0 when the process
-starts. A histogram's series end in `_bucket`, `_sum` and `_count`. `process_*` and `python_*` come from the Prometheus client library.
+starts. A histogram's series end in `_bucket`, `_sum` and `_count`. `process_*` and `python_*` are those of Prometheus' client library.
 
 | Metric | Type | Labels | Description |
 |---|---|---|---|

@@ -7,6 +7,7 @@ One node:
 - `health_checks`: problems that need an operator. `clocks`: the date according to a majority of the nodes.
 - `restricted_queues`: the queues that are paused or limited.
 - `metrics`: names, labels and help texts of the metrics. `exposition`: their text format.
+  `process_metrics`: the standard metrics of a process.
 - `types`: the types that the HTTP server and the CLI share with this package.
 
 A node's report to the other nodes:

@@ -11,10 +11,11 @@ from collections.abc import Callable
 from functools import cache
 from operator import add
 
-from prometheus_client import CollectorRegistry, GCCollector, PlatformCollector, ProcessCollector, generate_latest
+from prometheus_client import CollectorRegistry, GCCollector, PlatformCollector, generate_latest
 from prometheus_client.utils import floatToGoString
 
 from nebula.broker.monitoring.metrics import METRICS, exposed
+from nebula.broker.monitoring.process_metrics import ProcessMetrics
 from nebula.broker.monitoring.types import Durations, Labels, NodeSource
 from nebula.broker.process.turns import Pace
 
@@ -85,7 +86,7 @@ class MetricsSnapshot:
                 lines.append(_line_template(name, suffix).format(*escaped, value=_format_number(value)))
             parts.append("".join(lines).encode())
         registry = CollectorRegistry(auto_describe=False)
-        ProcessCollector(registry=registry)
+        registry.register(ProcessMetrics())
         PlatformCollector(registry=registry)
         GCCollector(registry=registry)
         return b"".join([*parts, generate_latest(registry)])
