@@ -28,7 +28,8 @@ from twisted.internet.interfaces import IPushProducer, IReactorFDSet
 from twisted.internet.protocol import Protocol
 from twisted.logger import Logger
 from twisted.python.failure import Failure
-from zope.interface import implementer
+from zope.interface import implementedBy, implementer
+from zope.interface.declarations import Provides
 
 from nebula.addresses import is_address, is_loopback, text_of
 from nebula.broker.network.host_names import NamedConnection
@@ -537,6 +538,11 @@ class GatherServer(GatherTransport, tcp.Server):
                 sock.setsockopt(socket.IPPROTO_TCP, option, value)
         except OSError:
             pass  # gone already
+
+
+_TLS_DECLARATIONS = [Provides(TLSProtocol, interface) for interface in implementedBy(GatherServer)]
+"""Twisted's TLS declares its transport's interfaces one by one for each connection, and discards all but the last.
+zope.interface caches a declaration only while it is referenced, and building these takes a fifth of a login."""
 
 
 class GatherClient(GatherTransport, tcp.Client):

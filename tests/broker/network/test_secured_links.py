@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import json
 import socket
 from collections.abc import Callable
@@ -14,12 +15,14 @@ from twisted.internet.protocol import ClientFactory, Protocol
 from twisted.internet.ssl import optionsForClientTLS
 from twisted.internet.threads import deferToThread
 from twisted.trial.unittest import TestCase
+from zope.interface import implementedBy
+from zope.interface.declarations import InstanceDeclarations
 
 from nebula.broker.control.securing import NotJoined, ask
 from nebula.broker.network.peer_frames import LENGTH
 from nebula.broker.network.peers import Peers, raft_factory
 from nebula.broker.network.tls import TLSFactory, TLSProtocol
-from nebula.broker.network.transport import FramedProtocol, connect_tcp, listen_tcp
+from nebula.broker.network.transport import FramedProtocol, GatherServer, connect_tcp, listen_tcp
 from nebula.broker.replicas.environment import Hello
 from nebula.broker.trust.authority import host_name
 from nebula.broker.trust.node_trust import NodeTrust
@@ -131,6 +134,12 @@ class SecuredLinksTests(TestCase):
         ):
             self.assertNotIn(b"voters", await self.call(name, options), case)
         self.assertEqual(self.met, ["n2"])
+
+    async def test_connections_share_their_interface_declarations(self) -> None:
+        """If this failed, each TLS connection would take a fifth more CPU time until it is authenticated."""
+        await self.call("n2", NodeTrust("n2", OURS).towards("n1"))
+        gc.collect()
+        self.assertLessEqual({(TLSProtocol, each) for each in implementedBy(GatherServer)}, set(InstanceDeclarations))
 
     async def test_a_failed_dial_by_name_is_noticed(self) -> None:
         """Broken: a node that has lost the secret with its disk does not notice that its cluster still dials it."""
