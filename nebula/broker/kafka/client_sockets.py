@@ -75,16 +75,14 @@ class AttachedClient:
     """Refunds the unused part of the advance on the client's quota."""
     session: Session | None
     scopes: list[GrantScope]
+    names: set[str]
+    """The names of all its scopes."""
     has_valid_grants: bool = True
     silent_ticks: int = 0
     request_count: int = 0
     """The requests that the fast path had handled at the last tick."""
     was_held: bool = False
     """Whether one of its requests has lacked nothing but a permit."""
-
-    @property
-    def names(self) -> set[str]:
-        return {name for scope in self.scopes for name in scope.names}
 
 
 class ClientSockets:
@@ -202,8 +200,9 @@ class ClientSockets:
         )
         if writable.scope is not None:
             scopes.append(writable.scope)
-        client = self._attached[connection] = AttachedClient(endpoint.fd, refund, session, scopes)
-        for name in client.names:
+        names = {name for scope in scopes for name in scope.names}
+        client = self._attached[connection] = AttachedClient(endpoint.fd, refund, session, scopes, names)
+        for name in names:
             self._by_name.setdefault(name, {})[client.fd] = client
         if session is not None:
             session.take_back = connection.detach
