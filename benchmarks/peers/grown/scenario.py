@@ -159,7 +159,8 @@ class Scenario:
             self._run.failure = f"The restart failed: {error}"
             return
         began, after = time.monotonic(), crowd.counts()
-        while time.monotonic() < began + self._phase_s + JOIN_TIMEOUT_S:
+        # A producer learns that its leader has changed only with its next record.
+        while time.monotonic() < began + self._phase_s + self._interval_s + JOIN_TIMEOUT_S:
             time.sleep(RECOVERED_S)
             before, after = after, crowd.counts()
             if time.monotonic() >= began + self._phase_s and self._has_recovered(before, after):

@@ -46,8 +46,10 @@ func (crowd *Crowd) produce(access *Access, producer Producer, started func()) {
 		crowd.add(&crowd.counts.Ready, 1)
 		started()
 	})
-	// The first interval is random, so that the records are spread evenly however the producers have started.
-	for wait := rand.Float64() * crowd.Interval; ; wait = crowd.Interval {
+	// Each producer keeps a random phase, so that the records are spread evenly however they were delayed.
+	interval := seconds(crowd.Interval)
+	phase := time.Now().Add(-seconds(rand.Float64() * crowd.Interval))
+	for {
 		for err := producer.attempt(crowd, access); err != nil; err = producer.attempt(crowd, access) {
 			crowd.failed(err)
 			producer.disconnect()
@@ -60,7 +62,7 @@ func (crowd *Crowd) produce(access *Access, producer Producer, started func()) {
 			producer.disconnect()
 			producer.identity, producer.sequence = nil, 0
 		}
-		time.Sleep(seconds(wait))
+		time.Sleep(interval - time.Since(phase)%interval)
 	}
 }
 
