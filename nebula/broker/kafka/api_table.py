@@ -455,7 +455,8 @@ class Calls:
             return answer
 
         def judged(body: Any) -> Any:
-            return call_authorized(call.needs, answered, CheckedRequest(authorizer, caller, version, body, call.rows))
+            checked = CheckedRequest(authorizer, caller, version, body, call.rows, self._turns)
+            return call_authorized(call.needs, answered, checked)
 
         answer = judged if call.needs and authorizer.enabled else answered
         if call.rows.encoding_units:

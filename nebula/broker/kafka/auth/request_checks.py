@@ -23,6 +23,7 @@ from nebula.broker.kafka.auth.authorizer import CODES, Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.refusals import CloseConnection
 from nebula.broker.kafka.rows import Refuse, Rows, error_only_row, partition_errors
+from nebula.broker.process.turns import Pace, Turns
 from nebula.cluster.access.acls import (
     CLUSTER_NAME,
     Operation,
@@ -33,7 +34,9 @@ AclTarget = tuple[Resource, str]
 """The type and name of the resource to authorize."""
 IN_ROWS = None
 Finish = Callable[[Any], Any]
-"""Adds rows to a response, or removes them."""
+"""Adds rows to a response, or removes them. That of an API's last ACL may return a Deferred."""
+DECISION_UNITS = 15
+"""The work of a decision that is not cached; see `Pace`."""
 
 
 class RequestRefused(Exception):
@@ -53,6 +56,7 @@ class CheckedRequest:
     version: int
     body: Any
     rows: Rows
+    turns: Turns
 
     def may(self, operation: Operation, resource: Resource, name: str) -> bool:
         return self.authorizer.may(self.caller, operation, resource, name)
@@ -147,14 +151,13 @@ class ShownRows(RequiredAcl):
         if self.or_cluster and request.may(self.operation, Resource.CLUSTER, CLUSTER_NAME):
             return None
 
-        def filter_rows(response: Any) -> Any:
+        async def filter_rows(response: Any) -> Any:
             field, (name,) = request.rows.answered, request.rows.named
-            return {
-                **response,
-                field: [row for row in response[field] if request.may(self.operation, self.resource, row[name])],
-            }
+            rows = Pace(request.turns).through(response[field], DECISION_UNITS)
+            shown = [row async for row in rows if request.may(self.operation, self.resource, row[name])]
+            return {**response, field: shown}
 
-        return filter_rows
+        return lambda response: Deferred.fromCoroutine(filter_rows(response))
 
 
 def call_authorized(required: tuple[RequiredAcl, ...], call: Callable[[Any], Any], request: CheckedRequest) -> Any:

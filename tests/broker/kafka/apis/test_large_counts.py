@@ -47,13 +47,15 @@ def node_with(command, count):
 
 
 class LargeCountTests(SynchronousTestCase):
-    def ask_in_turns(self, node, api, version, body):
+    def ask_in_turns(self, node, api, version, body, principal=ADMIN):
         """Return the decoded response, and the lines of Python in each turn."""
         responses, number = [], wire.NUMBERS[api]
         node.clock.calls.clear()
 
         def begin():
-            done = node.ask(api, version, body, ADMIN).addCallback(partial(wire.encode_response, number, version, 1))
+            done = node.ask(api, version, body, principal).addCallback(
+                partial(wire.encode_response, number, version, 1)
+            )
             done.addCallback(responses.append)
             node.run()
 
@@ -81,17 +83,20 @@ class LargeCountTests(SynchronousTestCase):
         """If this failed, a monitor that lists groups would stall the node, or miss some between the slices."""
         self.patch(Pace, "SLICE", 100)
 
-        def listing(count):
+        def listing(count, principal):
             node = ManualBroker(login="on")
             node.create(GROUPS)
             for name in names(count):
                 node.broker.groups.shard(name).share_group(name)
-            return self.ask_in_turns(node, "ListGroups", 4, {})
+            rule = Rule("User:app", "*", Operation.DESCRIBE, Resource.GROUP, Pattern.PREFIXED, "00", True)
+            node.cluster.state.carry_out(AddRules((rule,)))
+            return self.ask_in_turns(node, "ListGroups", 4, {}, principal)
 
-        listing(1)  # compiles the encoders
-        (_, few), (response, many) = listing(80), listing(800)
-        self.assertEqual(sorted(row["group_id"] for row in response["groups"]), names(800))
-        self.assertLess(max(many), 1.5 * max(few))
+        listing(1, ADMIN)  # compiles the encoders
+        for principal, shown in ((ADMIN, 800), ("User:app", 100)):
+            (_, few), (response, many) = listing(80, principal), listing(800, principal)
+            self.assertEqual(sorted(row["group_id"] for row in response["groups"]), names(shown))
+            self.assertLess(max(many), 1.5 * max(few), principal)
 
     def test_one_more(self):
         """If this failed, each new quota or token would go through all others."""

@@ -1,5 +1,8 @@
 """The ACLs that are checked before a handler runs: those of the manual are sufficient, and each is necessary."""
 
+from twisted.internet.defer import maybeDeferred
+from twisted.internet.task import Clock
+
 from nebula import wire
 from nebula.broker.kafka.api_table import CALLS
 from nebula.broker.kafka.apis import config_codes
@@ -8,6 +11,7 @@ from nebula.broker.kafka.auth.authorizer import CODES
 from nebula.broker.kafka.auth.request_checks import CheckedRequest, call_authorized
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.refusals import CloseConnection
+from nebula.broker.process.turns import Turns
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.wire import errors
 from tests.broker.kafka.api_case import ALICE, ApiTestCase, values
@@ -48,9 +52,11 @@ class RequiredAclTests(ApiTestCase):
         """Whether the whole request reaches the handler, and the error codes of the response."""
         call, authorizer, handled = CALLS[wire.NUMBERS[api]], self.node.broker.authorizer, []
         authorizer.may = lambda _caller, *acl: is_granted(acl)
-        request = CheckedRequest(authorizer, Caller(None, principal=ALICE), version, body, call.rows)
-        response = call_authorized(call.needs, lambda rest: handled.append(rest) or {call.rows.answered: []}, request)
-        return handled == [body], {*codes(response)}
+        request = CheckedRequest(authorizer, Caller(None, principal=ALICE), version, body, call.rows, Turns(Clock()))
+        response = maybeDeferred(
+            call_authorized, call.needs, lambda rest: handled.append(rest) or {call.rows.answered: []}, request
+        )
+        return handled == [body], {*codes(self.successResultOf(response))}
 
     def assert_requires(self, api, text, versions=(), **fields):
         key = wire.NUMBERS[api]
