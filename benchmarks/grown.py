@@ -18,8 +18,8 @@ sends 100 records of 1 KiB per second to a topic of its own, and reads them. Its
     grown      steady, changes and deletion together
 
 A backlog's figure is its largest series in any scrape of the phase. Turns are in CPU time; those up to 2 ms are shown
-as 2 ms. Recording them raises the nodes' CPU time and the latency. The exit status is 1 if a run has no result, if the
-crowd does not recover from the restart, or if a record of the bystander is missing.
+as 2 ms. `--stacks` names their causes, and raises the nodes' CPU time and the latency. The exit status is 1 if a run
+has no result, if the crowd does not recover from the restart, or if a record of the bystander is missing.
 
 Systems: `release` is the Nebula of the interpreter in NEBULA_RELEASE_PYTHON. `kafka` has flush.messages=1, and
 `kafka-nosync` Kafka's default. They run on one node only, are warmed up for 30 s before `alone` and `steady`, and are
@@ -69,7 +69,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--large-mb", type=int, help="the size of the large topic, instead of 500 times the scale")
     parser.add_argument("--seconds", default=15.0, type=float, help="of each phase (default: 15)")
     parser.add_argument("--slowdown", type=float, help="of the crowd's rates, 1 to 8 (default: 3; 8 on three nodes)")
-    parser.add_argument("--no-turns", action="store_true", help="do not record the turns of the event loops")
+    parser.add_argument("--stacks", action="store_true", help="sample the turns' stacks, which slows the nodes")
     parser.add_argument("--json", type=Path, help="write the figures of all runs to this file")
     options = parser.parse_args()
     systems = options.systems.split(",")
@@ -103,7 +103,7 @@ def measure(
     try:
         with (
             tempfile.TemporaryDirectory(prefix="nebula-grown-") as folder,
-            closing(start_servers(system, Path(folder), nodes, not options.no_turns)) as servers,
+            closing(start_servers(system, Path(folder), nodes, options.stacks)) as servers,
         ):
             run = Scenario(servers, program, population, options.seconds, options.slowdown or SLOWDOWNS[nodes]).run()
     finally:

@@ -138,7 +138,7 @@ def describe(run: Run, summary: Mapping[str, Any]) -> Iterator[str]:
         for first in range(0, len(steps), STEPS_PER_LINE):
             cells = "".join(f"{value:>7,.0f}" for value in steps[first : first + STEPS_PER_LINE])
             yield f"{'' if first else name:<10}{cells}"
-    for name, begin, end in _periods(run) if run.turns is not None else ():
+    for name, begin, end in _periods(run) if any(turn.stacks for turn in run.turns or ()) else ():
         if name in ("joining", RESTART, GROWN):
             yield f"\nThe longest turns of {name}:"
             turns = [turn for turn in run.turns or () if begin.at <= turn.at < end.at]

@@ -81,7 +81,7 @@ class Scenario:
                 self._run_phases()
         finally:
             servers.check()
-        if servers.records_turns and servers.metrics_urls():
+        if servers.metrics_urls():
             ahead_s = time.time() - time.monotonic()
             run.turns = [turn._replace(at=turn.at + ahead_s) for turn in read_turns(servers.folder)]
         return run

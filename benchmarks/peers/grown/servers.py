@@ -33,7 +33,7 @@ class GrownServers(KafkaSpeaking):
     """The operations that the scenario needs of a system."""
 
     topics = {BYSTANDER: BYSTANDER_PARTITIONS}
-    records_turns = False
+    samples_stacks = False
 
     @property
     def credentials(self) -> dict[str, str]:
@@ -89,7 +89,7 @@ class GrownNebula(SecuredServers, GrownServers):
         connections = str(resource.getrlimit(resource.RLIMIT_NOFILE)[1] // 2)
         self.settings = {"MAX_CONNECTIONS": connections, "MAX_CONNECTIONS_PER_IP": connections}
         self.settings["RETENTION_CHECK"] = "10"  # it rolls segments by age, so otherwise no log would become due
-        self.wrapper = (self.python, "-P", turns.__file__) if self.records_turns else ()
+        self.wrapper = (self.python, "-P", turns.__file__, *(() if self.samples_stacks else (turns.NO_STACKS,)))
         super().start()
 
     def restart_node(self) -> None:
@@ -173,6 +173,6 @@ SYSTEMS: dict[str, type[GrownServers]] = {
 }
 
 
-def start_servers(name: str, folder: Path, size: int, records_turns: bool) -> GrownServers:
-    servers: GrownServers = type(name, (SYSTEMS[name],), {"size": size, "records_turns": records_turns})(folder, True)
+def start_servers(name: str, folder: Path, size: int, samples_stacks: bool) -> GrownServers:
+    servers: GrownServers = type(name, (SYSTEMS[name],), {"size": size, "samples_stacks": samples_stacks})(folder, True)
     return servers

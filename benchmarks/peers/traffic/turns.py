@@ -4,6 +4,7 @@ A turn is the work between two waits. The fast path serves clients during a wait
 Turns are measured in CPU time of the reactor's thread. Other processes raise that only by emptying the CPU's caches.
 
 As a program, this module runs a node's command, and writes the long turns to a file in the working directory.
+Sampling their stacks slows the node, so that its latency means little. With `--no-stacks` first, turns are only timed.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ from typing import Any, NamedTuple
 from nebula.broker.process.stalls import Stack, doing, stack_of
 
 WRAPPER = (sys.executable, "-P", __file__)
+NO_STACKS = "--no-stacks"
 SAMPLE_S = 0.0005
 RECORDED_MS, GOAL_MS = 2.0, 3.0
 MAX_CAUSES = 15
@@ -46,7 +48,8 @@ class Turn(NamedTuple):
 class TurnRecorder:
     """Times the turns of this process, and samples their stacks."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, samples_stacks: bool) -> None:
+        self._samples_stacks = samples_stacks
         self._file = path.open("w", buffering=1)
         self._began = self._sampled = self._collection_s = 0.0
         self._stacks: list[Stack] = []
@@ -62,14 +65,16 @@ class TurnRecorder:
 
     def _wait(self, wait: Callable[..., Any], *args: Any) -> Any:
         cpu_ms = 1000 * (time.thread_time() - self._began)
-        signal.setitimer(signal.ITIMER_REAL, 0)
-        signal.set_wakeup_fd(-1)  # with Twisted's, each turn with a sample would cause another turn
+        if self._samples_stacks:
+            signal.setitimer(signal.ITIMER_REAL, 0)
+            signal.set_wakeup_fd(-1)  # with Twisted's, each turn with a sample would cause another turn
         if cpu_ms > RECORDED_MS:
             turn = Turn(time.monotonic(), cpu_ms, 1000 * self._collection_s, self._stacks)
             print(json.dumps(turn), file=self._file)
         self._stacks, self._collection_s = [], 0.0
         report = wait(*args)
-        signal.setitimer(signal.ITIMER_REAL, SAMPLE_S, SAMPLE_S)
+        if self._samples_stacks:
+            signal.setitimer(signal.ITIMER_REAL, SAMPLE_S, SAMPLE_S)
         self._began = self._sampled = time.thread_time() - self._collection_s  # building the report may have collected
         return report
 
@@ -110,8 +115,9 @@ def tabulate_turns(turns: Iterable[Turn], seconds: float, goal_ms: float) -> Ite
 
 
 if __name__ == "__main__":
-    _program, _python, _option, code, *sys.argv[1:] = sys.argv
-    TurnRecorder(Path(f"{os.getpid()}.turns")).install()
+    samples_stacks = sys.argv[1] != NO_STACKS
+    _python, _option, code, *sys.argv[1:] = sys.argv[1 if samples_stacks else 2 :]
+    TurnRecorder(Path(f"{os.getpid()}.turns"), samples_stacks).install()
     try:
         exec(code)
     finally:
