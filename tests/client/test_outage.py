@@ -4,12 +4,16 @@ from __future__ import annotations
 
 from typing import Any
 
+from twisted.internet.defer import ensureDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client.core.client import Consume
+from nebula.client.core.connections import apis
 from nebula.client.core.consuming.consumer import Consumer
 from nebula.model import TopicPartition
+from nebula.wire import errors
 from tests.client.coordinator import Coordinator
+from tests.client.scripted_queue import QueueCase
 from tests.client.test_consumer import consumer, drain, filled
 from tests.client.test_group import member, take, world_of
 from tests.client.world import World
@@ -116,3 +120,33 @@ class OutageTests(SynchronousTestCase):
         reader.assign({TopicPartition("stars", 0): 0})
         self.assertIsNone(reader.outage.error)
         self.assertEqual(len(world.log), 2)
+
+
+class LeaderChangeTests(QueueCase):
+    """An idle partition loses its leader every 4 s, which ends the fetch that waits there."""
+
+    def hold(self, link: Any, request: Any) -> bool:
+        """Respond to a fetch when its wait or the leadership ends."""
+        if request.api_key not in (apis.FETCH, apis.SHARE_FETCH):
+            return bool(self.leaders.request(link, request))
+        wait_s, left_s = request.body["max_wait_ms"] / 1000, 4 - self.world.loop.now % 4
+        code = errors.NOT_LEADER_OR_FOLLOWER if left_s <= wait_s else 0
+        row = {"partition_index": 0, "error_code": code, "records": b"", "acquired_records": [], "high_watermark": 5}
+        topic = {"topic": "stars", "topic_id": self.leaders.topic_id("stars"), "partitions": [row]}
+        link.answer(request, {"responses": [topic], **self.leaders.fields}, min(wait_s, left_s) + 0.001)
+        return True
+
+    def test_each_change_is_an_outage_of_its_own(self) -> None:
+        """If this failed, a program with a long `fetch_max_wait` would give up on a healthy cluster."""
+        for start in (
+            lambda: self.result(self.client.consume("stars", offset="latest", give_up=10)).poll(timeout=60),
+            lambda: self.result(self.client.consume("stars", group="g", protocol="share", give_up=10)).poll(timeout=60),
+            lambda: self.client.run(len, "stars", group="g", protocol="share", give_up=10),
+        ):
+            self.begin(fetch_max_wait=9)
+            self.world.on_request = self.hold
+            reading = ensureDeferred(start())
+            self.world.run(20)
+            self.assertNoResult(reading)
+            self.assertEqual(self.warnings("cannot read"), 0)
+            reading.addErrback(lambda _closed: None)

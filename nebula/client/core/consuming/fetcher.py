@@ -155,9 +155,10 @@ class Fetcher:
         settings, wanted = self._settings, {each.tp: each.fetch_at for each in ids}
         topic_ids = {each.tp: ids[each] for each in ids}
         body = fetch_body(wanted, settings.partition_fetch_bytes, settings.fetch_max_bytes, self._isolation, topic_ids)
-        body |= {"max_wait_ms": int(settings.fetch_max_wait * 1000), "rack_id": self._nearby.rack_for(wanted)}
+        wait_s = self._outage.limit_wait(settings.fetch_max_wait)
+        body |= {"max_wait_ms": int(wait_s * 1000), "rack_id": self._nearby.rack_for(wanted)}
         highest = BY_TOPIC_ID[FETCH] if all(ids.values()) else None
-        return connection.call(FETCH, body, settings.fetch_max_wait + settings.request_timeout, highest)
+        return connection.call(FETCH, body, wait_s + settings.request_timeout, highest)
 
     # Handling responses.
 

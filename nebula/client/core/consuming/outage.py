@@ -10,6 +10,8 @@ from nebula.model import TopicPartition
 
 NOTICE_S = 5.0
 """Seconds for which reading must fail before a warning is logged. A leader election takes less time."""
+MAX_FETCH_WAIT_S = 0.5
+"""The maximum wait of a fetch during an outage. A share group's new leader needs some of it to load its state."""
 OutagePart = TopicPartition | str
 """A partition, or "group NAME" for the group's coordinator."""
 
@@ -48,6 +50,11 @@ class Outage:
         if not self._logged and now - self._began_at >= NOTICE_S:
             self._logged = ", ".join(sorted({each if isinstance(each, str) else each.topic for each in self._failing}))
             self._cluster.environment.warn(f"cannot read {self._logged}; retrying until it is available. {error}")
+
+    def limit_wait(self, wait_s: float) -> float:
+        """The seconds for which a fetch may wait for records. Only a response shows that an outage has ended, so
+        a long wait would join it with the next one."""
+        return min(wait_s, MAX_FETCH_WAIT_S) if self._failing else wait_s
 
     def answers(self, part: OutagePart) -> None:
         """Record that a part responds again, and log the recovery if it was the last one failing."""

@@ -338,6 +338,8 @@ class ShareFetcher:
         session, settings = self._sessions[leader], self._cluster.settings
         if last_tries == ALONE and session.restrictions & IS_LIMITED:
             wait_s = LIMITED_ALONE_WAIT_S
+        else:
+            wait_s = self._outage.limit_wait(wait_s)
         by_identity = {each.identity: each for each in positions}
         rows = {
             identity: acknowledgements.get(identity, [])
