@@ -8,11 +8,13 @@ from contextvars import ContextVar
 from twisted.internet.defer import Deferred
 
 from nebula.client import GiveUp, Retry
+from nebula.client.core.connections import apis
 from nebula.client.core.jobs.queue import retry_topic
 from nebula.client.core.jobs.queue.retry_topic import RetryTopic
 from nebula.client.core.shares.session import ACCEPT, RELEASE, RENEW
 from nebula.errors import ConnectionRefused, InvalidArgument, NoSuchTopic, NotAuthorised
 from nebula.records.retries import RetryState
+from tests.client.scripted import one_row
 from tests.client.scripted_queue import ManualHandler, QueueCase
 from tests.client.test_worker_outcomes import GroupCase, raising
 
@@ -76,6 +78,7 @@ class RunJobsTests(QueueCase):
         self.patch(retry_topic, "retry_topic", lambda _group: "stars")  # the scripted leaders have only this topic
         for schedule, expected in ((store, ACCEPT), (refuse, RELEASE)):
             self.begin()
+            self.always(apis.DESCRIBE_SHARE, one_row())
             self.patch(RetryTopic, "schedule", schedule)
             self.append(b"job", headers=state.headers(()))
             self.client.run_jobs((seen := []).append, "stars", group="g")

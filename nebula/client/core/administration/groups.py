@@ -221,6 +221,10 @@ class GroupCalls:
         ]
         return GroupInfo(name, row["group_state"], row["protocol_type"], row["protocol_data"], members)
 
+    async def share_members(self, name: str, deadline: float) -> list[MemberInfo]:
+        """The members of a share group. Unlike `describe`, this does not list the coordinator's groups."""
+        return (await self._describe_coordinated(GroupRow(name, "", "share", "share"), deadline)).members
+
     async def _describe_coordinated(self, group: GroupRow, deadline: float) -> GroupInfo:
         name = group.name
         found = GroupInfo(name, group.state, group.kind, "", [], group.protocol)

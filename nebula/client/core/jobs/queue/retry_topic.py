@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import shlex
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -65,6 +66,10 @@ POLL_S = 0.1
 """Seconds between two checks of whether the group has begun to read the retry topic."""
 MAX_PASS_ON_S = 60.0
 """The longest pause of a retry that keeps reaching workers which do not read its job's topic."""
+MIN_UNREAD_PAUSE_S = 10.0
+"""The shortest pause of a retry whose topic no member of the group reads. Its workers may only be restarting."""
+READERS_S = 2.0
+"""The timeout of the check whether a member reads a topic, and the seconds for which its result is used."""
 FOREIGN_TOPIC = "a user's own topic has that name. If it is meant for the retries, give it the config {config}"
 
 
@@ -89,6 +94,9 @@ class RetryTopic:
         """The latest set-up. Its result is the ID of the schedule topic."""
         self._refused_until = -math.inf
         self._warned: set[object] = set()
+        self._reader_checks: dict[str, Task[bool | None]] = {}
+        """For each topic, the latest result of `_has_reader`."""
+        self._reader_checks_until = -math.inf
 
     # Setting up.
 
@@ -242,7 +250,7 @@ class RetryTopic:
     def state_for(self, job: QueueJob, attempt: NextAttempt) -> RetryState:
         """Return the origin, history and due time to store with a job's retry."""
         message, due_ms = job.message, self.now_ms(job) + math.ceil(attempt.pause * 1000)
-        added_ms = -due_ms % next(step for shortest, step in DUE_STEPS_MS if attempt.pause >= shortest)
+        added_ms = _rounding_ms(due_ms, attempt.pause)
         elapsed_ms = math.ceil(attempt.elapsed * 1000) + added_ms
         history = attempt.history.attempts, message.deliveries or 1, elapsed_ms, due_ms + added_ms
         return RetryState(
@@ -276,15 +284,40 @@ class RetryTopic:
         job.set_history(AttemptHistory(counted - 1, failing_since if state.attempts else None))
         return state
 
-    def pass_on(self, job: QueueJob, state: RetryState) -> NextAttempt:
-        """The next attempt of a retry that another worker must run, because this one does not read its job's topic."""
-        if (late_s := self._late_s(job, state)) >= MAX_PASS_ON_S:
+    async def pass_on(self, job: QueueJob, state: RetryState) -> tuple[NextAttempt, int]:
+        """The next attempt and the due time of a retry that another worker must run, because this one does not read
+        its job's topic. The pause grows with the time for which the retry has been due."""
+        if self._loop.now >= self._reader_checks_until:
+            self._reader_checks, self._reader_checks_until = {}, self._loop.now + READERS_S
+        if state.topic not in self._reader_checks:
+            self._reader_checks[state.topic] = self._loop.spawn(self._has_reader(state.topic))
+        has_reader = await self._reader_checks[state.topic]
+        late_s = self._late_s(job, state)
+        if has_reader is False or (has_reader is None and late_s >= MAX_PASS_ON_S):
             self._warn(
                 state.topic,
-                f"a retry in {self.name} waits for a worker of its group that reads the topic {state.topic!r}",
+                f"retries in {self.name} wait for a worker of their group that reads the topic {state.topic!r}. "
+                f"Start one, or discard them; `nebula job list {shlex.quote(self._group)}` shows them",
             )
-        pause = min(max(late_s / 4, POLL_S), MAX_PASS_ON_S)
-        return NextAttempt(RetryReason.POSTPONED, pause, job.history, 0.0, state.error)
+        pause = min(max(late_s, MIN_UNREAD_PAUSE_S) if has_reader is False else max(late_s / 4, POLL_S), MAX_PASS_ON_S)
+        due_ms = self.now_ms(job) + math.ceil(pause * 1000)
+        attempt = NextAttempt(RetryReason.POSTPONED, pause, job.history, 0.0, state.error)
+        return attempt, due_ms + _rounding_ms(due_ms, MAX_PASS_ON_S if has_reader is False else pause)
+
+    async def _has_reader(self, topic: str) -> bool | None:
+        """Whether a member of the group reads a topic; None if this worker cannot tell."""
+        cluster, deadline = self._cluster, self._loop.now + READERS_S
+        try:
+            members = await GroupCalls(cluster).share_members(self._group, deadline)
+            if any(tp.topic == topic for member in members for tp in member.assignment):
+                return True
+            is_missing = await cluster.missing_topics([topic], deadline)
+        except (CancelledByCaller, ClientClosed):
+            raise
+        except ClientError:
+            return None
+        # A group is described without the topics that the user may not see.
+        return False if is_missing or cluster.metadata.partitions(topic) else None
 
     def now_ms(self, job: QueueJob) -> int:
         """The time, which is no earlier than the broker's when it delivered a retry."""
@@ -300,7 +333,7 @@ class RetryTopic:
             grant = command(self._cluster.settings.user or "USER", "CREATE,READ,WRITE", "TOPIC", self.name)
             error = NotAuthorised(
                 f"the worker needs `read` on all topics of its group, and cluster level {OWNED_RETRIES}. "
-                f"Otherwise, run: {grant}"
+                f"Otherwise, an administrator can run: {grant}"
             )
         which = "a job" if isinstance(error, RecordTooLarge) else "jobs"
         self._warn(
@@ -313,3 +346,8 @@ class RetryTopic:
         if subject not in self._warned:
             self._warned.add(subject)
             self._cluster.environment.warn(text)
+
+
+def _rounding_ms(due_ms: int, pause_s: float) -> int:
+    """The milliseconds by which a due time is rounded up after a pause of this length."""
+    return -due_ms % next(step for shortest, step in DUE_STEPS_MS if pause_s >= shortest)

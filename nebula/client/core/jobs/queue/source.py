@@ -79,6 +79,8 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
         self._withdrawn: set[QueueJob] = set()
         """The jobs that go back to the queue instead of starting: it was paused, or they were delivered again while
         they were here, so another worker may have run them meanwhile."""
+        self._passed_on: set[QueueJob] = set()
+        """The retries that are on their way to the workers of another topic."""
         self._restrictions = 0
         self._pause = HandlerPause(cluster, self.group, options.clock_ahead_ms)
         self._delayed_due_times: list[float] = []
@@ -171,15 +173,19 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
 
     def _restore(self, job: QueueJob) -> bool:
         """Restore a job from its retry. False: only other workers of the group read its topic, so it is passed on."""
-        topic = self._retry_topic
-        state = topic.restore(job, self.fetcher.pause_end_ms)
+        state = self._retry_topic.restore(job, self.fetcher.pause_end_ms)
         if state is None or state.topic in self.consumer.membership.topics:
             return True
         self.backlog.add_taken(job)
         job.move(JobState.RESCHEDULING)
-        attempt = topic.pass_on(job, state)
-        self._store_retry(job, attempt, state, topic.now_ms(job) + math.ceil(attempt.pause * 1000))
+        self._passed_on.add(job)
+        self._free_handler_of(job)
+        self._loop.background(self._pass_on(job, state))
         return False
+
+    async def _pass_on(self, job: QueueJob, state: RetryState) -> None:
+        attempt, due_ms = await self._retry_topic.pass_on(job, state)
+        self._store_retry(job, attempt, state, due_ms)
 
     def restrict(self, flags: int) -> None:
         """Observe the queue's pause and limits. With limits, no jobs are fetched ahead, because they would count as
@@ -219,6 +225,10 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
         fetcher.pump_soon()
         return bool(fetcher.active)
 
+    def _check_idle(self, busy: bool) -> None:
+        """Passing a retry on does not delay the idle timeout, because the retry can return indefinitely."""
+        super()._check_idle(len(self.fetcher.active) > len(self._passed_on))
+
     def _busy_tick_s(self) -> float:
         return PREFETCH_TICK_S if self._window is not None and self.backlog.ready else BUSY_TICK_S
 
@@ -238,7 +248,8 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
         fetcher = self.fetcher
         for job in jobs:
             del fetcher.active[job.partition, job.record.offset]
-        if fetcher.waiting or self._withdrawn:
+        if fetcher.waiting or self._withdrawn or self._passed_on:
+            self._passed_on.difference_update(jobs)
             fetcher.waiting.difference_update(jobs)
             self._withdrawn.difference_update(jobs)
         fetcher.settle(jobs)
