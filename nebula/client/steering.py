@@ -35,7 +35,7 @@ class JobSteering(Administration):
 
         :param state: only jobs that are "running", "retrying", "dead" or "ready".
         :param error: only jobs whose last error contains this text. With a leading `=`, it is the whole error.
-            In a text without digits, `#` stands for any number.
+            In a text without other digits than status codes, `#` stands for any number.
         :param cursor: the `cursor` of the previous page.
         """
         count, error_filter = check_integer("limit", limit, 0, MAX_LISTED_JOBS), job_selection(None, error).error

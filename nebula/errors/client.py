@@ -41,6 +41,8 @@ class ClientError(NebulaError):
 
     def __str__(self) -> str:
         text = self.text or self.what
+        if self.code == LEVEL_TOO_LOW and "`nebula upgrade`" in text.rpartition(". ")[2]:
+            text = text.rpartition(". ")[0] or text  # a node adds the remedy to its message, for Kafka's clients
         end = "" if text.endswith((".", "!", "?")) else "."
         return f"{self.code} {type(self).__name__}: {text}{end} {self.remedy}"
 

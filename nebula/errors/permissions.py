@@ -24,6 +24,8 @@ CLUSTER_OPERATION_PHRASES = {
     "CLUSTER_ACTION": "act as a node",
 }  # fmt: skip
 """The wording of each operation on the cluster resource."""
+TO_ALLOW = "To allow it, an administrator can run:"
+"""The words before a command that grants a permission. The user who was refused usually may not run it."""
 
 
 def user_name(principal: str) -> str:
@@ -60,5 +62,5 @@ def denial_message(principal: str, operation: str, resource: str, name: str) -> 
     denied = describe_operation(operation, resource, name)
     return (
         f"{user_name(principal)} is not authorized to {denied}. "
-        f"To allow it, run: {command(principal, operation, resource, name)}"
+        f"{TO_ALLOW} {command(principal, operation, resource, name)}"
     )

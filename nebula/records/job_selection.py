@@ -19,6 +19,9 @@ EXACT = "="
 """The prefix of an error filter that must match the whole error."""
 _NUMBER = re.compile(r"\b(?:\dx)?[0-9a-f]*\d[0-9a-f]*(?:-[0-9a-f]{4,})*\b|\d+")
 """A decimal or hexadecimal number, or a UUID."""
+STATUS_CODE = r"(?ai)(?:HTTP|HTTP ?Error|status|(?:status|error)[ _]?code)[ :=]{1,3}([0-9]{3})"
+"""A regular expression for a status code, which decides whether a job is worth retrying, and the word before it."""
+_STATUS_CODE = re.compile(STATUS_CODE)
 _DIGIT = re.compile(r"\d")
 _JOB_ID = re.compile(r"([A-Za-z0-9._-]{1,249})-([0-9]{1,9})@([0-9]{1,18})")
 
@@ -47,8 +50,10 @@ def first_line(error: str) -> str:
 
 
 def error_pattern(error: str) -> str:
-    """The first line of an error, with `#` for each number."""
-    return _NUMBER.sub("#", first_line(error))
+    """The first line of an error, with `#` for each number except status codes."""
+    line = first_line(error)
+    codes = {found.span(1) for found in _STATUS_CODE.finditer(line)}
+    return _NUMBER.sub(lambda number: number[0] if number.span() in codes else "#", line)
 
 
 def has_digits(text: str) -> bool:
@@ -56,15 +61,25 @@ def has_digits(text: str) -> bool:
 
 
 def matches_error(filter_text: str, error: str) -> bool:
-    """Whether an error contains a filter's text. In a filter without digits, `#` stands for any number.
+    """Whether an error contains a filter's text. In a filter whose only digits are status codes, `#` stands for any
+    number.
 
     A filter may be copied from a terminal, which shows control characters as escapes, and no spaces at a line's end.
     """
-    text = first_line(error) if has_digits(filter_text) else error_pattern(error)
-    if _has_text(filter_text, text):
+    text = first_line(error) if has_digits(filter_text) else _NUMBER.sub("#", first_line(error))
+    if _has_text(filter_text, text) or ("#" in filter_text and _has_text(filter_text, error_pattern(error))):
         return True
     # The digits of a filter may be only those of its escapes.
     return "\\" in filter_text and any(_has_text(filter_text, printable(each)) for each in (text, error_pattern(error)))
+
+
+def matches_pattern(filter_text: str, pattern: str) -> bool | None:
+    """Whether the errors with a pattern match a filter; None if some may."""
+    if matches_error(filter_text, pattern):
+        return True
+    if filter_text.startswith(EXACT) and "\\" not in filter_text:
+        return None if error_pattern(filter_text[1:]).rstrip(" ") == pattern.rstrip(" ") else False
+    return None if has_digits(filter_text) else False
 
 
 def _has_text(filter_text: str, text: str) -> bool:

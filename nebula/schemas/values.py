@@ -30,7 +30,7 @@ from nebula.schemas.store import SCHEMAS_TOPIC, SchemaStore, context_of
 
 UNSEEN = (
     f"the topic {SCHEMAS_TOPIC} does not exist or is not visible to this user. "
-    f"To allow access, run: nebula acl add {{user}} read topic {SCHEMAS_TOPIC}"
+    f"To allow access, an administrator can run: nebula acl add {{user}} read topic {SCHEMAS_TOPIC}"
 )
 """The reason why a value that seems to name a schema is not decoded. A cluster does not reveal hidden topics."""
 MAX_REQUESTED_IDS = 1000

@@ -177,6 +177,7 @@ class FakeClusterCase(CommandCase):
             "moving": {},
             "groups": [],
             "describe_group": InvalidGroup(),
+            "group_configs": {},
             "group_portrait": None,
             "open_transactions": [],
         }

@@ -5,6 +5,7 @@ from nebula.broker.services.problem_kinds import ProblemKind
 from nebula.broker.services.problems import health_problem, is_minor
 from nebula.cli.doctor.cluster_checks import OLD_BACKUP_S, REFUSED_SKEW_S, WARNED_SKEW_S
 from nebula.cli.doctor.node_checks import LONG_STALL_MS, SLOW_SYNC_MS
+from nebula.client import GroupRow
 from nebula.errors.client import ConnectionRefused, ControllerUnavailable, NotAuthorised, ServerError, TimedOut
 from tests.cli.fake_cluster import NOW, UNKNOWN_REPORT, FakeClusterCase, in_turn, partition
 from tests.cli.test_security_doctor import node as security
@@ -127,6 +128,8 @@ class ClusterTests(DoctorCase):
             "nebula topic alter jobs-dead -c retention.ms=-1",
         )
         self.expect(0, "doctor", "billing has 3 dead letters in jobs-dead", "2 jobs waiting for a retry", *commands)
+        self.responses["groups"] = [GroupRow("billing", "Empty", "share", "share")]
+        self.expect(0, "doctor", "nebula job resend billing --all --yes")
         report["uncounted"] = 1
         self.expect(0, "doctor", "at least 3 dead letters")
         for self.reports["failures?"] in ({"rows": [], "uncounted": 1}, UNKNOWN_REPORT):

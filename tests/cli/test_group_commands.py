@@ -148,6 +148,34 @@ class GroupTests(FakeClusterCase):
         self.reports["groups/"] = {"failures": failures | {"dead_letters": 0, "uncounted": 2}}
         self.expect(0, "explain billing", "It may have dead letters: the letters in 2 partitions")
 
+    def test_advice_for_a_queue(self):
+        """If this failed, an advised command would be refused, or differ from the one that the manual teaches."""
+        self.responses |= {"describe_group": GroupInfo("billing", "Empty", "share", "", []), "group_lag": []}
+        self.responses["groups"] = [GroupRow("billing", "Empty", "share", "share")]
+        failures = {"group": "billing", "dead_letters": 1, "waiting_retries": 1, "uncounted": 0, "errors": []}
+        failures |= {"topics": [{"topic": "jobs-dead"}], "retry_errors": [{"jobs": 1, "filter": "=a", "error": "a"}]}
+        self.reports["groups/"] = {"failures": failures}
+        self.expect(0, "explain billing", "`nebula job retry billing --all --yes")
+        for self.levels["finalized"], advice in ((9, "job resend billing --all --yes"), (8, "topic resend jobs-dead")):
+            self.expect(0, "explain billing", advice)
+
+    def test_a_pause_needs_no_permission_for_the_cluster(self):
+        """If this failed, a user who may pause a queue would be told that it is consuming."""
+        self.responses["describe_group"] = GroupInfo("billing", "Stable", "share", "", [MEMBER], protocol="share")
+        self.reports["restricted-queues"] = NotAuthorised()
+        self.responses["group_configs"] = configs({"nebula.paused": "true", "nebula.max.running.jobs": "3"})
+        for command in ("explain billing", "group describe billing"):
+            self.expect(0, command, "paused until it is resumed", "3 running jobs", without=["left out", "are consum"])
+        self.responses["group_configs"] = NotAuthorised()
+        self.expect(0, "explain billing", "left out: the queue's pause", without=["are consuming"])
+
+    def test_a_reset_does_not_call_retries_finished(self):
+        """If this failed, an operator would believe that jobs have succeeded which wait for a retry."""
+        reset = "group reset billing -t orders --to 12"
+        self.expect(0, reset, "8 records that billing has finished\n")
+        self.responses["group_offsets"] = {FIRST: 5, TopicPartition("retry.billing", 0): 0}
+        self.expect(0, reset, "8 records that billing has finished or is waiting to retry")
+
     def test_every_coordinator_must_list_its_groups(self):
         """If this failed, a list without the groups of one coordinator would count as complete."""
         self.topics[GROUP_TOPICS[0]] = [partition()]

@@ -61,7 +61,7 @@ class JobCommandTests(SynchronousTestCase):
         page = json.loads(self.job("list", "--limit 5 -o json"))
         self.assertEqual(page["counts"], {"running": 0, "retrying": 4, "dead": 2, "ready": 0})
         self.assertEqual([each.id for each in self.client.list_jobs(GROUP, cursor=page["cursor"]).jobs], ["mails-0@5"])
-        self.assertIn("4  retrying  OSError: HTTP #", self.job("list"))
+        self.assertIn("3  retrying  OSError: HTTP 503", self.job("list"))
         self.assertRegex(self.job("describe", "mails-0@4"), r"(?s)attempts +1\n.*GiveUp: a.*Traceback")
         for original in self.client.consume("mails", until_end=True):
             self.assertEqual(self.client.describe_job(GROUP, f"mails-0@{original.offset}").record, original)

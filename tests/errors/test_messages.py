@@ -19,7 +19,7 @@ class AdviceTests(SynchronousTestCase):
             (("bob", "ALTER_CONFIGS", "CLUSTER", "c"), "alter the cluster's configs", "bob alter-configs cluster"),
             (("bob", "DESCRIBE", "CLUSTER", "c"), "describe the cluster", "bob describe cluster"),
         ):
-            expected = f"{phrase}. To allow it, run: nebula acl add {arguments}"
+            expected = f"{phrase}. To allow it, an administrator can run: nebula acl add {arguments}"
             self.assertEqual(denial_message(*denied).partition(" is not authorized to ")[2], expected)
 
     def test_partition_is_given_up_only_without_any_replica(self):

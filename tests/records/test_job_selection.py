@@ -3,7 +3,7 @@
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cli.output import table
-from nebula.records.job_selection import error_pattern, first_line, matches_error
+from nebula.records.job_selection import error_pattern, first_line, matches_error, matches_pattern
 
 TIER = "quick"
 
@@ -13,6 +13,8 @@ ERRORS = (
     "OSError: \x1b[31mHTTP 503",
     "OSError: C:\\temp",
     "OSError: 7\ta",
+    "KeyError: HTTP 404 for user 123",
+    "KeyError: HTTP 503 for user 123",
 )
 
 
@@ -29,3 +31,28 @@ class ErrorFilterTests(SynchronousTestCase):
     def test_numbers_beside_escapes_must_match(self):
         """If this failed, discarding the jobs with one status would discard those with another."""
         self.assertFalse(matches_error(r"\x1b[31mHTTP 404", ERRORS[2]))
+
+    def test_status_codes_stay_in_patterns(self):
+        """If this failed, one sum would have both the jobs to retry and those to discard, or each ID would have one."""
+        for error, pattern in (
+            ("HTTP Error 503: user 404", "HTTP Error 503: user #"),
+            ("status_code=429, Status: 500", "status_code=429, Status: 500"),
+            ("HTTP 4040, status 404a, code 404", "HTTP #, status #, code #"),
+        ):
+            self.assertEqual(error_pattern(error), pattern)
+
+    def test_a_pattern_decides_only_what_holds_for_all_its_errors(self):
+        """If this failed, an index would discard other retries than a search of their records."""
+        errors = [f"HTTP {code} for user {user}" for code in (404, 503) for user in (7, 503)]
+        for filter_text, verdicts in (
+            ("=HTTP 404 for user #", [True, False]),
+            ("=HTTP # for user #", [True, True]),
+            ("=HTTP 503 for user 7", [False, None]),
+            ("503", [None, True]),
+            ("=timeout", [False, False]),
+        ):
+            self.assertEqual([matches_pattern(filter_text, error_pattern(each)) for each in errors[::2]], verdicts)
+            for error in errors:
+                self.assertIn(
+                    matches_pattern(filter_text, error_pattern(error)), (None, matches_error(filter_text, error))
+                )

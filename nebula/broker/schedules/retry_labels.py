@@ -6,13 +6,14 @@ is a topic and an error pattern, and the lowest bits of its job's offset. The la
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from nebula.broker.schedules.types import RetryCount
 from nebula.model import MAX_TOPIC_NAME, Buffer
 from nebula.records.columns import RecordColumns
-from nebula.records.job_selection import JobSelection, error_pattern, first_line, has_digits, matches_error
+from nebula.records.job_selection import STATUS_CODE, JobSelection, error_pattern, first_line, matches_pattern
 from nebula.records.record import read_records
 from nebula.records.retries import ERROR, HEADERS, OFFSET, TOPIC
 
@@ -24,6 +25,7 @@ MAX_PATTERNS = 200
 MAX_CACHED_PATTERNS = 500
 MAX_ERROR_BYTES = 800
 ZEROED_DIGITS = bytes.maketrans(b"123456789", b"000000000")
+_STATUS_CODE = re.compile(STATUS_CODE.encode())
 
 RetryFields = tuple[bytes, bytes, bytes]
 """The topic, the offset and the error in the headers of a retry."""
@@ -47,16 +49,24 @@ class RetryLabels:
         self._numbers: dict[tuple[bytes, str, bool], int] = {}
         self._free = list(range(KIND_MASK, 0, -1))
         self._patterns: dict[bytes, str] = {}
+        """The patterns of recent errors, by their text with zeroed digits, followed by their status codes."""
+        self._status_codes: dict[bytes, list[slice]] = {}
+        """The positions of the status codes in each such text."""
 
     def acquire(self, topic: bytes, offset: bytes, error: bytes) -> int:
         """Count a new retry, and return its label."""
         if not offset.isdigit() or len(offset) > 19 or len(topic) > MAX_TOPIC_NAME:
             return 0
         error = error[:MAX_ERROR_BYTES]
-        if (pattern := self._patterns.get(zeroed := error.translate(ZEROED_DIGITS))) is None:
+        if (codes := self._status_codes.get(key := error.translate(ZEROED_DIGITS))) is None:
+            codes = self._status_codes[key] = [slice(*found.span(1)) for found in _STATUS_CODE.finditer(key)]
+        for code in codes:
+            key += error[code]
+        if (pattern := self._patterns.get(key)) is None:
             if len(self._patterns) >= MAX_CACHED_PATTERNS:
                 self._patterns.clear()
-            pattern = self._patterns[zeroed] = error_pattern(error.decode(errors="replace"))
+                self._status_codes.clear()
+            pattern = self._patterns[key] = error_pattern(error.decode(errors="replace"))
         if not (number := self._numbers.get((topic, pattern, True)) or self._new_kind(topic, pattern)):
             return 0
         kind = self._kinds[number]
@@ -109,7 +119,7 @@ def _is_selected(kind: RetryKind, wanted: str | None) -> bool | None:
     """Whether the retries of a kind match an error filter; None if some may."""
     if wanted is None:
         return True
-    return matches_error(wanted, kind.pattern) if kind.is_exact and not has_digits(wanted) else None
+    return matches_pattern(wanted, kind.pattern) if kind.is_exact else None
 
 
 def _text(data: bytes) -> str:

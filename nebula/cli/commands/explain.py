@@ -302,8 +302,8 @@ def _explain_group(client: NebulaClient, name: str) -> Iterator[str]:
     if not problems and info.members and causes:
         states["Stable"] = "Its members have their assignments."
         problems = [f"It is held up: {each}." for each in causes]
-    if info.protocol == "share" and (restrictions := describe_restrictions(client, name)):
-        states["Stable"], problems = "Its members have their assignments.", [*restrictions, *problems]
+    if info.protocol == "share" and (restrictions := describe_restrictions(client, name)) != []:
+        states["Stable"], problems = "Its members have their assignments.", [*(restrictions or ()), *problems]
     yield f"Group {name} is {info.state}. {states.get(info.state, '')}".rstrip()
     yield from problems
     if info.members and info.state == "Stable":
@@ -317,7 +317,7 @@ def _explain_group(client: NebulaClient, name: str) -> Iterator[str]:
     yield from _describe_lag(info, lags, report)
     yield from _waiting_retries(report.get("partitions", ()) if report else ())
     if report and (failures := report.get("failures")):
-        yield from describe_failures(name, failures)
+        yield from describe_failures(client, name, failures)
     if description is not None and description["rebalances"]:
         yield "Its latest rebalances:"
         yield from (f"  {line}" for line in rebalances(description))

@@ -124,7 +124,7 @@ def describe(name: str, with_configs: bool, brokers: BrokerList, output: str) ->
         f"{format_count(len(rows), 'member')}",
         err=True,
     )
-    for line in restrictions:
+    for line in restrictions or ():
         click.echo(printable(line), err=True)
     show(rows, output, "no members")
     if lags:
@@ -379,10 +379,10 @@ def reset(
         click.echo(
             f"offset {start} is out of range in some partitions; the nearest valid offset is used there", err=True
         )
-    name = printable(name)
+    has_retries, name = any(tp.topic == retry_topic(name) for tp in before), printable(name)
     if not before:
         click.echo(f"{name} is a new group: it had no offsets", err=True)
-    for line in _effects(name, after, yes):
+    for line in _effects(name, after, yes, has_retries):
         click.echo(line, err=True)
     if members:
         click.echo(
@@ -396,17 +396,18 @@ def _discards(retries: int, is_done: bool) -> str:
     return f"this {'discards' if is_done else 'would discard'} {format_count(retries, 'job')} waiting for a retry"
 
 
-def _effects(name: str, reset: GroupReset, is_done: bool) -> Iterator[str]:
+def _effects(name: str, reset: GroupReset, is_done: bool, has_retries: bool) -> Iterator[str]:
     """The records that a reset skips, repeats and keeps."""
     skips, repeats = ("skips", "repeats") if is_done else ("would skip", "would repeat")
+    finished = "has finished or is waiting to retry" if has_retries else "has finished"  # its offsets do not tell which
     if reset.skipped:
         yield f"this {skips} up to {format_count(reset.skipped, 'record')} that {name} has not consumed"
     if reset.discarded_retries:
         yield _discards(reset.discarded_retries, is_done)
     if reset.repeated:
-        yield f"this {repeats} up to {format_count(reset.repeated, 'record')} that {name} has finished"
+        yield f"this {repeats} up to {format_count(reset.repeated, 'record')} that {name} {finished}"
     if reset.kept:
-        yield f"this keeps {format_count(reset.kept, 'later record')} that {name} has finished"
+        yield f"this keeps {format_count(reset.kept, 'later record')} that {name} {finished}"
 
 
 @click.command()

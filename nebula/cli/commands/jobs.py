@@ -95,7 +95,7 @@ def list_(
         show_one(page._asdict() | {"jobs": jobs, "errors": [each._asdict() for each in page.errors]}, output)
     else:
         if cursor is None:
-            _show_sums(group, page, state, restrictions)
+            _show_sums(group, page, restrictions or [])
         if limit:
             _show_jobs(page)
     if any(each.hidden for each in page.jobs):
@@ -105,10 +105,10 @@ def list_(
     return int(bool(page.incomplete))
 
 
-def _show_sums(group: str, page: JobPage, state: str | None, restrictions: list[str]) -> None:
+def _show_sums(group: str, page: JobPage, restrictions: list[str]) -> None:
     counts = ", ".join(f"{'?' if count is None else f'{count:,}'} {name}" for name, count in page.counts.items())
     click.echo("\n".join(map(printable, [f"{group}: {counts}", *restrictions, ""])))
-    if errors := [each for each in page.errors if state in (None, each.state)]:
+    if errors := page.errors:
         texts = (each.filter.removeprefix("=") or "other errors" for each in errors)
         rows = zip(errors, texts, strict=True)
         show([{"jobs": each.jobs, "state": each.state, "error": text} for each, text in rows], "table")

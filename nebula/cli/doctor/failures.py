@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from shlex import quote
 from typing import TYPE_CHECKING
 
@@ -10,8 +11,9 @@ from nebula.cli.advice import verbatim
 from nebula.cli.doctor.findings import Finding
 from nebula.errors.client import ClientError
 from nebula.errors.words import format_count, format_duration, join_names
+from nebula.levels import JOB_STEERING
 from nebula.operations import report_paths
-from nebula.operations.reports import fetch_report
+from nebula.operations.reports import REPORT_TIMEOUT_S, fetch_report
 
 if TYPE_CHECKING:
     from nebula.broker.http.console.responses.groups import FailureNumbers, GroupFailures
@@ -33,13 +35,14 @@ def failure_findings(client: NebulaClient, node: int | None) -> Iterator[Finding
         return
     if report is None:
         return
+    queues = _steerable_queues(client) if any(row["dead_letters"] for row in report.get("rows", ())) else set()
     for row in report.get("rows", ()):
         group = row["group"]
         subject = f"The group {group} has" if group else "Consumers without a group have"
         if row["dead_letters"]:
             errors = f"`nebula explain {quote(group)}` lists their errors. " if group else ""
             text = f"{subject} {_letters(row, report['uncounted'])}."
-            yield Finding("warn", "dead_letters", None, text, errors + _resend_advice(group, row))
+            yield Finding("warn", "dead_letters", None, text, errors + _resend_advice(group, row, group in queues))
         if row["waiting_retries"]:
             text = f"{subject} {format_count(row['waiting_retries'], 'job')} waiting for a retry."
             yield Finding("warn", "retries", None, text, f"`nebula job list {quote(group)}` lists them.")
@@ -53,19 +56,20 @@ def failure_findings(client: NebulaClient, node: int | None) -> Iterator[Finding
         yield Finding("ok", "failures", None, "no dead letters")
 
 
-def describe_failures(group: str, failures: GroupFailures) -> Iterator[str]:
+def describe_failures(client: NebulaClient, group: str, failures: GroupFailures) -> Iterator[str]:
     """The lines of `nebula explain` for the field `failures` of a group's report."""
     if failures["waiting_retries"]:
         yield f"It has {format_count(failures['waiting_retries'], 'job')} waiting for a retry."
         if retries := failures.get("retry_errors"):
             rows = [(row["jobs"], row["filter"] and row["error"]) for row in retries]
             yield from _error_lines(rows, failures["waiting_retries"])
-            yield f"`nebula job list {quote(group)}` lists them, and `nebula job retry` runs them now."
+            name = quote(group)
+            yield f"`nebula job list {name}` lists them, and `nebula job retry {name} --all --yes` runs them now."
     if failures["dead_letters"]:
         yield f"It has {_letters(failures, failures['uncounted'])}."
         rows = [(row["letters"], row["pattern"] and row["error"]) for row in failures["errors"]]
         yield from _error_lines(rows, failures["dead_letters"])
-        yield _resend_advice(group, failures)
+        yield _resend_advice(group, failures, group in _steerable_queues(client))
     elif failures["uncounted"]:
         yield f"It may have dead letters: {_uncounted(failures['uncounted'])}."
 
@@ -84,7 +88,17 @@ def _letters(row: FailureNumbers, uncounted: int) -> str:
     return f"{'at least ' if uncounted else ''}{format_count(row['dead_letters'], 'dead letter')} in {topics}"
 
 
-def _resend_advice(group: str, row: FailureNumbers) -> str:
+def _steerable_queues(client: NebulaClient) -> set[str]:
+    """The queues for which `nebula job resend` is known to work."""
+    with suppress(ClientError):  # `nebula topic resend` works for any group
+        if (levels := fetch_report(client, report_paths.LEVELS)) and levels["finalized"] >= JOB_STEERING:
+            return {each.name for each in client.groups(timeout=REPORT_TIMEOUT_S) if each.protocol == "share"}
+    return set()
+
+
+def _resend_advice(group: str, row: FailureNumbers, is_steerable: bool) -> str:
+    if is_steerable:
+        return f"Fix the cause, then run `nebula job resend {quote(group)} --all --yes`."
     topic = row["topics"][0]["topic"] if len(row["topics"]) == 1 else "TOPIC"
     return f"Fix the cause, then run `nebula topic resend {topic} --group {quote(group)} --yes`."
 

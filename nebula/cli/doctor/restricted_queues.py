@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 from shlex import quote
 from typing import TYPE_CHECKING
@@ -10,7 +11,8 @@ from nebula.cli.doctor.findings import Finding
 from nebula.cli.terminal import TERMINAL
 from nebula.errors.client import ClientError
 from nebula.operations import report_paths
-from nebula.operations.reports import fetch_report
+from nebula.operations.reports import REPORT_TIMEOUT_S, fetch_report
+from nebula.wire.queue_restrictions import QueueRestrictions
 
 if TYPE_CHECKING:
     from nebula.broker.monitoring.restricted_queues import RestrictedQueue
@@ -28,20 +30,25 @@ def restriction_findings(client: NebulaClient, node: int | None) -> Iterator[Fin
         return
     for row in rows:
         if row["pause"]:
-            yield Finding("warn", PAUSE_CHECK, None, f"The queue {row['group']} is {row['pause']}.", _advice(row))
+            yield Finding(
+                "warn", PAUSE_CHECK, None, f"The queue {row['group']} is {row['pause']}.", _advice(row["group"])
+            )
         if row["limits"]:
             yield Finding("ok", "queues", None, f"{row['group']} is {row['limits']}")
 
 
-def describe_restrictions(client: NebulaClient, group: str) -> list[str]:
-    """A line for a queue's pause, and one for its limits, if it has them."""
-    lines: list[str] = []
+def describe_restrictions(client: NebulaClient, group: str) -> list[str] | None:
+    """A line for a queue's pause, and one for its limits, if it has them. None if they cannot be read.
+
+    They are read from the group's configs, because the report of all queues needs a permission for the cluster.
+    """
     with TERMINAL.leaving_out("the queue's pause and limits"):
-        for row in _restricted_queues(client, None):
-            if row["group"] == group:
-                lines += [f"It is {row['pause']}. {_advice(row)}"] if row["pause"] else []
-                lines += [f"It is {row['limits']}."] if row["limits"] else []
-    return lines
+        configs = client.group_configs(group, timeout=REPORT_TIMEOUT_S).values()
+        own = {each.name: each.value for each in configs if each.value and not each.default}
+        restrictions = QueueRestrictions.of(own, int(time.time() * 1000))
+        lines = [f"It is {restrictions.describe_pause()}. {_advice(group)}"] if restrictions.paused else []
+        return [*lines, f"It is {restrictions.describe_limits()}."] if restrictions.is_limited else lines
+    return None
 
 
 def _restricted_queues(client: NebulaClient, node: int | None) -> list[RestrictedQueue]:
@@ -54,5 +61,5 @@ def _restricted_queues(client: NebulaClient, node: int | None) -> list[Restricte
     return report["rows"] if report else []
 
 
-def _advice(row: RestrictedQueue) -> str:
-    return f"To let its jobs start, run `nebula group resume {quote(row['group'])}`."
+def _advice(group: str) -> str:
+    return f"To let its jobs start, run `nebula group resume {quote(group)}`."

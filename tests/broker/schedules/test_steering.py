@@ -70,7 +70,7 @@ class CountTests(SteeringCase):
     def test_sums_follow_the_log(self):
         """If this failed, the sums by error would keep retries that were replaced, cancelled or delivered."""
         self.add(retries("HTTP 503", "HTTP 404", "timeout\nat line 1", "refused"), schedule(b"other", 90_000))
-        self.assertEqual(self.counts(), {"HTTP #": 2, "timeout": 1, "refused": 1, "": 1})
+        self.assertEqual(self.counts(), {"HTTP 503": 1, "HTTP 404": 1, "timeout": 1, "refused": 1, "": 1})
         self.add(build_batch([retry_row(0, "timeout"), retry_row(3, "late", 0)]), cancellation(retry_row(1)[0]))
         self.assertEqual(self.counts(), {"timeout": 2, "": 1})
 

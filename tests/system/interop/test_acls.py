@@ -215,7 +215,7 @@ class ManualTests(SynchronousTestCase):
             for command, deed in (("produce", "write"), ("consume", "read")):
                 result = nebula("topic", command, name, *(["-e"] if command == "consume" else []), text="x\n")
                 hint = (
-                    f"carol is not authorized to {deed} topic {name}. To allow it, run: "
+                    f"carol is not authorized to {deed} topic {name}. To allow it, an administrator can run: "
                     f"nebula acl add carol {deed} topic {name}"
                 )
                 self.assertIn(hint, result.err)

@@ -20,6 +20,7 @@ from nebula.client.core.membership.coordinated_group import LEAVES
 from nebula.client.core.producing.schedules import cluster_level
 from nebula.compat.rows import unpacked_as
 from nebula.errors.client import (
+    LEVEL_TOO_LOW,
     ClientError,
     GroupNotEmpty,
     InvalidArgument,
@@ -124,7 +125,7 @@ class GroupReset(dict[TopicPartition, int]):
     skipped: int = 0
     """Unfinished records that the group will not get."""
     repeated: int = 0
-    """Finished records that the group will get again."""
+    """Finished records that the group will get again, including a queue's jobs that wait in its retry topic."""
     kept: int = 0
     """Records after the target that a worker has finished, and that stay finished."""
     is_out_of_range: bool = False
@@ -351,8 +352,11 @@ class GroupCalls:
 
     async def require_pausable(self, name: str, deadline: float) -> None:
         """:raises InvalidGroup: there is no share group of this name. :raises UnsupportedByBroker: none can pause."""
-        if await cluster_level(self._cluster, deadline) < QUEUE_LIMITS:
-            raise UnsupportedByBroker(f"pauses need Nebula's cluster level {QUEUE_LIMITS}, of release 0.7")
+        if (level := await cluster_level(self._cluster, deadline)) < QUEUE_LIMITS:
+            error = UnsupportedByBroker(f"pauses need Nebula's cluster level {QUEUE_LIMITS}, of release 0.7")
+            if level:  # Kafka has none
+                error.code = LEVEL_TOO_LOW
+            raise error
         if not await self._is_share_group(name, deadline):
             await self.describe(name, deadline)
             raise InvalidGroup(f"group {name!r} is not a queue (a share group). To pause it, stop its members")

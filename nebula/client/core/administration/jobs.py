@@ -22,7 +22,7 @@ from nebula.errors.client import (
     UnsupportedByBroker,
     from_kafka,
 )
-from nebula.records.job_selection import ALL_JOBS, JobSelection
+from nebula.records.job_selection import ALL_JOBS, JobSelection, matches_error
 
 MAX_PAGE_JOBS = 500
 POLL_S = 0.2
@@ -56,7 +56,7 @@ class JobInfo(NamedTuple):
 
 @fields_in_help
 class JobErrorCount(NamedTuple):
-    """The jobs in one state whose errors differ only in their numbers."""
+    """The jobs in one state whose errors differ only in numbers other than status codes."""
 
     state: str
     """Either retrying or dead."""
@@ -77,7 +77,7 @@ class JobPage(NamedTuple):
     counts: dict[str, int | None]
     """The number of the group's jobs by state; None where it is unknown."""
     errors: list[JobErrorCount]
-    """The 20 most frequent errors of retries, and those of dead letters."""
+    """The 20 most frequent errors of retries, and those of dead letters, if they match `state` and `error`."""
     cursor: str | None
     """The argument `cursor` for the next page; None at the end."""
     incomplete: str | None
@@ -109,6 +109,10 @@ class JobCalls:
             incomplete, parameters["cursor"] = incomplete or page["incomplete"], page["next"]
             if page["next"] is None or len(jobs) >= limit:
                 errors = [JobErrorCount(*(row[name] for name in JobErrorCount._fields)) for row in page["errors"]]
+                if state := parameters.get("state"):
+                    errors = [each for each in errors if each.state == state]
+                if wanted := parameters.get("error"):
+                    errors = [each for each in errors if matches_error(wanted, each.error)]
                 return JobPage(jobs, page["counts"], errors, page["next"], incomplete)
 
     async def describe(self, job: str) -> JobInfo | None:

@@ -38,6 +38,7 @@ from nebula.errors.client import (
     TimedOut,
     TransactionUnknown,
 )
+from nebula.errors.permissions import TO_ALLOW, command
 from nebula.model import TopicPartition
 from nebula.records.job_selection import ALL_JOBS, JobSelection
 from nebula.records.letters import (
@@ -53,6 +54,7 @@ from nebula.records.letters import (
 from nebula.records.resends import TOO_MANY_SELECTIONS, ResendProgress
 from nebula.records.retries import resent_job_headers, retried_topic, retry_topic
 from nebula.records.schedules import target_of
+from nebula.wire.errors import TOPIC_AUTHORIZATION_FAILED
 
 MAX_RECORDS_IN_FLIGHT = 500
 """Dead letters that are sent back together."""
@@ -274,6 +276,21 @@ class Resend:
                 await self._core.groups.commit_offsets(self._coordinator.group, self._commits(done), self._deadline)
 
     async def _publish(self, letters: list[ReturningLetter]) -> None:
+        """Publish the records. A refusal by a retry topic names the ACLs from which its permissions follow."""
+        try:
+            await self._publish_to_topics(letters)
+        except NotAuthorised as error:
+            user, group = self._core.settings.user, self._queue
+            if not user or group is None or error.kafka_code != TOPIC_AUTHORIZATION_FAILED:
+                raise
+            raise NotAuthorised(
+                f"{user} is not authorized to send jobs back to group {group}. "
+                f"{TO_ALLOW} {command(user, 'READ', 'GROUP', group)}. If {user} may not read all topics of that group, "
+                f"the command is: {command(user, 'WRITE', 'TOPIC', retry_topic(group))}",
+                kafka_code=error.kafka_code,
+            ) from error
+
+    async def _publish_to_topics(self, letters: list[ReturningLetter]) -> None:
         """Publish the records, each to its topic and, if that still has it, to its partition."""
         writer, by_topic = self._writer, dict[str, list[tuple[Any, ...]]]()
         for _letter, topic, row in letters:

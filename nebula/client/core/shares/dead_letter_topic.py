@@ -15,7 +15,7 @@ from nebula.client.core.connections.cluster import Cluster
 from nebula.client.core.loop import Promise
 from nebula.client.core.membership.coordinated_group import CoordinatedMembership
 from nebula.errors.client import CancelledByCaller, ClientClosed, ClientError, NotAuthorised
-from nebula.errors.permissions import command
+from nebula.errors.permissions import TO_ALLOW, command
 from nebula.model import TopicPartition
 from nebula.records.letters import topic_name_part
 
@@ -119,7 +119,7 @@ class QueueDeadLetters:
             command(user, "DESCRIBE_CONFIGS,ALTER_CONFIGS", "GROUP", self._group),
             command(user, "CREATE,WRITE", "TOPIC", self._topic),
         )
-        return f"To allow it, run: {'; '.join(commands)}"
+        return f"{TO_ALLOW} {'; '.join(commands)}"
 
     def _warn(self, reason: str, advice: str = f"See {TOPIC_CONFIG} in the manual") -> None:
         if not self._warned:

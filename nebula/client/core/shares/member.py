@@ -32,6 +32,7 @@ from nebula.client.core.values import invalid_argument
 from nebula.errors.client import CancelledByCaller, ClientError, CommitFailed, UnsupportedByBroker
 from nebula.errors.words import format_count
 from nebula.model import TopicPartition
+from nebula.records.retries import retry_topic
 
 POLL_INTERVAL_S = 0.1
 """Seconds between checks of whether the program has finished its records."""
@@ -173,7 +174,7 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
     async def _starts(self, partitions: Sequence[TopicPartition]) -> dict[TopicPartition, Start]:
         if self._known_topics is not None and (new := {tp.topic for tp in partitions} - self._known_topics):
             self._known_topics |= new
-            await self._log_backlog(new)
+            await self._log_backlog(new - {retry_topic(self.coordinator.group)})
         return {}  # the leaders know what is to be read
 
     async def _hand_over(self, reads: Sequence[ReadPosition]) -> None:

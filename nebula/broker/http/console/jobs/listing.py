@@ -24,6 +24,7 @@ from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.process.clock import Clock, with_timeout
 from nebula.cluster.access.acls import Operation, Resource
+from nebula.errors.client import LEVEL_TOO_LOW
 from nebula.errors.words import format_count
 from nebula.levels import JOB_STEERING
 from nebula.model import NebulaError
@@ -55,8 +56,8 @@ RUNNING, RETRYING, DEAD, READY = range(len(LISTED_STATES))
 def require_level(cluster: ClusterView) -> None:
     """:raises BadRequest: some nodes may be unable to list and steer jobs."""
     if not cluster.finalized(JOB_STEERING):
-        remedy = "When all nodes run 0.7 or later, run `nebula upgrade`."
-        raise BadRequest(f"Listing and steering jobs needs cluster level {JOB_STEERING}.", remedy, 409)
+        text = f"{LEVEL_TOO_LOW} Listing and steering jobs needs cluster level {JOB_STEERING}, of release 0.7."
+        raise BadRequest(text, "Upgrade all nodes, then run `nebula upgrade`.", 409)
 
 
 def parse_selection(jobs: object, error: object) -> JobSelection:

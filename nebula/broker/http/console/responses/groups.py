@@ -78,7 +78,7 @@ class DeadLetterTopic(TypedDict):
 
 
 class DeadLetterError(DeadLetterTopic):
-    """The dead letters of a group in one topic whose errors differ only in their numbers."""
+    """The dead letters of a group in one topic whose errors differ only in numbers other than status codes."""
 
     pattern: Annotated[
         str,
@@ -89,7 +89,7 @@ class DeadLetterError(DeadLetterTopic):
 
 
 class JobError(TypedDict):
-    """The jobs in one state whose errors differ only in their numbers."""
+    """The jobs in one state whose errors differ only in numbers other than status codes."""
 
     state: Annotated[Literal["retrying", "dead"], "the state of the jobs"]
     error: Annotated[str, "the beginning of a recent one of these errors"]

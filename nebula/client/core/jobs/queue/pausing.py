@@ -8,7 +8,7 @@ from collections.abc import Callable
 from nebula.client.core.administration.admin import TopicCalls
 from nebula.client.core.connections.cluster import Cluster
 from nebula.errors.client import CancelledByCaller, ClientClosed, ClientError, NotAuthorised
-from nebula.errors.permissions import command
+from nebula.errors.permissions import TO_ALLOW, command
 
 PROPAGATION_S = 0.5
 """Seconds until the leaders know of a stored pause. It is also the minimum time between a worker's requests."""
@@ -64,7 +64,7 @@ class HandlerPause:
             reason = str(error)
             if isinstance(error, NotAuthorised):
                 grant = command(self._cluster.settings.user or "USER", "ALTER_CONFIGS", "GROUP", self._group)
-                reason = f"it may not change the group's configs. To allow it, run: {grant}"
+                reason = f"it may not change the group's configs. {TO_ALLOW} {grant}"
             self._cluster.environment.warn(
                 f"group {self._group!r} could not be paused, so only this worker pauses: {reason}"
             )
