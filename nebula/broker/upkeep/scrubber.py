@@ -17,8 +17,10 @@ from nebula.storage.segment import Segment
 BYTES_PER_TICK = 4 << 20
 """The scrubber's budget per tick of one second: a few percent of a slow disk's read rate, or 340 GB a day."""
 MIN_SEGMENT_COST = 256 << 10
-"""The minimum cost of a segment in bytes, because opening it takes time too.
-5,000 nearly empty partitions take five minutes."""
+"""The minimum cost of a segment in bytes, because opening it takes time too."""
+FEW_SEGMENTS, MIN_LATER_SEGMENT_COST = 256, 2 << 20
+"""The minimum cost after so many segments of a round. Each job delays the event loop, so a node with many logs must not
+run them at the full rate all the time. 5,000 nearly empty partitions take 40 minutes."""
 BATCH_BYTES = 1 << 10
 """The extra cost of a batch in bytes.
 Without it, scrubbing would dominate a node whose producers send single records."""
@@ -46,7 +48,7 @@ class Scrubber:
         self._round_s = round_s
         self._partitions = partitions
         self._call_replica = call_replica
-        self._segments: Iterator[tuple[Replica, Segment]] = iter(())
+        self._segments: Iterator[tuple[int, tuple[Replica, Segment]]] = iter(())
         self._is_reading = False
         self._budget = 0
         """Bytes that may be read; below 0 after a segment larger than that."""
@@ -72,11 +74,11 @@ class Scrubber:
         found = next(self._segments, None)
         if found is None:
             if self._ticks_to_next_round <= 0:
-                self._segments, self._ticks_to_next_round = self._all_segments(), self._round_s
+                self._segments, self._ticks_to_next_round = enumerate(self._all_segments()), self._round_s
             return
-        replica, segment = found
+        number, (replica, segment) = found
         self._is_reading = True
-        self._budget -= max(segment.size, MIN_SEGMENT_COST)
+        self._budget -= max(segment.size, MIN_SEGMENT_COST if number < FEW_SEGMENTS else MIN_LATER_SEGMENT_COST)
         cuts = replica.cuts
         self._jobs.run(
             replica.log.scrub(segment), lambda found, error: self._on_scrubbed(replica, segment, cuts, found, error)

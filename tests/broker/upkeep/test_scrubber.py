@@ -55,6 +55,14 @@ class ScrubberTests(SynchronousTestCase):
         path = sorted(p for p in self.disk._seen if p.startswith(f"/d/partitions/{group:08d}-") and p.endswith(".log"))
         self.disk._seen[path[number]].flip(row.size - 2, 0)
 
+    def test_many_small_segments_are_read_slowly(self) -> None:
+        """If this failed, a node with thousands of small logs would run sixteen jobs a second without end."""
+        self.patch(scrubber, "FEW_SEGMENTS", 1)
+        self.patch(scrubber, "MIN_LATER_SEGMENT_COST", BYTES_PER_TICK)
+        self.whole_round()  # as far as the budget of two ticks allows
+        sizes = [row.size for row in self.partitions[0].log.rows()]
+        self.assertEqual(self.scrubber.checked_bytes, sum(sizes[:3]))
+
     def test_all_is_read(self) -> None:
         """Broken: some segment is never looked at, or one without end."""
         self.assertGreater(self.stored(), 1000)
