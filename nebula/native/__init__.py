@@ -1,7 +1,7 @@
 """The C extension, and its fallback in Python.
 
-- `src`: the C source. It has functions that check and build batches, fill Arrow columns and untrack tuples, and the
-  fast path; `src/fast_path.h` introduces that.
+- `src`: the C source. It has functions that check and build batches, fill Arrow columns, sync files and untrack
+  tuples, and the fast path; `src/fast_path.h` introduces that.
 - `reference`: the functions on batches in Python, for machines where nothing could be compiled.
   Their docstrings hold for both. The reference of the fast path is the node without it.
 - `boundary`: the types that cross between Python and the fast path.

@@ -361,6 +361,8 @@ class RealDisk:
     def sync_files(self, paths: Sequence[str]) -> None:
         """See `nebula.storage.disk.Disk`. Only one descriptor is open at a time."""
         try:
+            if len(paths) < SYNCFS_FROM_FILES:
+                paths = paths[self.system.sync_existing(paths) :]
             if len(paths) > 1:
                 # One large flush would stall the journal's syncs for longer.
                 self._for_each(paths, self.system.start_writeback)

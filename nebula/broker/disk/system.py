@@ -21,6 +21,7 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack
 from typing import Any, Protocol, TypeVar
 
+from nebula import native
 from nebula.broker.process.jobs import JobRunner, JobThread, ThreadedReactor, WorkThread
 from nebula.buckets import NODE_RETRIES, ObjectStore, open_bucket
 from nebula.model import Buffer
@@ -134,6 +135,12 @@ def start_writeback(fd: int, offset: int = 0, length: int = 0) -> None:
     """Let the disk begin with a file that is about to be synced; with a `length` of 0, up to the file's end.
     This promises nothing, and takes no failure away from fdatasync."""
     _begin_writing(fd, ctypes.c_int64(offset), ctypes.c_int64(length), 2)  # SYNC_FILE_RANGE_WRITE
+
+
+def sync_existing(paths: Sequence[str]) -> int:
+    """See `System`. Without the C extension, all files are left to the caller."""
+    sync_files = getattr(native.EXTENSION, "sync_files", None)
+    return sync_files(b"".join([os.fsencode(path) + b"\0" for path in paths])) if sync_files is not None else 0
 
 
 MAX_PARALLEL_SYNCS = 32
@@ -257,6 +264,10 @@ class System(Protocol):
         """See `syncfs.syncfs_from_now`."""
 
     def start_writeback(self, fd: int, offset: int = 0, length: int = 0) -> None: ...
+    def sync_existing(self, paths: Sequence[str]) -> int:
+        """Sync the first files without taking the GIL in between, and return their number. The caller has to sync the
+        rest, such as one that cannot be opened. :raises OSError: a sync has failed."""
+
     def sync_in_parallel(self, sync: Callable[[W], object], files: Sequence[W]) -> None: ...
     def is_cached(self, fd: int, offset: int) -> bool: ...
     def is_in_memory(self, path: str) -> bool: ...
@@ -299,6 +310,7 @@ class RealSystem:
     )
     monotonic, time, sleep = staticmethod(time.monotonic), staticmethod(time.time), staticmethod(time.sleep)
     get_ident, start_writeback = staticmethod(threading.get_ident), staticmethod(start_writeback)
+    sync_existing = staticmethod(sync_existing)
     is_cached, is_in_memory = staticmethod(is_cached), staticmethod(is_in_memory)
     sync_in_parallel = staticmethod(sync_in_parallel)
 

@@ -548,6 +548,10 @@ int sync_data(int fd);
 PYTHON_FUNCTION(wait);
 PYTHON_FUNCTION(use_tls);
 
+/* sync_files.c */
+
+PYTHON_FUNCTION(sync_files);
+
 /* sync_thread.c */
 
 int sync_thread_begin(FastPath *fp, int fd);

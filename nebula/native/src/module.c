@@ -44,6 +44,7 @@ static PyMethodDef methods[] = {
 #ifdef HAS_LINUX_IO
     METHOD(wait),
     METHOD(use_tls),
+    METHOD(sync_files),
 #endif
     {NULL, NULL, 0, NULL},
 };

@@ -15,6 +15,7 @@ from nebula.broker.disk import system
 from nebula.broker.disk.files import RealDisk, lock_directory
 from nebula.broker.disk.system import SYSTEM
 from nebula.model import Buffer, StartRefused
+from tests.native.test_functions import compiled_extension
 from tests.support.tiers import in_tier
 
 TIER = "quick"
@@ -43,6 +44,23 @@ class DiskTests(SynchronousTestCase):
         self.assertEqual(self.file.pwritev(chunks, 0), 6)
         self.assertTrue(all(one is other for one, other in zip(seen, chunks, strict=True)))
         self.assertEqual(self.file.pread(100, 0), b"abcdef")
+
+    def test_the_extension_leaves_the_files_from_a_missing_one(self) -> None:
+        """If this failed, a checkpoint would free frames whose segments, or their deletion, are not durable."""
+        compiled_extension()
+        missing, synced = os.path.join(self.root, "missing"), []
+        self.patch(os, "fdatasync", lambda fd: synced.append(os.fstat(fd).st_ino))
+        self.patch(self.disk, "sync_dir", synced.append)
+        self.disk.sync_files([self.path, self.path])
+        self.assertEqual(synced, [])
+        self.disk.sync_files([self.path, missing, self.path])
+        self.assertEqual(synced, [os.stat(self.path).st_ino, os.path.dirname(self.root), self.root])
+
+    def test_a_failed_sync_of_any_file_is_final(self) -> None:
+        """If this failed, a checkpoint would succeed although the kernel has dropped a segment's pages."""
+        os.mkfifo(unsyncable := os.path.join(self.root, "pipe"))
+        for paths in ([self.path, unsyncable, self.path], [self.path]):
+            self.assertEqual(self.assertRaises(OSError, self.disk.sync_files, paths).errno, errno.EINVAL)
 
     def test_together_is_one_sync(self) -> None:
         """Broken: a thousand new partitions cost thousands of syncs, one after the other."""
