@@ -6,6 +6,7 @@ from collections import Counter
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.testing.history.transactions import TransactionOutcome
 from tests.support.simulator.cluster.world import WholeWorld
 
 TIER = "full"
@@ -19,9 +20,10 @@ class ExactlyOnceTests(SynchronousTestCase):
 
     def test_seeds_hold(self) -> None:
         """If this failed, some order of faults would leave half a transaction, or one that never ends."""
-        outcomes = Counter[bool | None]()
+        outcomes = Counter[TransactionOutcome]()
         for seed in range(SEEDS):
             world = WholeWorld(seed, SECONDS, transacting=True)
             world.run()
             outcomes.update(world.transactions.outcomes.values())
-        self.assertGreater(min(outcomes[True], outcomes[False]), SEEDS, f"hardly anything was tried: {outcomes}")
+        fewest = min(outcomes[TransactionOutcome.COMMITTED], outcomes[TransactionOutcome.NOT_COMMITTED])
+        self.assertGreater(fewest, SEEDS, f"hardly anything was tried: {outcomes}")
