@@ -36,6 +36,7 @@ class PauseTests(SynchronousTestCase):
         self.command("group alter mailers -c nebula.max.jobs.per.second=50")
         for line in ("doctor", "explain mailers", "group describe mailers", "job list mailers"):
             self.assertRegex(self.command(line), r"(?s)paused until it is resumed.*group resume mailers")
+        self.assertIn(f"resume mailers -b {self.broker.bootstrap}", self.command("job list mailers"))
         self.assertIn("limited to 50 jobs/s", self.command("explain mailers"))
         self.assertNotIn("paused", self.command("apply --export"))
         self.command("group pause mailers --for 1h")

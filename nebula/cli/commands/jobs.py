@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from nebula.cli import names
+from nebula.cli.advice import with_cluster
 from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.doctor.restricted_queues import describe_restrictions
@@ -107,7 +108,8 @@ def list_(
 
 def _show_sums(group: str, page: JobPage, restrictions: list[str]) -> None:
     counts = ", ".join(f"{'?' if count is None else f'{count:,}'} {name}" for name, count in page.counts.items())
-    click.echo("\n".join(map(printable, [f"{group}: {counts}", *restrictions, ""])))
+    click.echo(printable(f"{group}: {counts}"))
+    click.echo(with_cluster("".join(f"{printable(line)}\n" for line in restrictions)))
     if errors := page.errors:
         texts = (each.filter.removeprefix("=") or "other errors" for each in errors)
         rows = zip(errors, texts, strict=True)
