@@ -74,10 +74,11 @@ class WorkflowTests(BrowserTestCase):
         self.tab.check_view("schedules-topic")
         self.page.get_by_role("link", name="invoice-7").click()
         self.page.locator(".opened").get_by_text("Please pay").wait_for()
-        self.tab.go("#/raft")
+        self.tab.go("#/raft?q=r")  # the partitions of all tests may need several pages
         self.wait_for_text("__schedules.reminders-0")
         names = self.page.locator("td .name").all_inner_texts()
-        self.assertEqual(names[-2:], ["controller", "__schedules.reminders-0"])
+        internal = [name for name in names if name.startswith("__")]
+        self.assertEqual(names[-len(internal) - 1 :], ["controller", *internal])
         drawn = "async (map) => (await import('./console/map.js')).shownTopics(map).map(([name]) => name)"
         leaders = broker().request("/api/map")
         self.assertNotIn("__schedules.reminders", self.page.evaluate(drawn, leaders))
