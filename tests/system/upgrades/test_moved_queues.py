@@ -10,7 +10,7 @@ from pathlib import Path
 
 from nebula import NebulaClient
 from nebula.client import Message
-from nebula.levels import DELAYED_RELEASES, SHARE_SPANS, SIXTH, THIRD, TIER_METADATA
+from nebula.levels import DELAYED_RELEASES, SEVENTH, SHARE_SPANS, THIRD, TIER_METADATA
 from nebula.model import TopicPartition
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
@@ -58,7 +58,7 @@ with NebulaClient.at(sys.argv[1], timeout=120) as client:
         jobs.commit()
 print(json.dumps(sorted(seen)))
 """
-"""A program that delays jobs in a loop, for the releases before 0.4.0."""
+"""A program that delays jobs in a loop, for the releases before 0.5.0."""
 
 
 class MovedQueueTests(UpgradeCase):
@@ -80,7 +80,7 @@ class MovedQueueTests(UpgradeCase):
             self.before = {name: records(client, name) for name in topics}
             if release.level >= DELAYED_RELEASES:
                 client.alter_group_configs("mailers", {"share.auto.offset.reset": "earliest"})
-                program = POSTPONE if release.level >= SIXTH else DELAY
+                program = POSTPONE if release.level >= SEVENTH else DELAY
                 self.assertEqual(json.loads(run(release, program, self.cluster.bootstrap)), [*"abcd"])
 
     def move(self, client: NebulaClient, topic: str) -> None:
