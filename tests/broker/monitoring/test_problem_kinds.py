@@ -51,7 +51,7 @@ class ProblemKindTests(SynchronousTestCase):
         )
         node.me, node.state, node.up = node, SimpleNamespace(topics=node), lambda name: name != "down"
         node.wall_ms, node.ahead_s = lambda: NOW.timestamp() * 1000, {"n1": 0}.copy
-        node.unfit, node.by_group = list, dict
+        node.unfit, node.refused_states, node.by_group = list, list, dict
         vars(node).update(changes)
         parts = dict.fromkeys(("clock", "cluster", "replicas", "links", "groups", "lag", "shares", "turns"), node)
         checks = HealthChecks(
