@@ -70,6 +70,12 @@ class Disk(Protocol):
         It promises nothing, and a later sync still reports every failure.
         """
 
+    def start_writeback_of_files(self, paths: Sequence[str]) -> None:
+        """Like `start_writeback`, for all bytes of several files."""
+
+    def drop_cached(self, path: str) -> None:
+        """Free the clean pages that the page cache has of a file, if it exists. Any thread may call this."""
+
     def read_file(self, path: str) -> bytes: ...
     def replace_file(self, path: str, data: bytes) -> None:
         """Replace a file's content, atomically and durably: temporary file, fsync, rename, fsync of the directory."""

@@ -37,10 +37,12 @@ Rules:
     A clean stop leaves it empty.
 
 The ring is created in the background and grows with the load, from 1 MiB to 64 MiB, so it neither slows a start nor
-fills a small disk. With more than 512 logs it grows further. With less than about 16 MiB free, a node runs without a
-journal. A checkpoint begins when the ring is half full, or its oldest frame is 0.1 s old for each written partition: at
-least 1 s, at most 30 s. Each begins earlier by a random share, because all replicas get the same bytes, and their rings
-would fill together.
+fills a small disk. With less than about 16 MiB free, a node runs without a journal. A checkpoint begins when the ring
+is half full, or its oldest frame is 0.1 s old for each written partition: at least 1 s, at most 30 s. Each begins
+earlier by a random share, because all replicas get the same bytes, and their rings would fill together.
+
+With more than 340 logs the ring grows further, so that checkpoints stay rare. Its pages are then dropped from the page
+cache, and segments are written back between the checkpoints (`early_writeback.py`).
 """
 
 from __future__ import annotations
@@ -58,6 +60,7 @@ from nebula.native.boundary import DeferredEntries, JournalLease
 from nebula.storage.background import Background, ErrorCallback, LogJobs, Work
 from nebula.storage.chain import Chain
 from nebula.storage.disk import Disk, File, Syncable, has_none_left, is_full, remove_durably
+from nebula.storage.early_writeback import EarlyWriteback
 from nebula.storage.journal_format import (
     BLOCK_BYTES,
     CLOSED,
@@ -91,12 +94,14 @@ class JournalSettings:
     """Sizes and times of the journal. Only tests change them."""
 
     initial_bytes: int = 1 << 20
-    bytes_per_log: int = 128 << 10
+    bytes_per_log: int = 192 << 10
     """The ring grows ahead of the load by this much per log. A checkpoint syncs a file of each log, however little
     that has grown, so with many logs it has to be rare."""
     max_bytes: int = 64 << 20
     """The size up to which the ring grows with the load.
     A frame takes at least one block, so half of this lasts for 8,192 turns."""
+    writeback_share: float = 0.75
+    """In a larger ring, each segment's write-back is started once for this share of `max_bytes` that is journaled."""
     bypass_bytes: int = 256 << 10
     bypass_bytes_per_log: int = 32 << 10
     """Above both sizes, syncing the segments is cheaper than writing the bytes twice."""
@@ -220,8 +225,14 @@ class NodeJournal:
         self._spread_sync: SpreadSync | None = None
         self._oldest_at = 0.0
         """When the first frame was written that no checkpoint has noted."""
-        self._logs_checkpointed = 0
-        """Logs in the latest checkpoint. That estimates those of the next one, which a foreign writer reports late."""
+        self._checkpointed = UnsyncedSegments()
+        """The segments of the latest checkpoint. They predict the next one's, which a foreign writer reports late."""
+        self._early_writeback: EarlyWriteback | None = None
+        if timers is not None:
+            self._early_writeback = EarlyWriteback(disk, timers, written=self._written, submit=self._submit)
+        self._bytes_at_tick = 0, 0
+        """The written bytes and the ring's size at the last tick."""
+        self._dropping = False
         self._stopped = False
         self.failed = False
         """A write or sync on this disk has failed, so the ring's start must not move any more (rule 7)."""
@@ -377,17 +388,41 @@ class NodeJournal:
             return
         self._grow()
         self.checkpoint_if_half_full()
+        self._limit_page_cache()
         if not self.ring.used:
             self._unsynced.groups.clear()  # a foreign writer has reported frames after their checkpoint
             self._unsynced.close()
             return
         settings = self._settings
-        logs = max(len(self._unsynced.groups), self._logs_checkpointed)
+        logs = max(len(self._unsynced.groups), len(self._checkpointed.groups))
         age_s = min(max(settings.min_age_s, settings.age_per_log_s * logs), settings.max_age_s)
         if urgent or self._clock() - self._oldest_at >= age_s * self._threshold:
             self.checkpoint()
         if urgent and self._spread_sync is not None:
             self._spread_sync.hurry()
+
+    def _limit_page_cache(self) -> None:
+        """Keep a ring beyond `max_bytes` from taking more page cache, or leaving more of it dirty, than one of that
+        size. Only a replay reads the ring."""
+        before, self._bytes_at_tick = self._bytes_at_tick, (self.written_bytes, self.ring.size)
+        if self.ring.size <= self._settings.max_bytes or before == self._bytes_at_tick:
+            return
+        if not self._dropping:
+            self._dropping = True
+            self._submit(partial(self._disk.drop_cached, self._layout.journal), self._dropped)
+        pass_bytes = self._settings.writeback_share * self._settings.max_bytes
+        if self._early_writeback is not None and self.ring.used > pass_bytes:
+            self._early_writeback.advance((self.written_bytes - before[0]) / pass_bytes)
+
+    def _dropped(self, _error: BaseException | None) -> None:
+        """An error is ignored, because nothing depends on the page cache."""
+        self._dropping = False
+
+    def _written(self) -> UnsyncedSegments:
+        """Return the segments that are probably being written, without asking a foreign writer."""
+        segments = UnsyncedSegments()
+        segments.groups = self._checkpointed.groups | self._unsynced.groups
+        return segments
 
     def _draw_threshold(self) -> None:
         """Choose the share of the age, or of half of the ring, at which the next checkpoint begins."""
@@ -419,7 +454,7 @@ class NodeJournal:
         head, used = self.ring.head, self.ring.used
         interval_s = min(self._clock() - self._oldest_at, self._settings.max_age_s)
         self._oldest_at = self._clock()
-        self._logs_checkpointed = len(segments.groups)
+        self._checkpointed = segments
         self._draw_threshold()
 
         def segments_synced(error: BaseException | None) -> None:
@@ -554,6 +589,8 @@ class NodeJournal:
         self._stopped = True
         if self._spread_sync is not None:
             self._spread_sync.stop()
+        if self._early_writeback is not None:
+            self._early_writeback.stop()
 
     def fail(self) -> None:
         """Keep all frames for the next start, because a write or sync has failed."""

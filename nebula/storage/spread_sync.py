@@ -9,7 +9,7 @@ Rules:
    and consumes no error (rule 7 of `journal.py`). So wrong sizes can cost time, but no records.
 2. One piece is in the background at a time, and the pauses are timers. Other jobs and a stop wait for one piece.
 3. The work is due within `spread_s`, and before new frames have taken the share `SPREAD` of the ring's free space.
-   A piece takes all that is due, up to a limit.
+   The pauses follow whichever ends first at the present rate. A piece takes all that is due, up to a limit.
 4. If the pieces fall behind the ring by `MAX_LAG`, the rest is synced at once: a full ring would cost more.
 """
 
@@ -227,7 +227,9 @@ class SpreadSync:
         if error is not None or not self._pieces:
             return self._done(error)
         assert self._timers is not None
-        pause_s = self._began + self._spread_s * self._pieces.progress - self._timers.seconds()
+        elapsed_s, due_by_space = self._timers.seconds() - self._began, self._space_taken() / SPREAD
+        spread_s = min(self._spread_s, elapsed_s / due_by_space) if due_by_space else self._spread_s
+        pause_s = spread_s * self._pieces.progress - elapsed_s
         if pause_s <= 0 or self._stopped or self._lag() > 0:
             return self._submit_next()
         self._pause = self._timers.callLater(pause_s, self._submit_next)

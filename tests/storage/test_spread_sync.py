@@ -2,6 +2,7 @@
 
 import errno
 import random
+from collections import Counter
 from dataclasses import replace
 from itertools import pairwise
 
@@ -119,6 +120,16 @@ class SpreadTests(JournalTestCase):
         self.assertEqual(self.journal.checkpoints, 0)
         self.load([1 + turn % 20 for turn in range(BLOCKS // 2)], step_s=0)
         self.assertEqual((self.journal.checkpoints, self.journal.bypasses), (1, 0))
+
+    def test_pieces_stay_small_when_the_ring_sets_the_pace(self):
+        """If this failed, each pause would last until the ring is ahead, and a burst of pieces would follow."""
+        self.begin(100, replace(SETTINGS, piece_bytes=PIECE // 4, min_age_s=30))
+        self.load([1 + turn % 100 for turn in range(BLOCKS // 2 + 1)], step_s=10 * STEP_S)
+        self.load([1 + turn % 100 for turn in range(10)])
+        self.disk.flushes.clear()
+        self.load([1 + turn % 100 for turn in range(10, BLOCKS // 2 - 10)])
+        self.assertEqual((self.journal.checkpoints, self.journal.bypasses), (1, 0))
+        self.assertLessEqual(max(Counter(at for at, _size in self.disk.flushes).values()), 4, "two logs")
 
     def test_a_disk_that_falls_behind(self):
         """If this failed, a checkpoint would keep its small pieces until the ring is full."""

@@ -380,6 +380,14 @@ class RealDisk:
         if start < end:
             self._for_each([path], lambda fd: self.system.start_writeback(fd, start, end - start))
 
+    def start_writeback_of_files(self, paths: Sequence[str]) -> None:
+        """See `nebula.storage.disk.Disk`."""
+        self._for_each(paths[self.system.write_back_existing(paths) :], self.system.start_writeback)
+
+    def drop_cached(self, path: str) -> None:
+        """See `nebula.storage.disk.Disk`."""
+        self._for_each([path], self.system.drop_cached)
+
     def _for_each(self, paths: Iterable[str], call: Callable[[int], object]) -> list[str]:
         """Call `call` with a descriptor of each file, and return the paths of those that do not exist."""
         missing = []

@@ -137,10 +137,26 @@ def start_writeback(fd: int, offset: int = 0, length: int = 0) -> None:
     _begin_writing(fd, ctypes.c_int64(offset), ctypes.c_int64(length), 2)  # SYNC_FILE_RANGE_WRITE
 
 
+def drop_cached(fd: int) -> None:
+    """Free a file's clean pages, where the system can."""
+    if hasattr(os, "posix_fadvise"):
+        os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
+
+
 def sync_existing(paths: Sequence[str]) -> int:
-    """See `System`. Without the C extension, all files are left to the caller."""
-    sync_files = getattr(native.EXTENSION, "sync_files", None)
-    return sync_files(b"".join([os.fsencode(path) + b"\0" for path in paths])) if sync_files is not None else 0
+    """See `System`."""
+    return _call_with_files("sync_files", paths)
+
+
+def write_back_existing(paths: Sequence[str]) -> int:
+    """See `System`."""
+    return _call_with_files("write_back_files", paths)
+
+
+def _call_with_files(name: str, paths: Sequence[str]) -> int:
+    """Call a function of the C extension. Without the extension, all files are left to the caller."""
+    call = getattr(native.EXTENSION, name, None)
+    return call(b"".join([os.fsencode(path) + b"\0" for path in paths])) if call is not None else 0
 
 
 MAX_PARALLEL_SYNCS = 32
@@ -268,8 +284,12 @@ class System(Protocol):
         """Sync the first files without taking the GIL in between, and return their number. The caller has to sync the
         rest, such as one that cannot be opened. :raises OSError: a sync has failed."""
 
+    def write_back_existing(self, paths: Sequence[str]) -> int:
+        """Like `sync_existing`, but only start their write-back."""
+
     def sync_in_parallel(self, sync: Callable[[W], object], files: Sequence[W]) -> None: ...
     def is_cached(self, fd: int, offset: int) -> bool: ...
+    def drop_cached(self, fd: int) -> None: ...
     def is_in_memory(self, path: str) -> bool: ...
     def allowed(self) -> int:
         """How many descriptors this process may have."""
@@ -310,9 +330,9 @@ class RealSystem:
     )
     monotonic, time, sleep = staticmethod(time.monotonic), staticmethod(time.time), staticmethod(time.sleep)
     get_ident, start_writeback = staticmethod(threading.get_ident), staticmethod(start_writeback)
-    sync_existing = staticmethod(sync_existing)
+    sync_existing, write_back_existing = staticmethod(sync_existing), staticmethod(write_back_existing)
     is_cached, is_in_memory = staticmethod(is_cached), staticmethod(is_in_memory)
-    sync_in_parallel = staticmethod(sync_in_parallel)
+    sync_in_parallel, drop_cached = staticmethod(sync_in_parallel), staticmethod(drop_cached)
 
     def runnable_seconds(self) -> float:
         try:

@@ -551,6 +551,7 @@ PYTHON_FUNCTION(use_tls);
 /* sync_files.c */
 
 PYTHON_FUNCTION(sync_files);
+PYTHON_FUNCTION(write_back_files);
 
 /* sync_thread.c */
 

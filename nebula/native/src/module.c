@@ -45,6 +45,7 @@ static PyMethodDef methods[] = {
     METHOD(wait),
     METHOD(use_tls),
     METHOD(sync_files),
+    METHOD(write_back_files),
 #endif
     {NULL, NULL, 0, NULL},
 };

@@ -1,5 +1,5 @@
-/* Syncs several files in one release of the GIL. A thread that makes these system calls from Python takes the GIL six
-   times for each file, and the fast path has to wait for it and be woken each time. */
+/* Syncs or writes back several files in one release of the GIL. A thread that makes these system calls from Python
+   takes the GIL up to six times for each file, and the fast path has to wait for it and be woken each time. */
 #include "fast_path.h"
 
 #ifdef HAS_LINUX_IO
@@ -30,17 +30,21 @@ static int for_each_file(const char *paths, size_t *count, int (*call)(int fd)) 
     return 0;
 }
 
+static int write_back_each_file(const char *paths, size_t *count) {
+    return for_each_file(paths, count, start_writeback);
+}
+
 static int sync_each_file(const char *paths, size_t *count) {
     if (*count > 1) {
-        for_each_file(paths, count, start_writeback);
+        write_back_each_file(paths, count);
     }
     return for_each_file(paths, count, sync_data);
 }
 
-/* sync_files(paths): see `System.sync_existing`. `paths` is a bytes object, in which each ends with a null byte. */
-PYTHON_FUNCTION(sync_files) {
+/* `joined` is a bytes object, in which each path ends with a null byte. Returns the number of files that are done. */
+static PyObject *call_without_gil(PyObject *joined, int (*call)(const char *paths, size_t *count)) {
     struct iovec contents;
-    if (!check_argument_count("sync_files", nargs, 1) || !as_bytes(args[0], &contents)) {
+    if (!as_bytes(joined, &contents)) {
         return NULL;
     }
     const char *paths = contents.iov_base;
@@ -49,11 +53,21 @@ PYTHON_FUNCTION(sync_files) {
         count += !paths[at];
     }
     int error;
-    WITHOUT_GIL(error = sync_each_file(paths, &count));
+    WITHOUT_GIL(error = call(paths, &count));
     if (error) {
         errno = error;
         return PyErr_SetFromErrno(PyExc_OSError);
     }
     return PyLong_FromLongLong((long long)count);
+}
+
+/* sync_files(paths): see `System.sync_existing`. */
+PYTHON_FUNCTION(sync_files) {
+    return check_argument_count("sync_files", nargs, 1) ? call_without_gil(args[0], sync_each_file) : NULL;
+}
+
+/* write_back_files(paths): see `System.write_back_existing`. */
+PYTHON_FUNCTION(write_back_files) {
+    return check_argument_count("write_back_files", nargs, 1) ? call_without_gil(args[0], write_back_each_file) : NULL;
 }
 #endif

@@ -56,6 +56,23 @@ class DiskTests(SynchronousTestCase):
         self.disk.sync_files([self.path, missing, self.path])
         self.assertEqual(synced, [os.stat(self.path).st_ino, os.path.dirname(self.root), self.root])
 
+    def test_a_write_back_passes_over_a_missing_file(self) -> None:
+        """If this failed, one deleted segment would end the write-back of the others."""
+        compiled_extension()
+        started = []
+        self.patch(SYSTEM, "start_writeback", lambda fd: started.append(os.fstat(fd).st_ino))
+        self.disk.start_writeback_of_files([self.path, self.path])
+        self.assertEqual(started, [])
+        self.disk.start_writeback_of_files([self.path, os.path.join(self.root, "missing"), self.path])
+        self.assertEqual(started, [os.stat(self.path).st_ino])
+
+    def test_dropping_the_cache_keeps_unsynced_bytes(self) -> None:
+        """If this failed, the frame that is being written to the journal could be lost."""
+        self.file.pwritev([b"frame" * 2000], 0)
+        self.disk.drop_cached(self.path)
+        self.disk.drop_cached(os.path.join(self.root, "missing"))
+        self.assertEqual(self.file.pread(20_000, 0), b"frame" * 2000)
+
     def test_a_failed_sync_of_any_file_is_final(self) -> None:
         """If this failed, a checkpoint would succeed although the kernel has dropped a segment's pages."""
         os.mkfifo(unsyncable := os.path.join(self.root, "pipe"))

@@ -362,6 +362,12 @@ class SimulatedDisk:
     def start_writeback(self, path: str, start: int, end: int) -> None:
         """Does nothing: a power cut may keep any sectors that are not synced."""
 
+    def start_writeback_of_files(self, paths: Sequence[str]) -> None:
+        """See `start_writeback`."""
+
+    def drop_cached(self, path: str) -> None:
+        """Does nothing: there is no page cache."""
+
     def read_file(self, path: str) -> bytes:
         if path not in self._seen:
             raise FileNotFoundError(path)

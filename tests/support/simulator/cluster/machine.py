@@ -42,7 +42,9 @@ class Process:
         )
         self.files: FileCalls = machine.files
         self.start_writeback: Callable[..., None] = lambda _fd, _offset=0, _length=0: None
+        self.drop_cached: Callable[..., None] = lambda _fd: None
         self.sync_existing: Callable[..., int] = lambda _paths: 0
+        self.write_back_existing: Callable[..., int] = lambda _paths: 0
         self.is_cached: Callable[[int, int], bool] = lambda _fd, offset: offset % 4 != 1
         self.spent = 0.0
         """Seconds that the present event has taken until now."""
