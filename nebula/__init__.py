@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
     from nebula.client import NebulaClient
 
-__version__ = "0.6.0"
+__version__ = "0.7.0"
 __all__ = ["NebulaClient", "__version__"]
 
 
