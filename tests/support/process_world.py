@@ -116,8 +116,11 @@ class Load:
     def _delivered(self, error: Any, message: Any) -> None:
         if error is not None:
             self.errors.append(error)
-        else:
-            self.acked[message.partition()][message.offset()] = message.value()
+            return
+        index, offset, value = message.partition(), message.offset(), message.value()
+        if offset is None:  # its response had an error, but librdkafka infers success from that of the next batch
+            offset = self.sent[index].index(value)
+        self.acked[index][offset] = value
 
 
 class ThreeNodes(SynchronousTestCase):
