@@ -89,8 +89,13 @@ class LoadedScene(Scene):
         elif self.clock.now > self._acknowledged[1] + self.max_wait_s:
             self.fail(f"the steady writer has had no acknowledgement for {self.max_wait_s:g} s")
         for member in self.members.values():
-            if member.node is not None and (findings := member.node.fitness.findings()):
-                self.fail(f"a false alarm: {findings[0]}")
+            for finding in member.node.fitness.findings() if member.node is not None else ():
+                if not self.is_true_alarm(finding):
+                    self.fail(f"a false alarm: {finding}")
+
+    def is_true_alarm(self, finding: str) -> bool:
+        """Whether a node's finding describes a fault that the scene has caused."""
+        return False
 
     def require(self, holds: bool, text: str) -> None:
         if not holds:
@@ -270,12 +275,21 @@ class SlowFollowerWorld(LoadedScene):
             self.run_for(2.0)
         began, before = self.clock.now, {name: self.leader(name).high_watermark for name in (BULK, HEALTHY)}
         self.wait_under_load("the load has ended", lambda: self.clock.now > self.end, self.seconds)
-        for name, wanted in (HEALTHY, 0.9 * self.healthy_bytes_per_s), (BULK, 0.5 * self.slow_bytes_per_s):
+        # So slow a disk gets one batch at a time, which the journal takes. It then writes each byte twice.
+        bulk_share = MIN_UTILIZATION / 2 if self._has_slowest_disk else 0.5
+        for name, wanted in (HEALTHY, 0.9 * self.healthy_bytes_per_s), (BULK, bulk_share * self.slow_bytes_per_s):
             rate = (self.leader(name).high_watermark - before[name]) * RECORD_BYTES / (self.clock.now - began)
             self.note(f"{name} has taken {rate:,.0f} bytes/s")
             self.require(rate >= wanted, f"{name} has taken {rate:,.0f} bytes/s")
         self.require(healthy.longest_wait_s < 1, f"the healthy topic has waited for {healthy.longest_wait_s:.1f} s")
         slow.files.bytes_per_s = math.inf
+
+    @property
+    def _has_slowest_disk(self) -> bool:
+        return self.members["n3"].machine.files.bytes_per_s == self.slow_bytes_per_s
+
+    def is_true_alarm(self, finding: str) -> bool:
+        return self._has_slowest_disk and finding.startswith("The disk of n3 is slow")
 
 
 class SlowMajorityWorld(LoadedScene):
