@@ -304,18 +304,18 @@ def plot(title: str, unit: str, rows: tuple[tuple[str, float, float], ...], name
 def silences() -> Picture:
     """The pause that a producer sees when a leader is killed, by `benchmarks/failover.py`."""
     rows = (
-        ("confluent-kafka", 91, 125),
-        ("Java", 101, 106),
-        ("kafka-python", 89, 98),
-        ("aiokafka", 90, 109),
-        ("Nebula", 94, 137),
+        ("confluent-kafka", 97, 116),
+        ("Java", 110, 112),
+        ("kafka-python", 89, 131),
+        ("aiokafka", 92, 94),
+        ("Nebula", 89, 96),
     )
     return plot("Producer pause after kill -9 of the leader", "ms", rows, ("median", "maximum"))
 
 
 def clients() -> Picture:
     """Records of 100 bytes that Python clients publish and read, by `benchmarks/clients.py`."""
-    rows = (("confluent-kafka", 493, 819), ("nebula", 393, 733), ("aiokafka", 85, 474), ("kafka-python", 43, 104))
+    rows = (("confluent-kafka", 332, 484), ("nebula", 308, 613), ("aiokafka", 55, 288), ("kafka-python", 27, 80))
     return plot("Throughput (thousand records/s)", "k/s", rows, ("produce", "consume"))
 
 
