@@ -194,7 +194,8 @@ class NodeSettings:
     partitions: int = 3
     """Default number of partitions of a new topic (Kafka's num.partitions)."""
     max_partitions: int = 20_000
-    """Maximum number of partitions in the cluster. Each partition takes memory on every node that has a replica."""
+    """Maximum number of partitions in the cluster. Each partition takes memory on every node that has a replica.
+    The internal topics for groups and transactions count, but are created even beyond the limit."""
     offsets_partitions: int = 16
     """Number of partitions of the internal topics for consumer groups and for transactions (Kafka's
     offsets.topic.num.partitions, which defaults to 50)."""

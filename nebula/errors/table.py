@@ -287,7 +287,7 @@ NEB-3009 HTTPPort
   what: The port serves HTTP, not the Kafka protocol.
   do: Use the client port, P+2000 (7001 for a node started with --port 5001). HTTP is on P+3000.
 NEB-3010 NotKafka again
-  what: The service on that port does not speak the Kafka protocol.
+  what: The service on that port does not speak the Kafka protocol, or has closed a new connection at once.
   do: Use the client port, P+2000. Port P is for gossip, and P+1000 is for Raft between nodes.
 NEB-3011 NoNodeAvailable again
   what: None of the bootstrap addresses is reachable.
@@ -312,7 +312,7 @@ NEB-3101 UnsupportedByBroker kafka 35 76
   do: Upgrade the brokers. In Nebula, new features become available once all nodes are upgraded and `nebula upgrade` has run.
 NEB-3102 InvalidRequest kafka 42 21 114 115 44 57 64 91 92 93 95 102 105 121 124 128 130
   what: The broker rejected the request as invalid.
-  do: Read the reason in the message. If it is not about an argument that you passed to the client, report it.
+  do: Read the reason in the message. If it names neither an argument of yours nor a limit, report it.
 NEB-3103 NotAuthorised kafka 29 30 31 53 65
   what: The user is not authorized to perform this operation on the topic, group or cluster.
   do: Ask an administrator to add an ACL, or authenticate as another user. `nebula acl check` shows which ACL applies.

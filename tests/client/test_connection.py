@@ -60,10 +60,12 @@ class OtherProtocolTests(SynchronousTestCase):
             self.assertEqual(self.failure_for(data), "NotKafka")
 
     def test_closes_without_a_response(self) -> None:
-        """If this failed, the Raft port would be reported as a broken connection."""
+        """If this failed, the Raft port would be reported as a broken connection, or a full node as a wrong port."""
         world = World()
         world.on_request = lambda link, _request: link.end() or True
-        self.assertEqual(world.failure(Connection(world.loop, world, WHERE, world.core.settings).ready), "NotKafka")
+        connection = Connection(world.loop, world, WHERE, world.core.settings)
+        self.assertEqual(world.failure(connection.ready), "NotKafka")
+        self.assertIn("limit of connections", str(connection.closed))
 
     def test_tls_that_closes_without_an_alert(self) -> None:
         """If this failed, a TLS port that sends no alert would be reported as no broker at all."""

@@ -339,7 +339,10 @@ class Connection:
             error = ConnectionLost(f"{self.address} closed the connection during the TLS handshake")
         silent = self._opened and not self._first_bytes and isinstance(error, ConnectionLost)
         if silent:
-            error = NotKafka(f"{self.address} closed the connection without a response")
+            error = NotKafka(
+                f"{self.address} closed the connection without a response; "
+                "the port may be wrong, or the node may have reached its limit of connections"
+            )
         self.closed = error
         self._versions.clear()
         for timer in (self._timer, self._reauthentication):
