@@ -165,6 +165,11 @@ class ScheduleIndex:
         if schedule_id not in self.recurrences.states:
             self._recurring.pop(digest_of(schedule_id), None)
 
+    @property
+    def outdated(self) -> int:
+        """The number of recurring schedules that wait for `update_recurring`. `pending` may lack them."""
+        return len(self._changed)
+
     def update_recurring(self) -> Iterator[None]:
         """Give each recurring schedule that has changed its entry, one at each step."""
         for schedule_id in list(self._changed):

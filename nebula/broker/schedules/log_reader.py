@@ -58,7 +58,7 @@ class ScheduleReader:
         self._term = replica.first_led_term
         self.position: Offset = 0
         """The index has all records before this offset."""
-        self._read_until: Offset = 0
+        self.read_until: Offset = 0
         """Like `position`, but the entries of recurring schedules may be outdated."""
         self._ahead: dict[Offset, Record] = {}
         """The records that were decoded before they were requested."""
@@ -86,10 +86,10 @@ class ScheduleReader:
     async def catch_up(self) -> None:
         """Give the index all records that are committed now."""
         until, pace = self._replica.high_watermark, Pace(self._turns)
-        while self._read_until < until:
-            chunks = self._read(self._read_until, READ_BYTES)
+        while self.read_until < until:
+            chunks = self._read(self.read_until, READ_BYTES)
             if not chunks:  # the rest of the log holds no records
-                self._read_until = until
+                self.read_until = until
             for chunk in chunks:
                 for cost in self._index_chunk(memoryview(chunk)):
                     if pace.spend(cost):
@@ -97,11 +97,11 @@ class ScheduleReader:
         for _ in self._index.update_recurring():
             if pace.spend(RULE_COST):
                 await pace.rest()
-        self.position = self._read_until
+        self.position = self.read_until
 
     def _index_chunk(self, chunk: memoryview) -> Iterator[int]:
         """Index whole batches, and yield the cost of each step. Consecutive ordinary batches are decoded together."""
-        start, end_offset = 0, self._read_until
+        start, end_offset = 0, self.read_until
         for at, header in self._batches(chunk):
             end_offset = header.end_offset
             if not header.attributes & (CODEC_MASK | TRANSACTIONAL | CONTROL):
@@ -115,13 +115,13 @@ class ScheduleReader:
                 yield from self._index_batch(chunk[at:start], header)
             yield BATCH_COST
         yield from self._index_records(chunk[start:])
-        self._read_until = end_offset
+        self.read_until = end_offset
 
     def _batches(self, chunk: memoryview) -> list[tuple[int, Header]]:
         try:
             batches = list(walk(chunk))
         except InvalidBatch as bad:
-            raise CorruptLog(f"{self._replica.name} at {self._read_until}: {bad}") from bad
+            raise CorruptLog(f"{self._replica.name} at {self.read_until}: {bad}") from bad
         for at, header in batches:
             self._verify(chunk, at, header)
         return batches

@@ -8,6 +8,10 @@ from collections.abc import Sequence
 from nebula.broker.schedules.index import ScheduleIndex
 from nebula.model import Offset
 
+MAX_COMPARED = 10_000
+"""The unread schedules that one request compares with the index, rounded up to a whole batch. Later ones count as new,
+because a bulk load can be millions ahead of the index."""
+
 
 class PendingLimit:
     """Counts the schedules in the index, and those that were admitted and have not reached it yet."""
@@ -21,13 +25,16 @@ class PendingLimit:
     def admit(self, ids: Sequence[bytes], limit: int, log_end: Offset) -> list[int]:
         """The positions of the IDs that exceed the limit; a replacement never does. If there are none, all count."""
         refused: list[int] = []
-        if self._index.pending + self._count + len(ids) > limit:
+        room = limit - self._index.pending - self._index.outdated
+        if self._count + len(ids) > room:
             is_pending = self._index.is_pending
-            added = {each for _end, admitted in self._batches for each in admitted if not is_pending(each)}
+            compared = self._oldest_unread()
+            added = {each for each in compared if not is_pending(each)}
+            room -= self._count - len(compared)
             for number, schedule_id in enumerate(ids):
                 if schedule_id in added or is_pending(schedule_id):
                     continue
-                if self._index.pending + len(added) < limit:
+                if len(added) < room:
                     added.add(schedule_id)
                 else:
                     refused.append(number)
@@ -36,6 +43,14 @@ class PendingLimit:
             self._batches.append((start + len(ids), ids))
             self._count += len(ids)
         return refused
+
+    def _oldest_unread(self) -> list[bytes]:
+        ids: list[bytes] = []
+        for _end, admitted in self._batches:
+            if len(ids) >= MAX_COMPARED:
+                break
+            ids += admitted
+        return ids
 
     def release(self, indexed_until: Offset, log_end: Offset) -> None:
         """Forget the batches that the index has. If it has the whole log, the others were not appended."""

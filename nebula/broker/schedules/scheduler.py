@@ -122,7 +122,7 @@ class Scheduler:
         """The position of each ID for which the limit of pending schedules leaves no room, and the reason."""
         target = self._cluster.topic(self.target)
         limit = int(effective_config(target.configs if target is not None else {}, MAX_PENDING))
-        self._limit.release(self._reader.position, self.replica.end.offset)
+        self._limit.release(self._reader.read_until, self.replica.end.offset)
         reason = (
             f"{self.target} has reached its limit of {limit:,} pending schedules. "
             f"Wait for deliveries, cancel schedules, or raise the topic's config {MAX_PENDING}"
@@ -161,7 +161,7 @@ class Scheduler:
             return await self._wait(RETRY_S)
         read_at_ms = self._now_ms()  # each change that was acknowledged before this time is read next
         await self._reader.catch_up()
-        self._limit.release(self._reader.position, self.replica.end.offset)
+        self._limit.release(self._reader.read_until, self.replica.end.offset)
         for _ in self.index.drop_stale():
             await self._turns.next()
         self.loaded = True

@@ -10,7 +10,7 @@ from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.connection import Caller
-from nebula.broker.schedules import scheduler
+from nebula.broker.schedules import log_reader, pending_limit, scheduler
 from nebula.broker.schedules.calls import append_scheduled
 from nebula.broker.schedules.index import ScheduleIndex
 from nebula.broker.schedules.log_reader import ScheduleReader
@@ -351,6 +351,36 @@ class HindranceTests(ScheduleCase):
         self.add(cancellation(b"e"))
         self.wait(1)
         self.assertEqual(refused(b"f", b"g"), [1])
+
+    def test_a_bulk_load_that_reaches_the_limit(self):
+        """If this failed, each request would stall the node for as long as it takes to compare the whole load."""
+        self.node.configure(**{MAX_PENDING: "50001"})
+        self.wait(1)
+        for first in range(0, 50_000, 1000):
+            self.assertEqual(self.own.admit_schedules([b"%d" % (first + each) for each in range(1000)]), [])
+            write(self.own, schedule(b"%d" % first, 1))
+        is_pending = self.scheduler.index.is_pending = Mock(wraps=self.scheduler.index.is_pending)
+        self.assertEqual([position for position, _reason in self.own.admit_schedules([b"0", b"a", b"b"])], [2])
+        self.assertLessEqual(is_pending.call_count, pending_limit.MAX_COMPARED + 3)
+
+    def test_the_limit_while_the_index_catches_up(self):
+        """If this failed, the schedules of a bulk load would count twice, and be refused below the limit."""
+        self.patch(pending_limit, "MAX_COMPARED", 1)
+        self.patch(log_reader, "READ_BYTES", log_reader.ONE_BATCH)
+        self.node.configure(**{MAX_PENDING: "6"})
+        self.wait(1)
+        add, refused = self.scheduler.index.add, []
+
+        def add_and_try_two_more(*arguments):
+            add(*arguments)
+            refused.append([position for position, _reason in self.own.admit_schedules([b"y", b"z"])])
+
+        self.scheduler.index.add = add_and_try_two_more
+        for name in b"a", b"b", b"c", b"d", b"e":
+            self.assertEqual(self.own.admit_schedules([name]), [])
+            write(self.own, schedule(name, 1))
+        self.wait(1)
+        self.assertEqual(refused, [[1]] * 5)
 
     def test_permissions_of_reports(self):
         """If this failed, a user could learn about the deliveries of any topic."""
