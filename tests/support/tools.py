@@ -5,6 +5,7 @@ Under plain `trial`, a test without its program is skipped, and says how to inst
 
 from __future__ import annotations
 
+import ctypes
 import fcntl
 import os
 import shutil
@@ -14,7 +15,10 @@ import tempfile
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from pathlib import Path
+from types import SimpleNamespace
 from unittest import SkipTest
+
+from nebula.broker.disk.system import is_in_memory
 
 PACKAGES = {
     "chromium": "chromium",
@@ -147,6 +151,21 @@ def need_root(purpose: str) -> None:
     _check_declared("root")
     if os.getuid():
         raise SkipTest(f"only root may make {purpose}: run `sudo .venv/bin/python -m tests`")
+
+
+def page_counts(path):
+    """The numbers of a file's cached and dirty pages. :raises SkipTest: the system has no cachestat(2)."""
+    cachestat, whole_file, counts = 451, (ctypes.c_uint64 * 2)(), (ctypes.c_uint64 * 5)()
+    with open(path, "rb") as file:
+        if sys.platform != "linux" or ctypes.CDLL(None).syscall(cachestat, file.fileno(), whole_file, counts, 0):
+            raise SkipTest("cachestat(2) needs Linux 6.5")
+    return SimpleNamespace(cached=counts[0], dirty=counts[1])
+
+
+def need_page_cache(written_path):
+    """:raises SkipTest: the file system of a file that was just written has no page cache in front of a disk."""
+    if not page_counts(written_path).cached or is_in_memory(os.path.dirname(written_path)):
+        raise SkipTest("the file system has no page cache of its own in front of a disk")
 
 
 def run(argv: Sequence[str], given: bytes = b"", seconds: float = 180, expect: int | None = 0) -> tuple[bytes, str]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ctypes
 import errno
 import os
 import subprocess
@@ -10,7 +9,7 @@ import sys
 import threading
 from types import SimpleNamespace
 
-from twisted.trial.unittest import SkipTest, SynchronousTestCase
+from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.disk import system
 from nebula.broker.disk.files import RealDisk, lock_directory
@@ -18,19 +17,9 @@ from nebula.broker.disk.system import SYSTEM
 from nebula.model import Buffer, StartRefused
 from tests.native.test_functions import compiled_extension
 from tests.support.tiers import in_tier
+from tests.support.tools import need_page_cache, page_counts
 
 TIER = "quick"
-
-SYS_CACHESTAT = 451
-
-
-def page_counts(path):
-    """Return the numbers of a file's cached and dirty pages, by cachestat(2)."""
-    whole_file, counts = (ctypes.c_uint64 * 2)(), (ctypes.c_uint64 * 5)()
-    with open(path, "rb") as file:
-        if sys.platform != "linux" or ctypes.CDLL(None).syscall(SYS_CACHESTAT, file.fileno(), whole_file, counts, 0):
-            raise SkipTest("cachestat(2) needs Linux 6.5")
-    return SimpleNamespace(cached=counts[0], dirty=counts[1])
 
 
 class DiskTests(SynchronousTestCase):
@@ -78,20 +67,19 @@ class DiskTests(SynchronousTestCase):
         self.disk.start_writeback_of_files([self.path, os.path.join(self.root, "missing"), self.path])
         self.assertEqual(started, [os.stat(self.path).st_ino])
 
-    def write_to_page_cache(self):
-        self.file.pwritev([b"frame" * 2000], 0)
-        if SYSTEM.is_in_memory(self.root) or not page_counts(self.path).cached:
-            raise SkipTest("this file system has no page cache of its own in front of a disk")
-
+    @in_tier("full")
     def test_a_write_back_leaves_no_dirty_page(self) -> None:
         """If this failed, dirty pages would accumulate until Linux writes all of them at once."""
-        self.write_to_page_cache()
+        self.file.pwritev([b"frame" * 2000], 0)
+        need_page_cache(self.path)
         self.disk.start_writeback_of_files([self.path])
         self.assertEqual(page_counts(self.path).dirty, 0)
 
+    @in_tier("full")
     def test_dropping_the_cache_frees_synced_pages(self) -> None:
         """If this failed, a large journal would take the page cache from the segments."""
-        self.write_to_page_cache()
+        self.file.pwritev([b"frame" * 2000], 0)
+        need_page_cache(self.path)
         self.disk.sync_files([self.path])
         self.disk.drop_cached(self.path)
         self.assertEqual(page_counts(self.path).cached, 0)
