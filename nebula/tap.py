@@ -290,6 +290,7 @@ def http_server(node: NebulaNode, reactor: Any) -> Any:
         return None
 
     from nebula.broker.http.server import HttpServer
+    from nebula.broker.monitoring.group_reports import LAG_TIMEOUT_S
     from nebula.broker.settings import allowed_origins
 
     def listen(factory: Any) -> Any:
@@ -310,6 +311,7 @@ def http_server(node: NebulaNode, reactor: Any) -> Any:
         max_connections=node.settings.http_connections,
         origins=allowed_origins(node.settings.http_origins),
         request_memory=lambda: node.server.request_memory,
+        before_scrape=lambda: node.lag.settled(LAG_TIMEOUT_S),
     )
 
 

@@ -10,7 +10,7 @@ from socket import gethostname
 from typing import Any
 
 from prometheus_client import CONTENT_TYPE_LATEST
-from twisted.internet.defer import CancelledError, Deferred, DeferredList, maybeDeferred
+from twisted.internet.defer import CancelledError, Deferred, DeferredList, maybeDeferred, succeed
 from twisted.internet.interfaces import IListeningPort, IProtocolFactory, IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -287,6 +287,7 @@ class HttpServer(NodeService):
         max_connections: int = MAX_CONNECTIONS,
         origins: frozenset[str] = frozenset(),
         request_memory: Callable[[], RequestMemory] | None = None,
+        before_scrape: Callable[[], Deferred[None]] = lambda: succeed(None),
     ) -> None:
         """:param listen: listens with a factory and returns the port, or raises StartRefused.
         :param console: returns the node's console once the node has started. Without it, there is no console.
@@ -294,9 +295,11 @@ class HttpServer(NodeService):
         endpoints.
         :param rest: serves the schema registry and the records API.
         :param request_memory: returns the node's limit for the bodies of these requests.
+        :param before_scrape: fires when the metrics that are measured on demand are current, or are late.
         """
         self._source = source
         self._metrics_by = metrics_by
+        self._before_scrape = before_scrape
         self._listen = listen
         self.port: IListeningPort | None = None
         self.events = Events(source, reactor, lambda request: site.admit(request))
@@ -325,6 +328,7 @@ class HttpServer(NodeService):
         return root
 
     async def _metrics(self) -> PageResource:
+        await self._before_scrape()
         snapshot, pace = MetricsSnapshot(self._metrics_by), TimedPace(Turns(self.connections.reactor))
         await snapshot.take(self._source, pace)
         return 200, CONTENT_TYPE_LATEST.encode(), await snapshot.render(pace)

@@ -149,9 +149,9 @@ METRICS: dict[str, MetricInfo] = {
     "nebula_group_lag_records": MetricInfo(
         "gauge",
         ("group", "topic", "partition"),
-        "Consumer lag in unfinished records, reported by the group's coordinator. A scrape returns the latest "
-        "measurement and starts the next one, at most every 10 s, so the value can be as old as the previous scrape. "
-        "Beyond 10,000 offsets on a node, that is at most every 20 s, and further groups have one series per topic.",
+        "Consumer lag in unfinished records, reported by the group's coordinator. It may be up to 10 s old, or as old "
+        "as the previous scrape if measuring takes more than 0.2 s. Beyond 10,000 offsets on a node, it is measured "
+        "every 20 s, and further groups have one series per topic.",
     ),
     "nebula_group_lag_seconds": MetricInfo(
         "gauge",

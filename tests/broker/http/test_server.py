@@ -128,6 +128,17 @@ class PageTests(SiteCase):
         self.node.missing = succeed(["not caught up: a-0", "no leader: b-1"])
         self.assertEqual(self.answer("/readyz"), (503, "not caught up: a-0\nno leader: b-1\n"))
 
+    def test_a_scrape_waits_for_the_lag(self) -> None:
+        """If this failed, a scrape would report the lag of the previous one, however long ago that was."""
+        measured = Deferred[None]()
+        self.server = HttpServer(self.node, self.clock.listenTCP, self.clock, before_scrape=lambda: measured)
+        self.addCleanup(self.server.stopService)
+        scraper = self.ask("/metrics")
+        self.assertEqual(scraper.value(), b"")
+        self.node.rows.append(("nebula_group_lag_records", ("g", "t", "0"), 1000))
+        measured.callback(None)
+        self.assertRegex(scraper.value(), rb"nebula_group_lag_records\{.*\} 1000")
+
     def test_a_probe_that_disconnects(self) -> None:
         """If this fails, a response that comes after its asker has gone causes a traceback in the log."""
         self.node.missing = Deferred()
