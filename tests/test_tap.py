@@ -165,6 +165,13 @@ class ServiceTests(TapCase):
             self.children()[-1].ready()
             self.assertEqual(self.process.write.called, not missing)
 
+    def test_a_scrape_waits_for_the_lag_of_its_node(self):
+        """If this failed, a scrape would report the lag of the previous one."""
+        http = self.enterContext(mock.patch.object(server, "HttpServer"))
+        self.patch(listeners, "http_listener", lambda _settings, _reactor: mock.Mock())
+        self.start()
+        self.assertIs(http.call_args.kwargs["before_scrape"](), self.node.lag.settled.return_value)
+
     def test_the_http_server_gets_the_security_of_its_node(self):
         """If this failed, a secured node would serve HTTP without TLS or authentication, or a disabled console."""
         listener, http = mock.Mock(), self.enterContext(mock.patch.object(server, "HttpServer"))

@@ -7,10 +7,11 @@ from collections.abc import Sequence
 
 from nebula.broker.schedules.index import ScheduleIndex
 from nebula.model import Offset
+from nebula.raft import Overloaded
 
 MAX_COMPARED = 10_000
-"""The unread schedules that one request compares with the index, rounded up to a whole batch. Later ones count as new,
-because a bulk load can be millions ahead of the index."""
+"""The unread schedules that one request compares with the index, rounded up to a whole batch.
+A bulk load can be millions ahead of the index."""
 
 
 class PendingLimit:
@@ -23,19 +24,27 @@ class PendingLimit:
         self._count = 0
 
     def admit(self, ids: Sequence[bytes], limit: int, log_end: Offset) -> list[int]:
-        """The positions of the IDs that exceed the limit; a replacement never does. If there are none, all count."""
+        """The positions of the IDs that exceed the limit; a replacement never does. If there are none, all count.
+
+        :raises Overloaded: the answer depends on records that the index has yet to read. Clients try again.
+        """
         refused: list[int] = []
         room = limit - self._index.pending - self._index.outdated
         if self._count + len(ids) > room:
             is_pending = self._index.is_pending
             compared = self._oldest_unread()
             added = {each for each in compared if not is_pending(each)}
-            room -= self._count - len(compared)
+            not_compared = self._count - len(compared)
             for number, schedule_id in enumerate(ids):
                 if schedule_id in added or is_pending(schedule_id):
                     continue
-                if len(added) < room:
+                if len(added) + not_compared < room:
                     added.add(schedule_id)
+                elif not_compared or self._index.outdated:  # these may be replacements
+                    raise Overloaded(
+                        f"the topic may have reached its limit of {limit:,} pending schedules, "
+                        "and its leader is still counting them; try again"
+                    )
                 else:
                     refused.append(number)
         if ids and not refused:
