@@ -9,8 +9,10 @@ import urllib.request
 from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import Future
 from http.client import HTTPException
+from io import BytesIO
 from threading import Lock, Thread
 from typing import Self
+from urllib.error import HTTPError
 
 from nebula.ports import Ports
 from nebula.testing import fork_server
@@ -159,8 +161,7 @@ class Machines(ProcessCluster):
             try:
                 if self.privileges.network:
                     enter_network(self._network(name))  # the port is on the node's own loopback
-                with urllib.request.urlopen(url, timeout=10) as response:
-                    body.set_result(response.read().decode())
+                body.set_result(_read_page(url))
             except Exception as error:  # the calling thread raises it
                 body.set_exception(error)
 
@@ -195,3 +196,13 @@ class Machines(ProcessCluster):
 
 def _ip(*arguments: str) -> None:
     subprocess.run(["ip", *arguments], check=True, capture_output=True, timeout=30)
+
+
+def _read_page(url: str) -> str:
+    """:raises HTTPError: with a body that has been read, because the node can be killed while it sends one."""
+    try:
+        with urllib.request.urlopen(url, timeout=10) as response:
+            return str(response.read().decode())
+    except HTTPError as error:
+        with error:
+            raise HTTPError(url, error.code, error.reason, error.headers, BytesIO(error.read())) from None

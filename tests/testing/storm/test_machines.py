@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import os
 import urllib.request
+from email.message import Message
+from functools import partial
 from http.client import IncompleteRead
+from io import BytesIO
 from threading import Event, Thread
 from typing import Any
 from unittest.mock import Mock
+from urllib.error import HTTPError
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -56,12 +60,23 @@ class CutTests(SynchronousTestCase):
 class PageTests(SynchronousTestCase):
     """Requests to a node's HTTP port."""
 
-    def test_errors_reach_the_caller(self) -> None:
-        """If this failed, a node that is killed in the middle of a response would end the storm with an IndexError."""
+    def setUp(self):
         directory = self.mktemp()
         os.makedirs(directory)
         self.patch(machines.fork_server, "fork_from_here", lambda _prepare: None)  # later tests need theirs
-        cluster = machines.Machines(3, directory, {}, Privileges(), False)
+        self.cluster = machines.Machines(3, directory, {}, Privileges(), False)
+
+    def fetch_error(self, error, expected):
+        self.patch(urllib.request, "urlopen", Mock(side_effect=error))
+        return self.assertRaises(expected, self.cluster.fetch_page, "n1", "healthz")
+
+    def test_errors_reach_the_caller(self) -> None:
+        """If this failed, a node that is killed in the middle of a response would end the storm with an IndexError."""
         for error, expected in (IncompleteRead(b""), OSError), (TimeoutError(), TimeoutError), (KeyError(), KeyError):
-            self.patch(urllib.request, "urlopen", Mock(side_effect=error))
-            self.assertRaises(expected, cluster.fetch_page, "n1", "healthz")
+            self.fetch_error(error, expected)
+
+    def test_the_body_of_an_error(self):
+        """If this failed, a node that is killed while it says why it is not ready would count as a violation."""
+        unready = partial(HTTPError, "url", 503, "Service Unavailable", Message())
+        self.assertEqual(self.fetch_error(unready(BytesIO(b"no leader")), HTTPError).read(), b"no leader")
+        self.fetch_error(unready(Mock(closed=False, read=Mock(side_effect=IncompleteRead(b"", 92)))), ConnectionError)
