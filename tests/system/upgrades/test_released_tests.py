@@ -77,7 +77,8 @@ class ReleasedTests(SynchronousTestCase):
         failed = {name.removeprefix("tests.client.") for name in re.findall(r"^tests\.client\.\S+$", problems, re.M)}
         expected = {name for level, name in FAILING if level == release.level}
         failed = {its_class if (its_class := name.rpartition(".")[0]) in expected else name for name in failed}
-        self.assertEqual(failed, expected, problems[-20000:])
+        unexpected = [each for each in problems.split("\n=====") if any(name in each for name in failed - expected)]
+        self.assertEqual(failed, expected, "".join(unexpected)[-20000:])
         passed = re.search(r"successes=(\d+)", done.stdout)
         self.assertGreater(int(passed[1]) if passed else 0, 80, done.stdout[-3000:] + done.stderr[-3000:])
 
