@@ -93,7 +93,6 @@ def invalid_schedules(
     """The index of each record of a produced batch that a schedule topic refuses, and the reason.
 
     :raises InvalidBatch: the batch cannot be decoded, or has too many recurring schedules.
-    :raises Overloaded: `admit` cannot decide yet.
     """
     plain = memoryview(decompress_batch(batch, header))
     records = _records_with_rules(plain, header)

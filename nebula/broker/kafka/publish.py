@@ -118,8 +118,10 @@ class InProcessPublisher:
 
     async def _publish_locally(self, topic: str, index: int, batch: bytearray) -> dict[str, int]:
         _refuse_internal(topic)
-        known = self._cluster.topic(topic)
         replica = self._replicas.by_name.get(TopicPartition(topic, index))
+        if replica is not None and (wait := replica.schedules_wait()) is not None:
+            await wait
+        known = self._cluster.topic(topic)
         if known is None or replica is None:
             raise NotLeading(f"{topic}-{index} is not on this node")
         admission = replica.admission_for(known)

@@ -151,6 +151,8 @@ class Replica(ReplicaState):
         """The topic's admission rules as of the latest write; `admit` reloads them after a config change."""
         self.admit_schedules: AdmitSchedules = lambda _ids: ()
         """Set by the scheduler of a schedule topic, which limits the number of pending schedules."""
+        self.schedules_wait: Callable[[], Deferred[None] | None] = lambda: None
+        """Set with `admit_schedules`. Returns what a new batch must wait for before its admission, if anything."""
 
     # ── what clients use ──────────────────────────────────────────────────────────────────────────────────────────────
 

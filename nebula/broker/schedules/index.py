@@ -170,6 +170,11 @@ class ScheduleIndex:
         """The number of recurring schedules that wait for `update_recurring`. `pending` may lack them."""
         return len(self._changed)
 
+    def outdated_ids(self) -> Iterator[bytes]:
+        """The IDs of those among them that have not ended."""
+        states = self.recurrences.states
+        return (each for each in self._changed if each in states and states[each].declared is not None)
+
     def update_recurring(self) -> Iterator[None]:
         """Give each recurring schedule that has changed its entry, one at each step."""
         for schedule_id in list(self._changed):

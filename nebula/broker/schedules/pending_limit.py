@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Sequence
+from itertools import chain
 
 from nebula.broker.schedules.index import ScheduleIndex
 from nebula.model import Offset
-from nebula.raft import Overloaded
 
-MAX_COMPARED = 10_000
-"""The unread schedules that one request compares with the index, rounded up to a whole batch.
-A bulk load can be millions ahead of the index."""
+MAX_UNREAD = 10_000
+"""The unread schedules with which no batch waits, however near the limit is. Comparing them takes about 10 ms."""
 
 
 class PendingLimit:
@@ -23,28 +22,31 @@ class PendingLimit:
         """The IDs of each admitted batch, after the offset at which it is expected to end."""
         self._count = 0
 
-    def admit(self, ids: Sequence[bytes], limit: int, log_end: Offset) -> list[int]:
-        """The positions of the IDs that exceed the limit; a replacement never does. If there are none, all count.
+    def must_wait(self, limit: int) -> bool:
+        """Whether a batch should wait until the index has read more.
 
-        :raises Overloaded: the answer depends on records that the index has yet to read. Clients try again.
+        Near the limit, `admit` compares all unread schedules with the index, and a bulk load can be millions ahead of
+        it. So the load may be no further ahead than it is below the limit, and slows down gradually.
         """
+        return self._unread > max(MAX_UNREAD, limit - self._index.pending - self._unread)
+
+    @property
+    def _unread(self) -> int:
+        return self._count + self._index.outdated
+
+    def admit(self, ids: Sequence[bytes], limit: int, log_end: Offset) -> list[int]:
+        """The positions of the IDs that exceed the limit; a replacement never does. If there are none, all count."""
         refused: list[int] = []
-        room = limit - self._index.pending - self._index.outdated
-        if self._count + len(ids) > room:
+        room = limit - self._index.pending
+        if self._unread + len(ids) > room:
             is_pending = self._index.is_pending
-            compared = self._oldest_unread()
-            added = {each for each in compared if not is_pending(each)}
-            not_compared = self._count - len(compared)
+            unread = chain(self._index.outdated_ids(), *(admitted for _end, admitted in self._batches))
+            added = {each for each in unread if not is_pending(each)}
             for number, schedule_id in enumerate(ids):
                 if schedule_id in added or is_pending(schedule_id):
                     continue
-                if len(added) + not_compared < room:
+                if len(added) < room:
                     added.add(schedule_id)
-                elif not_compared or self._index.outdated:  # these may be replacements
-                    raise Overloaded(
-                        f"the topic may have reached its limit of {limit:,} pending schedules, "
-                        "and its leader is still counting them; try again"
-                    )
                 else:
                     refused.append(number)
         if ids and not refused:
@@ -52,14 +54,6 @@ class PendingLimit:
             self._batches.append((start + len(ids), ids))
             self._count += len(ids)
         return refused
-
-    def _oldest_unread(self) -> list[bytes]:
-        ids: list[bytes] = []
-        for _end, admitted in self._batches:
-            if len(ids) >= MAX_COMPARED:
-                break
-            ids += admitted
-        return ids
 
     def release(self, indexed_until: Offset, log_end: Offset) -> None:
         """Forget the batches that the index has. If it has the whole log, the others were not appended."""

@@ -56,6 +56,9 @@ AFTER_ERROR_S = 0.1
 STATUS_WAIT_S = 4.0
 """How long a status waits for the loop, which reads no records while it waits for a coordinator.
 It must be less than `CALL_S`."""
+ADMISSION_WAIT_S = 4.0
+"""How long a batch waits for the loop near the limit of pending schedules. After that, it is checked whatever the cost.
+It must be less than `CALL_S`."""
 MAX_REMEMBERED = 1000
 """The number of recent deliveries that are kept for backups."""
 
@@ -108,26 +111,43 @@ class Scheduler:
 
     def start(self) -> None:
         self.replica.watch(self.wake)
-        self.replica.admit_schedules = self._admit
+        self.replica.admit_schedules, self.replica.schedules_wait = self._admit, self._admission_wait
         self._running = Deferred.fromCoroutine(self._run())
         self._running.addErrback(lambda failure: failure.trap(CancelledError) and None)
 
     def stop(self) -> None:
         self.replica.unwatch(self.wake)
         self.replica.admit_schedules = lambda _ids: ()  # which frees the index
+        self.replica.schedules_wait = lambda: None
         if self._running is not None:
             self._running.cancel()
 
     def _admit(self, ids: Sequence[bytes]) -> list[tuple[int, str]]:
         """The position of each ID for which the limit of pending schedules leaves no room, and the reason."""
-        target = self._cluster.topic(self.target)
-        limit = int(effective_config(target.configs if target is not None else {}, MAX_PENDING))
+        limit = self._max_pending()
         self._limit.release(self._reader.read_until, self.replica.end.offset)
         reason = (
             f"{self.target} has reached its limit of {limit:,} pending schedules. "
             f"Wait for deliveries, cancel schedules, or raise the topic's config {MAX_PENDING}"
         )
         return [(position, reason) for position in self._limit.admit(ids, limit, self.replica.end.offset)]
+
+    def _max_pending(self) -> int:
+        target = self._cluster.topic(self.target)
+        return int(effective_config(target.configs if target is not None else {}, MAX_PENDING))
+
+    def _admission_wait(self) -> Deferred[None] | None:
+        """Fires when the index has read enough for the next batch to be admitted; None if it has already."""
+        return Deferred.fromCoroutine(self._wait_for_admission()) if self._must_wait() else None
+
+    def _must_wait(self) -> bool:
+        self._limit.release(self._reader.read_until, self.replica.end.offset)
+        return self._limit.must_wait(self._max_pending())
+
+    async def _wait_for_admission(self) -> None:
+        until = self._clock.seconds() + ADMISSION_WAIT_S
+        while self.alive and self._must_wait() and self._clock.seconds() < until:
+            await pause(self._clock, INTERVAL_S)
 
     def _now_ms(self) -> int:
         """The time that has certainly come (rule 1)."""

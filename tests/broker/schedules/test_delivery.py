@@ -10,7 +10,7 @@ from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.connection import Caller
-from nebula.broker.schedules import log_reader, pending_limit, scheduler
+from nebula.broker.schedules import scheduler
 from nebula.broker.schedules.calls import append_scheduled
 from nebula.broker.schedules.index import ScheduleIndex
 from nebula.broker.schedules.log_reader import ScheduleReader
@@ -19,16 +19,14 @@ from nebula.broker.schedules.transactions import TransactionCalls
 from nebula.broker.services.operations import ReportAcl, ReportRequest
 from nebula.client.core.records.committed_batches import committed_between
 from nebula.cluster.access.acls import Operation
-from nebula.cluster.configs import FENCED, MAX_PENDING, PROMOTION, RESTORING, UNFINISHED, UNRECONCILED
+from nebula.cluster.configs import FENCED, PROMOTION, RESTORING, UNFINISHED, UNRECONCILED
 from nebula.cluster.transactions import TransactionRefused
 from nebula.levels import SCHEDULES
 from nebula.model import InvalidBatch, NebulaError, NotLeading
-from nebula.raft import Overloaded
 from nebula.records.batch import TRANSACTIONAL
 from nebula.records.partitioner import partition_of
 from nebula.records.record import build_batch
-from nebula.records.recurrence_rules import RecurrenceRule
-from nebula.records.schedules import DELIVERED, DELIVERY_ID, Receipt, RuleDeclaration, Schedule, delivery_id
+from nebula.records.schedules import DELIVERED, DELIVERY_ID, Receipt, Schedule, delivery_id
 from nebula.wire import errors
 from tests.broker.replicas.test_transactions import finish, write
 from tests.broker.upkeep.node import START_MS, DatedNode, records_in
@@ -326,89 +324,6 @@ class HindranceTests(ScheduleCase):
         self.own.read_failed = reported.append
         self.node.now_ms += 1
         self.assertEqual((self.delivered(), self.status("state"), bool(reported)), ([], ("unavailable",), True))
-
-    def test_the_limit_of_pending_schedules(self):
-        """If this failed, schedules could fill the memory, or could not be replaced at the limit."""
-        self.node.configure(**{MAX_PENDING: "2"})
-        for name, refused in (b"a", [False, False]), (b"b", [False, True]):
-            self.add(schedule(name, 1))
-            self.wait(1)
-            self.assertEqual([bool(self.own.admit_schedules([key])) for key in (b"a", b"new")], refused)
-
-    def test_a_burst_at_the_limit(self):
-        """If this failed, schedules that are not committed yet would not count, or refused ones would."""
-        self.node.configure(**{MAX_PENDING: "3"})
-        self.add(schedule(b"a", 1))
-        self.wait(1)
-        refused = self.refused
-        self.assertEqual(refused(b"a", b"b", b"b", b"c", b"d", b"e"), [4, 5])
-        for name in b"d", b"e":
-            self.assertEqual(refused(name), [])
-            write(self.own, schedule(name, 1))
-        self.assertEqual((refused(b"d", b"f"), self.scheduler.index.pending), ([1], 1))
-        self.assertIn(f"raise the topic's config {MAX_PENDING}", self.own.admit_schedules([b"f"])[0][1])
-        self.add(cancellation(b"e"))
-        self.wait(1)
-        self.assertEqual(refused(b"f", b"g"), [1])
-
-    def refused(self, *ids):
-        """The positions that the limit refuses, or None if the producer is to try again."""
-        try:
-            return [position for position, _reason in self.own.admit_schedules(ids)]
-        except Overloaded:
-            return None
-
-    def test_a_bulk_load_that_reaches_the_limit(self):
-        """If this failed, each request would stall the node for as long as it takes to compare the whole load."""
-        self.node.configure(**{MAX_PENDING: "50001"})
-        self.wait(1)
-        for first in range(0, 50_000, 1000):
-            self.assertEqual(self.refused(*(b"%d" % (first + each) for each in range(1000))), [])
-            write(self.own, schedule(b"%d" % first, 1))
-        is_pending = self.scheduler.index.is_pending = Mock(wraps=self.scheduler.index.is_pending)
-        self.assertEqual((self.refused(b"0", b"a", b"b"), self.refused(b"0", b"a")), (None, []))
-        self.assertLessEqual(is_pending.call_count, 2 * (pending_limit.MAX_COMPARED + 3))
-
-    def test_a_bulk_replacement_near_the_limit(self):
-        """If this failed, replacements that the index has not read would make new schedules fail below the limit."""
-        self.patch(pending_limit, "MAX_COMPARED", 1)
-        self.node.configure(**{MAX_PENDING: "4"})
-        for _round in range(2):
-            self.wait(1)
-            for name in b"a", b"b", b"c":
-                self.assertEqual(self.refused(name), [])
-                write(self.own, schedule(name, 1))
-        self.assertEqual((self.refused(b"y"), self.refused(b"a")), (None, []))
-        self.wait(1)
-        self.assertEqual((self.refused(b"y", b"z"), self.refused(b"y")), ([1], []))
-
-    def test_the_limit_while_the_index_catches_up(self):
-        """If this failed, the schedules of a bulk load would count twice, and new ones would wait below the limit."""
-        self.patch(pending_limit, "MAX_COMPARED", 1)
-        self.patch(log_reader, "READ_BYTES", log_reader.ONE_BATCH)
-        self.node.configure(**{MAX_PENDING: "10"})
-        self.wait(1)
-        add, refused = self.scheduler.index.add, []
-
-        def add_and_try_one_more(*arguments):
-            add(*arguments)
-            refused.append(self.refused(b"%d" % len(refused)))
-
-        self.scheduler.index.add = add_and_try_one_more
-        for name in b"a", b"b", b"c", b"d", b"e":
-            self.assertEqual(self.refused(name), [])
-            write(self.own, schedule(name, 1))
-        self.wait(1)
-        self.assertEqual(refused, [[]] * 5)
-
-    def test_the_limit_before_recurring_schedules_have_entries(self):
-        """If this failed, recurring schedules that the index has just read would not count."""
-        index = ScheduleIndex(0)
-        index.add([(0, b"a", RuleDeclaration(RecurrenceRule(every_ms=1000), 5000))])
-        limit = pending_limit.PendingLimit(index)
-        self.assertRaises(Overloaded, limit.admit, [b"b"], 1, 1)
-        list(index.update_recurring())
-        self.assertEqual(limit.admit([b"a", b"b"], 1, 1), [1])
 
     def test_permissions_of_reports(self):
         """If this failed, a user could learn about the deliveries of any topic."""

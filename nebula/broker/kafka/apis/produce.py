@@ -143,6 +143,33 @@ class ProduceApi:
         This is not a coroutine: it only waits for the last commit, and a coroutine would add 10% to the CPU time of a
         small request.
         """
+        if waits := self._schedule_waits(body):
+            return Deferred.fromCoroutine(self._produce_after(waits, body, version, caller))
+        return self._produce_now(body, version, caller)
+
+    def _schedule_waits(self, body: bodies.ProduceRequest) -> list[Deferred[None]]:
+        """A Deferred for each schedule topic of the request that cannot check its limit of pending schedules yet."""
+        waits = []
+        for data in body["topic_data"]:
+            topic = self.cluster.topic(data.get("name", ""), data.get("topic_id", b""))
+            if topic is not None and topic.holds_schedules:
+                replica = self.replicas.by_name.get(TopicPartition(topic.name, 0))
+                if replica is not None and (wait := replica.schedules_wait()) is not None:
+                    waits.append(wait)
+        return waits
+
+    async def _produce_after(
+        self, waits: list[Deferred[None]], body: bodies.ProduceRequest, version: int, caller: Caller
+    ) -> bodies.ProduceResponse | None:
+        with requests_paused(caller.connection):
+            for wait in waits:
+                await wait
+            outcome = self._produce_now(body, version, caller)
+        return await outcome if isinstance(outcome, Deferred) else outcome
+
+    def _produce_now(
+        self, body: bodies.ProduceRequest, version: int, caller: Caller
+    ) -> bodies.ProduceResponse | Deferred[Any] | None:
         caller.connection.refused.next_request()
         sizes = [len(part["records"] or b"") for data in body["topic_data"] for part in data["partition_data"]]
         if len(sizes) > 1 and sum(sizes) > self.budget.max_request_bytes(caller.connection.account):
