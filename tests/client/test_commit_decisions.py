@@ -14,7 +14,7 @@ from nebula.records.batch import CRC_FROM
 from nebula.wire import errors
 from tests.client.assigning_coordinator import AssigningCoordinator
 from tests.client.coordinator import Coordinator
-from tests.client.scripted import ScriptedCase, one_partition
+from tests.client.scripted import SILENCE, ScriptedCase, one_partition
 
 TIER = "quick"
 
@@ -152,6 +152,16 @@ class CommitTests(ScriptedCase):
             self.assertEqual((len(self.sent(apis.LEAVE_GROUP)), len(self.records.assignment())), (leaves, 1 - leaves))
             self.append(b"3")
             self.assertEqual(self.result(anext(self.records)).offset, 3)
+
+    def test_a_fetch_fails_after_its_partition_was_lost(self):
+        """If this failed, each later loop with a timeout would raise that error, instead of ending."""
+        self.read()
+        (member,) = self.core.group_members()
+        self.respond(apis.FETCH, SILENCE)
+        self.run_until(lambda: not self.world.scripts[apis.FETCH])
+        member.assign({})
+        self.world.run(60)
+        self.assertIsNone(member.outage.error)
 
     def test_offsets_include_a_loop_that_has_just_ended(self):
         """If this failed, a program would see its group behind, or occupied, right after its loop."""

@@ -102,6 +102,36 @@ class ShareGroupTests(SynchronousTestCase):
             self.assertEqual(len(self.work(patient)), 30)
             self.assertEqual(sum("before the cluster has reported" in warning for warning in warnings[before:]), 1)
 
+    def leaving_member(self) -> ShareGroupConsumer:
+        """A member whose loop has ended, and which has just asked to leave the group."""
+        member, loop = self.member(), self.world.loop
+        self.assertEqual(len(self.work(member)), 30)
+        leave = member.membership.leave
+        has_asked = loop.promise()
+
+        async def slow_leave() -> None:
+            has_asked.resolve(None)
+            await loop.sleep(0.1)
+            await leave()
+
+        self.patch(member.membership, "leave", slow_leave)
+        self.world.result(has_asked)
+        return member
+
+    def test_a_loop_resumes_while_its_member_leaves(self) -> None:
+        """If this failed, the loop would raise the error of a fetch that the member itself has ended."""
+        member = self.leaving_member()
+        self.assertEqual(self.world.call(member.records(4, 0.15, mark=False)), [])
+        self.assertEqual((member.outage.error, len(member.positions)), (None, 3))
+
+    def test_a_job_arrives_while_its_member_leaves(self) -> None:
+        """If this failed, a loop that resumes just then would get the job twice."""
+        member = self.leaving_member()
+        self.world.logs["stars", 0].append(build_batch([(None, b"job", (), 0)]))
+        self.assertEqual(self.work(member, 0.5), [(0, 10)])
+        self.world.run(1.0)
+        self.assertEqual(self.left, 0)
+
     def test_each_record_once(self) -> None:
         """If this failed, two workers would do the same, or a record would be left out."""
         first, second = self.member(), self.member()

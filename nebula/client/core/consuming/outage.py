@@ -25,6 +25,8 @@ class Outage:
         self._give_up = give_up
         self._failing: dict[OutagePart, tuple[float, bool]] = {}
         """For each failing part, when it began to fail and whether the cause may be permanent."""
+        self._partitions: set[OutagePart] = set()
+        """The partitions that the consumer reads. A request can fail after its partition was revoked."""
         self._began_at = 0.0
         self._logged = ""
         """The names in the warning about the current outage; empty if none was logged."""
@@ -35,6 +37,8 @@ class Outage:
 
     def failed(self, part: OutagePart, error: ClientError) -> None:
         """Record a failed attempt, which the caller will retry."""
+        if isinstance(part, TopicPartition) and part not in self._partitions:
+            return
         now = self._loop.now
         if not self._failing:
             self._began_at = now
@@ -67,8 +71,7 @@ class Outage:
                 self._logged = ""
 
     def keep(self, parts: Iterable[OutagePart]) -> None:
-        """Forget the failures of partitions other than these, which are no longer read."""
-        if self._failing:
-            kept = set(parts)
-            for part in [each for each in self._failing if isinstance(each, TopicPartition) and each not in kept]:
-                self.answers(part)
+        """Track these partitions, and forget the failures of others, which are no longer read."""
+        self._partitions = kept = set(parts)
+        for part in [each for each in self._failing if isinstance(each, TopicPartition) and each not in kept]:
+            self.answers(part)

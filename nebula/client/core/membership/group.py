@@ -154,6 +154,7 @@ class GroupConsumer(Consumer):
         self._after_loop = Alarm(self._loop, self._check_loop_dropped)
         self._left_while_idle = False
         """Whether the consumer left the group after its loop ended, and has not read since."""
+        self._is_leaving_until_polled = False
         self._leaving: Promise[None] | None = None
         self._backoff = Backoff(cluster.settings, cluster.environment)
         self._task = self._loop.background(self._live())
@@ -212,9 +213,13 @@ class GroupConsumer(Consumer):
     async def _leave_until_polled(self) -> None:
         """Leave the group until the program polls again."""
         is_idle = self._left_while_idle = self._may_leave_while_idle()
-        await self._commit_done(LAST_COMMIT)
-        await self.membership.leave()
-        self._lose()
+        self._is_leaving_until_polled = True
+        try:
+            await self._settle_records()
+            await self.membership.leave()
+            self._lose()
+        finally:
+            self._is_leaving_until_polled = False
         if is_idle:
             while self.has_timed_out and self.closed is None:
                 self.leave_if_dropped()
@@ -226,6 +231,10 @@ class GroupConsumer(Consumer):
         since = self.polled_at
         while self.polled_at == since and self.closed is None:
             await self._loop.sleep(self._cluster.settings.retry_max)
+
+    async def _settle_records(self) -> None:
+        """Report the processed records before leaving."""
+        await self._commit_done(LAST_COMMIT)
 
     # The end of the program's loop. Other members must not wait for one that is no longer read.
 
@@ -255,7 +264,9 @@ class GroupConsumer(Consumer):
         rejoins its group."""
         self.has_timed_out, self.polled_at = False, self._loop.now
         has_left, self._left_while_idle, until = self._left_while_idle, False, self._loop.now + RETURN_S
-        while has_left and not mark and not self.positions and self.closed is None and self._loop.now < until:
+        while has_left and not mark and self.closed is None and self._loop.now < until:
+            if self.positions and not self._is_leaving_until_polled:  # a record from before that would be repeated
+                break
             await self._loop.sleep(DROP_S)
         return await super().records(max_records, timeout, mark)
 

@@ -46,8 +46,6 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
     fetcher_class: type[ShareFetcher] = ShareFetcher
     logs_backlog = True
     """Whether the member warns that a new group begins with old records."""
-    _has_left = False
-    """Whether the member has left the group until the program polls again."""
 
     def __init__(self, cluster: Cluster, name: str, group: str, topics: Sequence[str], **options: Any) -> None:
         coordinator = Coordinator(cluster, group, name)
@@ -143,13 +141,9 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
         has_limit = self._cluster.settings.max_poll_interval is not DEFAULT_MAX_POLL_INTERVAL
         return (has_limit or self.dropped or self._may_leave_while_idle()) and super()._idle_too_long()
 
-    async def _leave_until_polled(self) -> None:
+    async def _settle_records(self) -> None:
         await self._shares.release_unstarted()
-        self._has_left = True
-        try:
-            await super()._leave_until_polled()
-        finally:
-            self._has_left = False
+        await super()._settle_records()
 
     async def leave(self, timeout: float) -> None:
         """Like `GroupConsumer.leave`.
@@ -168,7 +162,7 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
 
     def _lose(self) -> None:
         super()._lose()
-        if self._has_left:
+        if self._is_leaving_until_polled:
             self._shares.end_sessions()
 
     async def _starts(self, partitions: Sequence[TopicPartition]) -> dict[TopicPartition, Start]:
