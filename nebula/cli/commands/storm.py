@@ -36,8 +36,8 @@ from nebula.platforms import require_linux
     "--upgrade-from",
     type=click.Path(exists=True, file_okay=False, resolve_path=True),
     default="",
-    help="Allow the fault upgrade, which starts with the earlier version of Nebula that `pip install --target` has "
-    "installed in this directory. Only some seeds select it; with --faults upgrade,kill, all do.",
+    help="Start with an earlier version of Nebula, installed in this directory with `pip install --target`, "
+    "and upgrade it during the test.",
 )
 @click.option(
     "--tier-server",

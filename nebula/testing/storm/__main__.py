@@ -30,7 +30,7 @@ def parse_arguments(arguments: Sequence[str]) -> tuple[list[Order], int, str]:
     add("--jobs", type=int, default=1, help="the number of storms to run in parallel")
     add("--faults", help="the kinds of faults to inject, separated by commas; default: all but partial and link-outage")
     add("--nodes", type=int, choices=(4, 5), default=4, help="the number of nodes")
-    add("--upgrade-from", default="", metavar="DIRECTORY", help="an earlier version, for the fault `upgrade`")
+    add("--upgrade-from", default="", metavar="DIRECTORY", help="an earlier version to start with, and to upgrade")
     add("--tier-server", default="", metavar="PROGRAM", help="minio or moto_server, for tiered topics")
     add("--directory", help="the directory for results and for the files of failed storms; default: a new directory")
     options = parser.parse_args(arguments)

@@ -109,13 +109,16 @@ class Plan:
 def drawn(seed: int, seconds: float, allowed: Sequence[str], tiered: bool = False, nodes: int = 4) -> Plan:
     """Draw a seed's plan: a few of the allowed faults, and a few of the installed client libraries.
 
-    Half of the storms have transactions, and half a queue. An upgrade begins with a version that may know neither,
-    nor the newer groups. A storm with link outages always has transactions, and shorter pauses between its faults.
+    Half of the storms have transactions, and half a queue. An upgrade is always played if it is allowed, and begins
+    with a version that may know neither, nor the newer groups. A storm with link outages always has transactions, and
+    shorter pauses between its faults.
     """
     rng = Random(f"{seed} plan")
     node_faults = sorted(name for name in allowed if FAULTS[name].nodes)
     kinds = rng.sample(node_faults, min(len(node_faults), rng.randint(2, 4)))
-    is_current_version = "upgrade" not in kinds
+    is_current_version = "upgrade" not in allowed
+    if not (is_current_version or "upgrade" in kinds):
+        kinds.append("upgrade")
     producers = sorted(name for name, kind in PRODUCERS.items() if find_spec(kind.module))
     consumers = sorted(name for name, module in MODULES.items() if find_spec(module))
     transactors = sorted(name for name in TRANSACTORS if find_spec(MODULES[name]))

@@ -24,7 +24,7 @@ class Order:
     faults: tuple[str, ...] | None = None
     """Only these kinds of faults. None: whatever the machine allows, except partial failures and link outages."""
     before: str = ""
-    """A directory with an earlier version, which some storms begin with."""
+    """A directory with an earlier version, with which the storm begins."""
     tier_server: str = ""
     """The path of `minio` or `moto_server`. With it, the storm has tiered topics."""
     nodes: int = 4
@@ -70,6 +70,8 @@ def _play(order: Order, privileges: Privileges) -> int:
     tiered = bool(order.tier_server)
     default_faults = possible(Privileges(True, True), order.before, tiered)
     wanted = default_faults if order.faults is None else expanded(order.faults)
+    if order.before:
+        wanted = [*wanted, "upgrade"]
     allowed = [name for name in possible(privileges, order.before, tiered, with_partial=True) if name in wanted]
     plan = drawn(order.seed, order.seconds, allowed, tiered, order.nodes)
     kinds = ", ".join(plan.faults + plan.store_faults) or "no faults"
@@ -81,14 +83,13 @@ def _play(order: Order, privileges: Privileges) -> int:
     _print(f"  Writers use {' and '.join(plan.producers)}. Timeline, in seconds:")
     log_path = os.path.join(order.directory, "clients.log")  # the client libraries' log
     logging.basicConfig(filename=log_path, level=logging.WARNING, format="%(asctime)s %(name)s %(message)s")
-    before = order.before if "upgrade" in plan.faults else ""
     with Machines(
         plan.nodes,
         order.directory,
         plan.settings,
         privileges,
         plan.images,
-        before,
+        order.before,
         order.tier_server,
         disk_calls=any(FAULTS[name].compiler for name in plan.faults),
         late_requests="late-request" in plan.faults,

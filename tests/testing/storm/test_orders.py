@@ -69,6 +69,12 @@ class PlanTests(SynchronousTestCase):
             self.assertEqual({kind for plan in plans for kind in plan.faults + plan.store_faults}, set(allowed))
         self.assertEqual(set(allowed), set(FAULTS) - set(expanded(["partial", "link-outage"])))
 
+    def test_every_seed_upgrades_an_earlier_version(self) -> None:
+        """If this failed, a storm with --upgrade-from could pass without running the earlier version."""
+        for seed in range(50):
+            plan = drawn(seed, 60, possible(Privileges(True, True), "/old"))
+            self.assertEqual((plan.faults.count("upgrade"), plan.transactors, plan.workers), (1, (), 0))
+
     def test_partial_failures_are_opt_in(self) -> None:
         """If this failed, a released seed would play other faults,
         or a partial failure would meet a topic without a majority."""
