@@ -374,6 +374,8 @@ class SimulatedCluster:
             return True
         if disk.was_corrupted(folder, value):  # between the sync and the arrival of the acknowledgement
             return True
+        if disk.has_flips(folder) and any(value in image for image in disk.durable(LogLayout(folder).remains)):
+            return True  # in that time, the repair has set it aside
         journal = disk.root.durable[DATA.strip("/")].durable.get("journal")
         return journal is not None and is_journaled(journal.durable, value, LogLayout(folder).group)
 

@@ -22,7 +22,6 @@ from types import SimpleNamespace
 from typing import Any
 
 from nebula.model import Buffer
-from nebula.storage.layout import LogLayout
 from tests.support.simulator.disk import Inode, PowerLost
 
 BLOCK = 4096
@@ -169,13 +168,12 @@ class SimulatedFiles:
         self._flips.append((os.path.dirname(path), before, bytes(inode.durable)))
 
     def was_corrupted(self, folder: str, data: bytes) -> bool:
-        """Return whether `data` was durable in a file of `folder` until `flip` changed one of its bits, or is
-        durable among the records that the repair after a `flip` has set aside."""
-        if any(where == folder for where, _before, _after in self._flips) and any(
-            data in image for image in self.durable(LogLayout(folder).remains)
-        ):
-            return True
+        """Return whether `data` was durable in a file of `folder` until `flip` changed one of its bits."""
         return any(where == folder and data in before and data not in after for where, before, after in self._flips)
+
+    def has_flips(self, folder: str) -> bool:
+        """Return whether `flip` has changed a file of `folder`."""
+        return any(where == folder for where, _before, _after in self._flips)
 
     @property
     def opened(self) -> int:
