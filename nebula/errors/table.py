@@ -206,8 +206,8 @@ NEB-2107 NotLeader kafka 5 6 74 75 78 13 9 again
   what: The node is not the partition's leader, or the partition currently has no leader.
   do: The client finds the new leader automatically. If the error persists, run `nebula explain TOPIC-PARTITION`.
 NEB-2108 Overloaded
-  what: Too many records are waiting to be committed. The leader accepts no more until some of them are committed.
-  do: Reduce the produce rate, or find out why the followers lag: check `nebula raft`, their disks and the network.
+  what: The leader cannot accept the records now. Too many are waiting to be committed, the request has too many to validate at once, or their schema is being looked up.
+  do: Retry. If it persists, reduce the produce rate, or find out why the followers lag: check `nebula raft`, their disks and the network.
 NEB-2109 ChangeRefused
   what: The partition's replicas cannot be changed now: another change is in progress, or the leader is not ready.
   do: Retry later. Membership changes are applied one at a time.
