@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
+from contextlib import closing
 from unittest import mock
 from urllib.request import urlopen
 
+from aiokafka import AIOKafkaProducer
 from confluent_kafka import Producer
+from kafka import KafkaConsumer, KafkaProducer
 
 from nebula.backup import schedule_cut
 from nebula.backup.cluster_access import ClusterAccess
@@ -51,6 +55,21 @@ class ScheduleTopicTests(ScheduleTopicCase):
             records.commit()
             (member,) = self.client.describe_group("all").members
             self.assertEqual(list(member.assignment), [TopicPartition("jobs", 0)])
+
+    def test_kafka_python_and_aiokafka_can_schedule(self):
+        """If this failed, a client that does not produce to internal topics could not schedule, as it could in 0.4.0."""
+        headers = [("nebula.at", b"%d" % ((time.time() + 3600) * 1000))]
+        with closing(KafkaProducer(bootstrap_servers=self.broker.bootstrap)) as producer:
+            producer.send(SCHEDULES, b"v", b"kafka-python", headers).get(60)
+
+        async def send():
+            async with AIOKafkaProducer(bootstrap_servers=self.broker.bootstrap) as producer:
+                await producer.send_and_wait(SCHEDULES, b"v", b"aiokafka", headers=headers)
+
+        asyncio.run(send())
+        self.assertEqual({each.id for each in self.client.schedules("jobs")[0].next}, {"kafka-python", "aiokafka"})
+        with closing(KafkaConsumer(bootstrap_servers=self.broker.bootstrap)) as consumer:
+            self.assertEqual(consumer.topics(), {"jobs"})
 
     def test_late_records_are_reported(self):
         """If this failed, records that a topic refuses would wait without a metric or a health problem."""

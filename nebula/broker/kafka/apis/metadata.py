@@ -42,6 +42,9 @@ EMPTY_RESPONSE: bodies.MetadataResponse = {"brokers": [], "controller_id": -1, "
 `CLIENTS_THAT_FAIL_OVER`."""
 CLIENTS_THAT_FAIL_OVER = ("nebula",)
 """Clients that ignore an empty response, ask the node why it is waiting (DescribeCluster), and try another node."""
+CLIENTS_THAT_SKIP_INTERNAL = ("nebula", "kafka-python")
+"""Clients to which a schedule topic is not reported as internal. The backups and mirrors of Nebula 0.4.0 would skip it,
+and kafka-python would refuse to produce to it."""
 WantedTopic = tuple[str | None, bytes | None]
 """A topic's name or ID."""
 
@@ -167,9 +170,8 @@ class _MetadataResponse:
             self._topic_metadata.fresh()
 
     async def _add(self, topic: Topic) -> None:
-        form = MetadataForm(
-            self._version, self._operations(topic.name), topic.holds_schedules and _is_python_client(self._caller)
-        )
+        is_tagged = topic.holds_schedules and self._caller.connection.software in CLIENTS_THAT_SKIP_INTERNAL
+        form = MetadataForm(self._version, self._operations(topic.name), is_tagged)
         row = self._topic_metadata.row(topic, form)
         while not row.data:
             await self._spend(self._topic_metadata.encode_more(row, topic, form, self._pace.left))
@@ -384,15 +386,11 @@ class MetadataApi:
         return {"topics": topics, "next_cursor": None}
 
 
-def _is_python_client(caller: Caller) -> bool:
-    return caller.connection.software == "nebula"
-
-
 def _is_listed(topic: Topic, caller: Caller) -> bool:
     """Whether a list of all topics has this one. Kafka's clients match patterns against that list, some even its
     internal topics.
     """
-    return topic.matches_patterns or _is_python_client(caller)
+    return topic.matches_patterns or caller.connection.software == "nebula"
 
 
 def _refused(wanted: list[bodies.MetadataRequestTopics]) -> bodies.MetadataResponse:
@@ -459,9 +457,8 @@ class MetadataForm(NamedTuple):
     operations: int
     """The authorized operations to report."""
     is_tagged: bool = False
-    """Whether a schedule topic has the tagged field `holds_schedules` in the place of `is_internal`. The Python client
-    gets that form, because the backups and mirrors of 0.4.0 would skip an internal topic.
-    """
+    """Whether a schedule topic has the tagged field `holds_schedules` in the place of `is_internal`, for
+    `CLIENTS_THAT_SKIP_INTERNAL`."""
 
 
 class CachedTopicRow:
