@@ -57,7 +57,7 @@ class ScheduleTopicTests(ScheduleTopicCase):
             self.assertEqual(list(member.assignment), [TopicPartition("jobs", 0)])
 
     def test_kafka_python_and_aiokafka_can_schedule(self):
-        """If this failed, a client that does not produce to internal topics could not schedule, as it could in 0.4.0."""
+        """If this failed, a client that does not produce to internal topics could not schedule, unlike in 0.4.0."""
         headers = [("nebula.at", b"%d" % ((time.time() + 3600) * 1000))]
         with closing(KafkaProducer(bootstrap_servers=self.broker.bootstrap)) as producer:
             producer.send(SCHEDULES, b"v", b"kafka-python", headers).get(60)
