@@ -132,6 +132,17 @@ class ShareGroupTests(SynchronousTestCase):
         self.world.run(1.0)
         self.assertEqual(self.left, 0)
 
+    def test_jobs_that_were_not_begun_when_the_member_leaves(self) -> None:
+        """If this failed, jobs would lose a delivery because their member has left for being idle."""
+        first = self.member()
+        done = self.work(first, 0.0, most=12)
+        self.world.loop.background(first._leave_until_polled())
+        self.world.run(0.5)
+        second, deliveries = self.member(), []
+        while records := self.world.call(second.records(1000, 1.0)):
+            deliveries += [each.deliveries for each in records if (each.partition, each.offset) not in done]
+        self.assertEqual(deliveries, [1] * 18)
+
     def test_each_record_once(self) -> None:
         """If this failed, two workers would do the same, or a record would be left out."""
         first, second = self.member(), self.member()

@@ -8,12 +8,14 @@ import random
 import shutil
 import tempfile
 from collections.abc import Callable
+from types import SimpleNamespace
 from typing import Any
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.simulator.cluster.cluster import DATA, SimulatedCluster
 from tests.support.simulator.cluster.files import SimulatedFiles
 from tests.support.tiers import in_tier
 
@@ -164,3 +166,21 @@ class PowerTests(SynchronousTestCase):
         self.assertEqual(corrupted, [b"first"])
         self.assertFalse(self.files.was_corrupted("/e", b"first"))
         self.assertEqual([self.files.has_flips(folder) for folder in ("/d", "/e")], [True, False])
+
+    def test_synced_data_that_a_repair_sets_aside_counts_as_stored(self) -> None:
+        """If this failed, a late acknowledgement of a record after a flipped bit would count as one without a sync."""
+        cluster = SimpleNamespace(members={"n1": SimpleNamespace(disks={"i": self.files})})
+
+        def has(value: bytes) -> bool:
+            return SimulatedCluster._has(cluster, "n1", "i", "/d", value)
+
+        self.write("/d/a", b"first", True)
+        for folder in "/d/damaged", DATA:
+            self.files.makedirs(folder, exist_ok=True)
+        self.write("/d/damaged/b", b"second", True)
+        self.write("/d/damaged/c", b"unsynced", False)
+        for folder in "/", "/d", "/d/damaged":
+            self.files.fsync(self.files.open(folder, os.O_RDONLY | os.O_DIRECTORY))
+        self.assertFalse(has(b"second"))
+        self.files.flip("/d/a", 0, 0)
+        self.assertEqual([has(b"second"), has(b"unsynced")], [True, False])

@@ -68,6 +68,7 @@ class CountTests(LimitCase):
         index, declaration = ScheduleIndex(0), RuleDeclaration(RecurrenceRule(every_ms=1000), 5000)
         index.add([(0, b"a", declaration), (1, b"gone", declaration), (2, b"gone", CANCELLED)])
         self.assertEqual(pending_limit.PendingLimit(index).admit([b"a", b"b", b"c"], 2, 3), [2])
+        self.assertEqual(pending_limit.PendingLimit(index).admit([b"b"], 1, 3), [0])
 
 
 class WaitTests(LimitCase):
@@ -127,6 +128,16 @@ class WaitTests(LimitCase):
         self.assertNoResult(response)
         self.wait(2)
         self.assertEqual(self.successResultOf(response), [errors.NONE])
+
+    def test_the_wait_ends_with_the_leadership(self):
+        """If this failed, a producer would learn of the new leader seconds late."""
+        self.begin_bulk_replacement()
+        self.scheduler._running.cancel()
+        wait = self.own.schedules_wait()
+        self.assertNoResult(wait)
+        self.patch(log_reader.ScheduleReader, "leads", False)
+        self.wait(1)
+        self.successResultOf(wait)
 
     def test_the_wait_ends_while_the_index_catches_up(self):
         """If this failed, a request would wait until the index has read a whole bulk load."""
