@@ -7,12 +7,12 @@ from inspect import cleandoc
 from types import NoneType, UnionType
 from typing import Annotated, Any, Literal, NotRequired, Union, get_args, get_origin, get_type_hints, is_typeddict
 
-from nebula.broker.http.console.responses.changes import ACTIONS, ActionResponse
-from nebula.broker.http.console.responses.events import FOLLOW, EventGap, WatchedResponse
-from nebula.broker.http.console.responses.lists import ResponseTime
-from nebula.broker.http.console.responses.paths import LIST, ApiDetailPages, ApiPages
-from nebula.broker.http.console.responses.records import SEARCH, SearchLine
-from nebula.broker.monitoring.types import Event
+from nebula.broker.admin.responses.changes import ACTIONS, ActionResponse
+from nebula.broker.admin.responses.events import FOLLOW, EventGap, WatchedResponse
+from nebula.broker.admin.responses.lists import ResponseTime
+from nebula.broker.admin.responses.paths import LIST, ApiDetailPages, ApiPages
+from nebula.broker.admin.responses.records import SEARCH, SearchLine
+from nebula.broker.health.monitoring.types import Event
 
 HEAD = """# Console API
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from nebula.broker.monitoring.metrics import METRICS
+from nebula.broker.health.monitoring.metrics import METRICS
 
 HEAD = """# Metrics
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from nebula.broker.services.problem_kinds import PROBLEM_DEFINITIONS
+from nebula.broker.health.problem_kinds import PROBLEM_DEFINITIONS
 from nebula.cli.running import UNHEALTHY
 
 

@@ -19,8 +19,8 @@ import click
 from generators import ROOT, console_api_page
 from generators.signatures import expanded_signature
 from nebula import tap
-from nebula.broker.http.console.responses.changes import ACTIONS
-from nebula.broker.monitoring.metrics import METRICS
+from nebula.broker.admin.responses.changes import ACTIONS
+from nebula.broker.health.monitoring.metrics import METRICS
 from nebula.broker.settings import ALIASES, SETTABLE
 from nebula.cli.main import root
 from nebula.cluster.config_edits import CLUSTER

@@ -23,8 +23,8 @@ from typing import Any
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from nebula.broker.trust.authority import Authority
-from nebula.broker.trust.secret import read_secrets
+from nebula.broker.security.trust.authority import Authority
+from nebula.broker.security.trust.secret import read_secrets
 from nebula.native.builder import compiler_commands
 from nebula.ports import HostPort
 from nebula.testing.processes import ClusterFailed, eventually, free_base

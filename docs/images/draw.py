@@ -132,9 +132,10 @@ def node() -> Picture:
     picture.text(640, 28, "core packages without I/O:", "small")
     picture.text(640, 44, "no sockets, threads or clocks", "small")
     rows = (
-        ((186, 146, "http", "console, REST API"), (352, 128, "cluster_secret", "joining, rotation")),
-        ((186, 146, "mirrors", "follow other clusters"),),
-        ((20, 146, "kafka", "APIs, SASL, ACLs"), (186, 146, "monitoring", "health, metrics"),
+        ((186, 146, "http", "console, REST API"), (352, 128, "security", "joining, rotation")),
+        ((186, 146, "admin", "reports, actions"), (352, 128, "mirrors", "follow clusters")),
+        ((20, 146, "kafka", "APIs, SASL, ACLs"), (186, 146, "queues", "delivery of jobs"),
+         (352, 128, "health", "metrics, fitness"),
          (540, 200, "wire", "Kafka’s messages")),
         ((20, 146, "coordinators", "groups, transactions"), (186, 146, "tiers", "tiered storage"),
          (540, 200, "cluster", "topics, nodes, groups")),
@@ -142,8 +143,7 @@ def node() -> Picture:
          (352, 146, "network", "listeners, peers"),
          (540, 200, "gossip", "failure detection")),
         ((20, 478, "replicas", "appends, replication and commits"), (540, 200, "raft", "elections, log replication")),
-        ((20, 312, "disk", "files, group commit"), (352, 146, "trust", "keys, certificates"),
-         (540, 200, "storage", "segments, journal, recovery")),
+        ((20, 478, "disk", "files, group commit"), (540, 200, "storage", "segments, journal, recovery")),
         ((20, 478, "process", "event loop, threads, logging"), (540, 200, "records", "record batches")),
     )  # fmt: skip
     for number, row in enumerate(rows):

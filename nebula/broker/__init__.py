@@ -6,33 +6,28 @@ they receive messages and the time, and return actions, which the broker perform
 The layers
 ==========
 
-`node.py` is the tree of services. A layer imports only the layers below it, and only the first two
-know the node. Import contracts in `pyproject.toml` check that.
+`node.py` is the tree of services. A package imports only the packages below it, and only the first two know the node.
+`health`, `security`, `queues` and `lifecycle` each gather one subject, so their parts are in several layers. Import
+contracts in `pyproject.toml` state and check the exact order.
 
     node            the children of a node, their start and their stop
-    features        creates the features: mirrors, schedules, tiers, the registry, the HTTP API and the console
-    components      the services that every node has
-    start_checks    the checks of the settings, without a node
-    http            the console, the REST API and the schema registry
-    cluster_secret  joining, and rotating the secret
-    failures        counts dead letters and waiting retries
-    retries         the retry topics of queues
-    load            reports saturation
+    lifecycle       creates those children, and defines their interface
+    http            the HTTP server, the console's pages, the REST API and the schema registry
+    admin           the reports and actions of the console and the CLI
     mirrors         topics that follow another cluster
     schedules       delivers scheduled records
     kafka           Kafka's APIs, authentication and authorization
-    monitoring      metrics, health checks and events
+    queues          delivers jobs, and stores their acknowledgements
+    health          metrics, health checks and events; hands over leaderships when a disk or a link fails
     coordinators    consumer groups, transactions
     tiers           tiered storage
-    fitness         hands over leaderships when a disk or a link fails
     control         the controller, membership
     network         listeners and peer links
     upkeep          retention, compaction
     replicas        appends, replication and commits
     disk            files and group commit
     calls           declares calls between nodes
-    trust           the cluster secret, certificates and TLS between nodes
-    services        the life cycle of a node's children, and their administrative operations
+    security        the cluster secret, certificates and TLS between nodes
     process         the event loop, threads, counters, logging
 
 Each layer's `__init__.py` says what its modules do, and where to begin.
@@ -70,23 +65,24 @@ Where to look
     failed authentication                           `kafka/auth/authentication.py`
     an ACL that is missing, or is not checked       `kafka/auth/request_checks.py`, and the API's row in
                                                     `kafka/api_table.py`
-    nodes that do not trust each other              `trust/node_trust.py`
+    nodes that do not trust each other              `security/trust/node_trust.py`
     the leaders that clients are given              `control/view.py`
     elections after a node's death                  `replicas/presence.py`, then `replicas/dormancy.py`
     a replica that moves, or is to move             `control/replica_mover.py`
+    a job that is late, or runs twice               `queues/__init__.py`
     a consumer group's rebalance                    `coordinators/consumer_groups.py`, then `nebula.cluster.groups`
     a transaction that does not end                 `coordinators/transaction_coordinators.py`, then
                                                     `nebula.cluster.transactions`
     a scheduled record that is late                 `schedules/scheduler.py`
     records that are deleted or compacted           `upkeep/retention.py`, `upkeep/compaction.py`
     uploads, and reads from the bucket              `tiers/partition.py`, `tiers/reading.py`
-    a node that steps aside, a cut link             `fitness/checks.py`, `network/link_monitor.py`
-    producers that are slowed down                  `replicas/commit_budget.py`, then `load/monitor.py`
+    a node that steps aside, a cut link             `health/fitness/checks.py`, `network/link_monitor.py`
+    producers that are slowed down                  `replicas/commit_budget.py`, then `health/load/monitor.py`
     the memory of buffers and caches                `process/memory.py`
     a full or failing disk                          `disk/space.py`, `disk/commit.py`
     corrupt files                                   `replicas/repair.py`, `upkeep/scrubber.py`
     a port, a listener, an advertised address       `network/listeners.py`, `nebula.ports`
-    a metric                                        the layer's own samples; `monitoring/observer.py` joins them
+    a metric                                        the layer's own samples; `health/monitoring/observer.py` joins them
     a setting of the node                           `settings.py`
 
 To test a part, take `tests.support.simulator.host.ManualHost`: the production replicas over a simulated disk, with a

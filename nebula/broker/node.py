@@ -1,8 +1,8 @@
 """NebulaNode: a tree of Twisted services, and the order in which they stop.
 
 `_create_services` lists the children in the order of their start, and `_stop` has the steps of a stop.
-`services/service.py` defines the life cycle of a child, `components` has the children of every node, and
-`features.py` creates the others.
+`lifecycle/service.py` defines the life cycle of a child, `components` has the children of every node, and
+`lifecycle/features.py` creates the others.
 """
 
 from __future__ import annotations
@@ -17,28 +17,29 @@ from twisted.internet.defer import Deferred, DeferredList, DeferredLock, fail, m
 from twisted.logger import Logger
 
 from nebula.addresses import text_of
-from nebula.broker import features
-from nebula.broker.cluster_secret.node_security import secure_start
-from nebula.broker.components.clients import ClientService
-from nebula.broker.components.environment import NodeEnvironment
-from nebula.broker.components.gossip import GossipService
-from nebula.broker.components.housekeeping import HousekeepingService
-from nebula.broker.components.monitoring import MonitoringService
-from nebula.broker.components.raft import RaftService
-from nebula.broker.components.replicas import ReplicaService
-from nebula.broker.components.reports import ReportService
-from nebula.broker.components.storage import StorageService
-from nebula.broker.components.upkeep import UpkeepService
 from nebula.broker.control.cluster_formation import build_hello
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.membership import ClusterMembership, configured_members
 from nebula.broker.disk.data_directory import refuse_start_on_disk_error
 from nebula.broker.disk.system import SYSTEM, System
-from nebula.broker.fitness.service import NodeFitness
+from nebula.broker.health.fitness.service import NodeFitness
+from nebula.broker.health.monitoring.clocks import ClusterClock
+from nebula.broker.health.monitoring.observer import Observer
 from nebula.broker.kafka.auth.passwords import read_password
 from nebula.broker.kafka.publish import PublishFailed
-from nebula.broker.monitoring.clocks import ClusterClock
-from nebula.broker.monitoring.observer import Observer
+from nebula.broker.lifecycle import features
+from nebula.broker.lifecycle.components.clients import ClientService
+from nebula.broker.lifecycle.components.environment import NodeEnvironment
+from nebula.broker.lifecycle.components.gossip import GossipService
+from nebula.broker.lifecycle.components.housekeeping import HousekeepingService
+from nebula.broker.lifecycle.components.monitoring import MonitoringService
+from nebula.broker.lifecycle.components.raft import RaftService
+from nebula.broker.lifecycle.components.replicas import ReplicaService
+from nebula.broker.lifecycle.components.reports import ReportService
+from nebula.broker.lifecycle.components.storage import StorageService
+from nebula.broker.lifecycle.components.upkeep import UpkeepService
+from nebula.broker.lifecycle.service import NodeService
+from nebula.broker.lifecycle.start_checks import tier_bucket
 from nebula.broker.network.duplicate_names import DuplicateNames
 from nebula.broker.network.foreign_peers import ForeignPeers
 from nebula.broker.network.listeners import Listeners
@@ -47,9 +48,8 @@ from nebula.broker.process.signals import stop_reactor
 from nebula.broker.process.stalls import StallProfiler
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.services.service import NodeService
+from nebula.broker.security.cluster_secret.node_security import secure_start
 from nebula.broker.settings import NodeSettings
-from nebula.broker.start_checks import tier_bucket
 from nebula.model import NebulaError, StartRefused
 from nebula.ports import Ports
 from nebula.records.compression import import_codecs

@@ -10,8 +10,8 @@ from twisted.logger import Logger
 
 from nebula.addresses import text_of
 from nebula.broker.control.securing import secret_path
-from nebula.broker.services.service import NodeService
-from nebula.broker.trust.secret import read_secrets
+from nebula.broker.lifecycle.service import NodeService
+from nebula.broker.security.trust.secret import read_secrets
 from nebula.cli import context_files
 from nebula.cli.commands import login
 from nebula.ports import Ports

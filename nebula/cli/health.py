@@ -21,7 +21,7 @@ from nebula.operations.reports import fetch_report, fetch_report_rows
 from nebula.operations.upgrade import has_first_release, upgrade_levels
 
 if TYPE_CHECKING:
-    from nebula.broker.http.console.responses.groups import GroupResponse
+    from nebula.broker.admin.responses.groups import GroupResponse
     from nebula.client import Lag, NebulaClient, PartitionInfo, TopicInfo
 
 MAX_NAMED = 10

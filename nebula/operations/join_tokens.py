@@ -13,8 +13,8 @@ from nebula.operations.nodes import list_nodes
 from nebula.operations.reports import reports_by_node
 
 if TYPE_CHECKING:
-    from nebula.broker.cluster_secret.report_types import SecurityReport
-    from nebula.broker.trust.token import JoinToken
+    from nebula.broker.security.cluster_secret.report_types import SecurityReport
+    from nebula.broker.security.trust.token import JoinToken
     from nebula.client import NebulaClient, Node
 
 
@@ -23,7 +23,7 @@ def create_token(client: NebulaClient, feedback: Feedback) -> tuple[JoinToken, s
 
     :raises OperationFailed: the nodes do not share one secret.
     """
-    from nebula.broker.trust.token import JoinToken
+    from nebula.broker.security.trust.token import JoinToken
 
     reports = _security_reports(client, feedback)
     authorities = {report["authority"] for _node, report in reports}

@@ -8,19 +8,19 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Generic, TypeVar
 
 if TYPE_CHECKING:
-    from nebula.broker.cluster_secret.report_types import SecurityReport
+    from nebula.broker.admin.responses.cluster import ClusterResponse
+    from nebula.broker.admin.responses.events import EventsResponse
+    from nebula.broker.admin.responses.groups import FailuresResponse, GroupResponse, GroupsResponse
+    from nebula.broker.admin.responses.lists import ResponseTime
+    from nebula.broker.admin.responses.partitions import MapResponse, RaftResponse
+    from nebula.broker.admin.responses.topics import TopicResponse, TopicsResponse
     from nebula.broker.control.cluster_level import LevelsReport
     from nebula.broker.control.last_backup import BackupsReport
-    from nebula.broker.http.console.responses.cluster import ClusterResponse
-    from nebula.broker.http.console.responses.events import EventsResponse
-    from nebula.broker.http.console.responses.groups import FailuresResponse, GroupResponse, GroupsResponse
-    from nebula.broker.http.console.responses.lists import ResponseTime
-    from nebula.broker.http.console.responses.partitions import MapResponse, RaftResponse
-    from nebula.broker.http.console.responses.topics import TopicResponse, TopicsResponse
-    from nebula.broker.load.types import LoadReport
+    from nebula.broker.health.load.types import LoadReport
+    from nebula.broker.health.monitoring.restricted_queues import RestrictedQueuesReport
+    from nebula.broker.health.monitoring.types import ReadinessReport
     from nebula.broker.mirrors.types import MirrorsReport, VerificationReport
-    from nebula.broker.monitoring.restricted_queues import RestrictedQueuesReport
-    from nebula.broker.monitoring.types import ReadinessReport
+    from nebula.broker.security.cluster_secret.report_types import SecurityReport
     from nebula.broker.tiers.service import KeptRecordsReport, TierCheckReport, TopicTierReport
 
     class ClusterReport(ClusterResponse, ResponseTime): ...

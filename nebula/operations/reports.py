@@ -14,9 +14,9 @@ from nebula.operations.feedback import Feedback
 from nebula.operations.report_paths import ReportPath, ReportT
 
 if TYPE_CHECKING:
-    from nebula.broker.http.console.responses.groups import ConsumerGroupRow, GroupsResponse
-    from nebula.broker.http.console.responses.partitions import PartitionDetails, RaftResponse
-    from nebula.broker.http.console.responses.topics import TopicRow, TopicsResponse
+    from nebula.broker.admin.responses.groups import ConsumerGroupRow, GroupsResponse
+    from nebula.broker.admin.responses.partitions import PartitionDetails, RaftResponse
+    from nebula.broker.admin.responses.topics import TopicRow, TopicsResponse
     from nebula.client import NebulaClient, Node
     from nebula.operations.report_paths import ClusterReport
 

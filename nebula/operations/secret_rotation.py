@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Protocol
 
-from nebula.broker.trust.secret import Secret, generate_next_secret
+from nebula.broker.security.trust.secret import Secret, generate_next_secret
 from nebula.concurrency import map_concurrently
 from nebula.errors.client import ClientError
 from nebula.operations import report_paths
@@ -19,7 +19,7 @@ from nebula.operations.errors import OperationFailed
 from nebula.operations.reports import REPORT_TIMEOUT_S, fetch_report
 
 if TYPE_CHECKING:
-    from nebula.broker.cluster_secret.report_types import SecurityReport
+    from nebula.broker.security.cluster_secret.report_types import SecurityReport
     from nebula.client import NebulaClient, Node
 
 ROTATION_TIMEOUT_S = 40.0

@@ -12,9 +12,9 @@ from contextlib import suppress
 
 from twisted.internet.defer import Deferred
 
+from nebula.broker.lifecycle.service import NodeService
 from nebula.broker.process.clock import Clock, Timer
 from nebula.broker.process.supervisor import WATCHDOG_S, Supervisor
-from nebula.broker.services.service import NodeService
 
 CAUGHT_UP = "X_NEBULA_CAUGHT_UP=1"
 """Nebula's addition to the states of sd_notify(3)."""

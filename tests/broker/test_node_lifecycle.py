@@ -11,15 +11,15 @@ from twisted.internet.defer import Deferred, ensureDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
 import nebula
+from nebula.broker.health.monitoring.calls import read_wall_clock
+from nebula.broker.health.problems import health_problem
 from nebula.broker.kafka.publish import PublishFailed
-from nebula.broker.monitoring.calls import read_wall_clock
+from nebula.broker.lifecycle.service import NodeService
 from nebula.broker.node import NebulaNode
 from nebula.broker.process.clock import pause
 from nebula.broker.replicas.environment import CONTROLLER
-from nebula.broker.services.problems import health_problem
-from nebula.broker.services.service import NodeService
-from nebula.broker.trust.secret import generate_next_secret, write_secrets
-from nebula.broker.trust.stage import SecurityStage
+from nebula.broker.security.trust.secret import generate_next_secret, write_secrets
+from nebula.broker.security.trust.stage import SecurityStage
 from nebula.model import NebulaError, StartRefused
 from tests.support.simulator.cluster.cluster import SimulatedCluster
 from tests.support.simulator.cluster.member import NEVER

@@ -5,9 +5,9 @@ from unittest.mock import Mock
 from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.lifecycle.start_checks import start_checks, tier_bucket
+from nebula.broker.security.trust.secret import generate_next_secret, write_secrets
 from nebula.broker.settings import NodeSettings, allowed_origins, load_settings
-from nebula.broker.start_checks import start_checks, tier_bucket
-from nebula.broker.trust.secret import generate_next_secret, write_secrets
 from nebula.buckets import InvalidBucket
 from nebula.model import StartRefused
 

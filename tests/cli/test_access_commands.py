@@ -2,7 +2,7 @@
 
 from unittest import mock
 
-from nebula.broker.trust.token import JoinToken
+from nebula.broker.security.trust.token import JoinToken
 from nebula.cli.commands import tokens, users
 from nebula.client import Acl, AclFilter, Quota, User
 from nebula.errors.client import NotAuthorised, TimedOut

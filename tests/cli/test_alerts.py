@@ -18,7 +18,7 @@ from urllib.request import urlopen
 from prometheus_client.parser import text_string_to_metric_families
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.services.problem_kinds import ProblemKind
+from nebula.broker.health.problem_kinds import ProblemKind
 from nebula.cli.generate import alert_rules
 from nebula.cli.generate.prometheus import ALERTS
 from nebula.client import NebulaClient
@@ -54,7 +54,7 @@ def mislead(folder: str) -> None:
     """In a node's process: files in `folder` set its clock, fill its disk,
     and make it compute when it is asked whether it lives."""
     from nebula.broker.disk.system import SYSTEM
-    from nebula.broker.monitoring.health import Health
+    from nebula.broker.health.monitoring.health import Health
     from nebula.broker.network.foreign_peers import ForeignPeers, Rejection
 
     statvfs, alive, problems = os.statvfs, Health.alive, ForeignPeers.problems

@@ -13,8 +13,8 @@ from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.trust.client_trust import client_authorities
-from nebula.broker.trust.secret import admin_password, read_secrets
+from nebula.broker.security.trust.client_trust import client_authorities
+from nebula.broker.security.trust.secret import admin_password, read_secrets
 from nebula.cli.main import root
 from nebula.cli.running import run
 from nebula.client import Acl

@@ -1,8 +1,8 @@
 """The findings and the exit status of `nebula doctor` for each state of a cluster."""
 
-from nebula.broker.monitoring.verdict import NodeAssessment, verdict
-from nebula.broker.services.problem_kinds import ProblemKind
-from nebula.broker.services.problems import health_problem, is_minor
+from nebula.broker.health.monitoring.verdict import NodeAssessment, verdict
+from nebula.broker.health.problem_kinds import ProblemKind
+from nebula.broker.health.problems import health_problem, is_minor
 from nebula.cli.doctor.cluster_checks import OLD_BACKUP_S, REFUSED_SKEW_S, WARNED_SKEW_S
 from nebula.cli.doctor.node_checks import LONG_STALL_MS, SLOW_SYNC_MS
 from nebula.client import GroupRow

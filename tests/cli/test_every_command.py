@@ -16,8 +16,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.auth.audit import Audit
 from nebula.broker.kafka.auth.authorizer import Authorizer
-from nebula.broker.trust.client_trust import client_authorities
-from nebula.broker.trust.secret import admin_password, read_secrets
+from nebula.broker.security.trust.client_trust import client_authorities
+from nebula.broker.security.trust.secret import admin_password, read_secrets
 from nebula.cli import cluster
 from nebula.cli.main import root
 from nebula.client.core.administration.admin import TopicCalls

@@ -12,7 +12,7 @@ from click.testing import CliRunner
 from prometheus_client import CollectorRegistry, GCCollector, PlatformCollector, ProcessCollector
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.monitoring.metrics import METRICS, exposed
+from nebula.broker.health.monitoring.metrics import METRICS, exposed
 from nebula.cli.generate import alert_rules, dashboard, scrape_config
 from nebula.cli.generate.command import generate
 from nebula.cli.generate.prometheus import ALERTS

@@ -17,7 +17,7 @@ from nebula.testing.processes import eventually
 from tests.cli.running import nebula
 
 TIER = "gate"
-ALSO_TESTS = ("client", "broker/schedules", "broker/http/console")
+ALSO_TESTS = ("client", "broker/schedules", "broker/admin")
 
 GROUP = "mail/ers?"
 

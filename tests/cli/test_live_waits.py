@@ -9,7 +9,7 @@ from itertools import islice
 from twisted.internet.threads import deferToThread
 
 from nebula.broker.coordinators import lag
-from nebula.broker.monitoring import group_reports
+from nebula.broker.health.monitoring import group_reports
 from nebula.cli.health import group_lag
 from nebula.client import NebulaClient
 from tests.cli.live import Live

@@ -15,7 +15,7 @@ from typing import Any
 from twisted.internet.defer import maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.monitoring.node_status import constant_facts
+from nebula.broker.health.monitoring.node_status import constant_facts
 from nebula.broker.settings import ALIASES, NodeSettings, load_settings
 from nebula.model import StartRefused
 from nebula.tap import Options

@@ -5,7 +5,7 @@ from pathlib import Path
 from unittest.mock import Mock
 
 from nebula import client
-from nebula.broker.trust.secret import Secret, admin_password
+from nebula.broker.security.trust.secret import Secret, admin_password
 from nebula.cli import context_files
 from nebula.cli.commands import login
 from nebula.errors.client import AuthenticationFailed, CertificateRefused, ConnectionRefused, NoNodeAvailable, TimedOut
@@ -13,7 +13,7 @@ from nebula.operations import secret_rotation
 from tests.cli.fake_cluster import ADDRESS, CommandCase, FakeClient, FakeClusterCase, in_turn, partition
 
 TIER = "quick"
-ALSO_TESTS = ("broker/cluster_secret",)
+ALSO_TESTS = ("broker/security/cluster_secret",)
 
 OLD = Secret(b"4-" + b"0123456789abcdef" * 4)
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 from typing import Any
 
 from nebula import wire
-from nebula.broker.kafka.apis.share_rows import parse_acknowledgements
+from nebula.broker.queues.share_fetch import parse_acknowledgements
 from nebula.client.core.shares.session import ALONE
 from nebula.cluster.shares import SharePartition, ShareRefused, ShareSettings
 from nebula.cluster.shares.acknowledgements import MAX_DELAY_MS

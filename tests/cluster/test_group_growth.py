@@ -14,8 +14,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.assignors import ASSIGNORS, SERVER_ASSIGNORS, TopicSubscription
 from nebula.broker.coordinators.consumed_offsets import ConsumedRounds
 from nebula.broker.coordinators.lag import GroupLag, PartitionLag
-from nebula.broker.coordinators.share_delivery import FetchLimits, RecordCollector
-from nebula.broker.monitoring.group_reports import GroupReports
+from nebula.broker.health.monitoring.group_reports import GroupReports
+from nebula.broker.queues.delivery import FetchLimits, RecordCollector
 from nebula.cluster.groups import Committed
 from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerGroupSettings, ConsumerHeartbeat
 from nebula.cluster.groups.offsets import GroupOffsets

@@ -10,7 +10,7 @@ from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.monitoring.node_status import constant_facts
+from nebula.broker.health.monitoring.node_status import constant_facts
 from nebula.broker.settings import NodeSettings
 from nebula.client import (
     AclFilter,

@@ -1,12 +1,12 @@
 """The order in which a rotation stores credentials and changes the cluster."""
 
-from nebula.broker.trust.secret import Secret
+from nebula.broker.security.trust.secret import Secret
 from nebula.operations.errors import OperationFailed
 from nebula.operations.secret_rotation import rotate_secret
 from tests.operations.procedure_case import ProcedureCase
 
 TIER = "quick"
-ALSO_TESTS = ("broker/cluster_secret",)
+ALSO_TESTS = ("broker/security/cluster_secret",)
 
 OLD = Secret(b"4-" + b"0123456789abcdef" * 4)
 

@@ -14,8 +14,9 @@ MAX_CPU_S = {"quick": 170, "gate": 2000}
 
 
 def packages(top):
-    """The folders in a tree and in its `broker`."""
-    paths = (path for pattern in ("*", "broker/*") for path in (ROOT / top).glob(f"{pattern}/__init__.py"))
+    """The folders in a tree, in its `broker`, and in those folders of the broker that only gather others."""
+    patterns = "*", "broker/*", "broker/health/*", "broker/security/*"
+    paths = (path for pattern in patterns for path in (ROOT / top).glob(f"{pattern}/__init__.py"))
     return {str(path.parent.relative_to(ROOT / top)) for path in paths}
 
 
@@ -23,6 +24,7 @@ class DeclarationTests(SynchronousTestCase):
     def test_each_package_has_quick_tests(self):
         """If this failed, the README's command would pass whatever a package does."""
         folders = {batch.name.replace(".", "/") for batch in batches_of(declared_modules(), ["quick"])}
+        folders |= {folder.rpartition("/")[0] for folder in folders}
         self.assertEqual({f"tests/{package}" for package in packages("nebula")} - folders, set())
 
     def test_each_folder_mirrors_the_source(self):

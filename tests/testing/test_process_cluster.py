@@ -47,5 +47,5 @@ class ProcessClusterTests(SynchronousTestCase):
         self.assertEqual([fault["do"] for fault in status["mishaps"]], ["cut"])
         with open(os.path.join(cluster.directory, "n1.log")) as file:
             imports = file.read()
-        self.assertIn("nebula.broker.http.console.injected_faults", imports)
+        self.assertIn("nebula.broker.admin.injected_faults", imports)
         self.assertNotIn("nebula.testing", imports)

@@ -15,8 +15,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from nebula.addresses import text_of
-from nebula.broker.trust.authority import Authority
-from nebula.broker.trust.secret import generate_next_secret
+from nebula.broker.security.trust.authority import Authority
+from nebula.broker.security.trust.secret import generate_next_secret
 from nebula.client import Acl, NebulaClient
 from nebula.testing.wireclient import WireClient
 from peers.grown.population import BYSTANDER, BYSTANDER_PARTITIONS

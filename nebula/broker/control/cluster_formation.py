@@ -24,8 +24,8 @@ from nebula.broker.control.identity import Identity
 from nebula.broker.control.links import Addresses
 from nebula.broker.disk.space import DiskSpace
 from nebula.broker.replicas.environment import Hello, counts_as_member
-from nebula.broker.trust.node_trust import NodeTrust
-from nebula.broker.trust.stage import SecurityStage
+from nebula.broker.security.trust.node_trust import NodeTrust
+from nebula.broker.security.trust.stage import SecurityStage
 from nebula.levels import NEWEST, Level, level_of
 from nebula.model import NodeName, Voter
 from nebula.supervisor.names import is_one_machine

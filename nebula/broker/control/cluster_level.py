@@ -13,7 +13,7 @@ from twisted.internet.defer import Deferred, fail
 from nebula.broker.control.change_refusals import ClusterChangeRefused, OlderNodes, result_or_raise
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
-from nebula.broker.services.operations import (
+from nebula.broker.lifecycle.operations import (
     AdminOperation,
     AdminReport,
     ReportAcl,

@@ -14,7 +14,7 @@ from twisted.internet.defer import Deferred, DeferredList
 from twisted.logger import Logger
 
 from nebula.broker.control.view import ClusterView
-from nebula.broker.services.service import NodeService
+from nebula.broker.lifecycle.service import NodeService
 from nebula.cluster.commands import Reassign
 from nebula.cluster.placement import DEFAULT_REPLICAS, plan_replication
 from nebula.cluster.state import ClusterState

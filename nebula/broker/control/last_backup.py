@@ -7,10 +7,10 @@ from typing import TypedDict
 
 from nebula.broker.control.change_refusals import result_or_raise
 from nebula.broker.control.view import ClusterView
+from nebula.broker.lifecycle.operations import AdminOperation, AdminReport, ReportAcl, order_of_subject
+from nebula.broker.lifecycle.service import NodeService
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.counters import Sample
-from nebula.broker.services.operations import AdminOperation, AdminReport, ReportAcl, order_of_subject
-from nebula.broker.services.service import NodeService
 from nebula.cluster.commands import RecordBackup
 from nebula.levels import BACKUP_TIME
 

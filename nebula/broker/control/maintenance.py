@@ -10,12 +10,12 @@ from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.calls import is_replica_blank
 from nebula.broker.control.change_refusals import ClusterChangeRefused, UnknownTopic, result_or_raise
 from nebula.broker.control.view import ClusterView
-from nebula.broker.replicas.replica_manager import Replicas
-from nebula.broker.services.operations import (
+from nebula.broker.lifecycle.operations import (
     AdminOperation,
     order_of_subject,
 )
-from nebula.broker.services.service import NodeService
+from nebula.broker.lifecycle.service import NodeService
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.commands import RecreatePartition, SetDrained
 from nebula.levels import BLANK_REPLICA_CHECK, DRAIN_ORDER
 from nebula.model import START, GroupID, NodeName

@@ -32,11 +32,11 @@ from nebula.broker.control.replica_mover import ReplicaMover
 from nebula.broker.control.replica_removal import ReplicaRemoval
 from nebula.broker.control.securing import beyond_loopback
 from nebula.broker.control.view import CHANGE_S, ClusterView
+from nebula.broker.lifecycle.service import NodeService
 from nebula.broker.process.clock import Clock
 from nebula.broker.replicas.environment import CONTROLLER, Hello
 from nebula.broker.replicas.host import ReplicaHost
 from nebula.broker.replicas.replica import Replica, ReplicaListener
-from nebula.broker.services.service import NodeService
 from nebula.broker.settings import NodeSettings
 from nebula.cluster.commands import Command, FinishReassign
 from nebula.cluster.results import Result

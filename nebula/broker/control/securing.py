@@ -24,10 +24,10 @@ from cryptography.hazmat.primitives.hashes import SHA256
 
 from nebula.addresses import is_loopback, text_of
 from nebula.broker.control.identity import Identity
+from nebula.broker.security.trust.authority import host_name
+from nebula.broker.security.trust.secret import Secret, read_secrets, write_secrets
+from nebula.broker.security.trust.token import KIND, JoinToken, NoToken
 from nebula.broker.settings import NodeSettings
-from nebula.broker.trust.authority import host_name
-from nebula.broker.trust.secret import Secret, read_secrets, write_secrets
-from nebula.broker.trust.token import KIND, JoinToken, NoToken
 from nebula.model import NebulaError, NodeName, StartRefused
 from nebula.ports import Ports
 from nebula.text_files import UnclearText, decode_text

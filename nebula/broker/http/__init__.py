@@ -2,10 +2,10 @@
 the web console with its /api, the REST API for records, and the schema registry.
 
 - `server`: routes and request checks. Begin here. `connections`: connection limits.
-  `source`: the types of requests and responses. `request_body`: the memory of large bodies.
+  `request_body`: the memory of large bodies.
 - `events`: server-sent events. `api`: the routes below /api. `downloads`: search results as files.
-- `decoders`: how keys and values are displayed.
-- `console`: the web console. `rest`: the REST API for records and the schema registry.
+- `console`: the files that browsers load. `nebula.broker.admin` has their data.
+- `rest`: the REST API for records and the schema registry.
 
 Rules:
 

@@ -16,19 +16,19 @@ from twisted.web.resource import Resource
 from twisted.web.server import NOT_DONE_YET, Request
 from zope.interface import implementer
 
-from nebula.broker.http.console.responses.changes import ActionResponse
-from nebula.broker.http.console.responses.paths import ApiPages
-from nebula.broker.http.console.responses.records import SearchLine
+from nebula.broker.admin.responses.changes import ActionResponse
+from nebula.broker.admin.responses.paths import ApiPages
+from nebula.broker.admin.responses.records import SearchLine
+from nebula.broker.admin.source import Query, SendMessage, parse_query
 from nebula.broker.http.downloads import encoded, form_of
 from nebula.broker.http.events import Streams, message
-from nebula.broker.http.source import Query, SendMessage, parse_query
 from nebula.model import NebulaError
 
 CHALLENGE = b'Basic realm="Nebula", charset="UTF-8"'
 
 
 class ConsoleSource(Protocol):
-    """The console interface that the HTTP server needs, implemented by `broker.http.console.console.Console`. Its
+    """The console interface that the HTTP server needs, implemented by `broker.admin.console.Console`. Its
     failures may have a `status` and a `remedy`.
     """
 

@@ -8,7 +8,7 @@ import json
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, timedelta
 
-from nebula.broker.http.console.responses.records import RecordPart, RecordRow, SearchLine
+from nebula.broker.admin.responses.records import RecordPart, RecordRow, SearchLine
 from nebula.model import NebulaError
 from nebula.records.json_text import JsonNumber, dumps
 from nebula.records.lines import as_text

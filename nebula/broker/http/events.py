@@ -16,8 +16,8 @@ from twisted.web.resource import Resource
 from twisted.web.server import NOT_DONE_YET, Request
 from zope.interface import implementer
 
-from nebula.broker.http.source import EVENTS, parse_query, retry_stream
-from nebula.broker.monitoring.types import Event, NodeSource
+from nebula.broker.admin.source import EVENTS, parse_query, retry_stream
+from nebula.broker.health.monitoring.types import Event, NodeSource
 from nebula.model import NebulaError
 
 MAX_STREAMS = 32

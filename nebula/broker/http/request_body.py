@@ -14,7 +14,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.web.server import Request
 
-from nebula.broker.http.source import MAX_BODY_BYTES
+from nebula.broker.admin.source import MAX_BODY_BYTES
 from nebula.broker.kafka.request_memory import RequestMemory
 
 SMALL_BODY_BYTES = 64 << 10

@@ -18,13 +18,7 @@ from twisted.web.resource import Resource
 from twisted.web.server import NOT_DONE_YET, Request, Site
 
 from nebula.addresses import is_address, is_loopback
-from nebula.broker.http.api import CHALLENGE, Api, ConsoleSource, PacedSender, credentials_of, send
-from nebula.broker.http.connections import MAX_CONNECTIONS, BoundedConnections
-from nebula.broker.http.console.static import mount
-from nebula.broker.http.downloads import encoded
-from nebula.broker.http.events import Events, stream_headers, unavailable
-from nebula.broker.http.request_body import reading_body
-from nebula.broker.http.source import (
+from nebula.broker.admin.source import (
     EVENTS,
     MAX_BODY_BYTES,
     HttpCall,
@@ -33,12 +27,18 @@ from nebula.broker.http.source import (
     parse_query,
     retry_stream,
 )
+from nebula.broker.health.monitoring.exposition import MetricsSnapshot
+from nebula.broker.health.monitoring.types import NodeSource
+from nebula.broker.http.api import CHALLENGE, Api, ConsoleSource, PacedSender, credentials_of, send
+from nebula.broker.http.connections import MAX_CONNECTIONS, BoundedConnections
+from nebula.broker.http.console import mount
+from nebula.broker.http.downloads import encoded
+from nebula.broker.http.events import Events, stream_headers, unavailable
+from nebula.broker.http.request_body import reading_body
 from nebula.broker.kafka.request_memory import RequestMemory
-from nebula.broker.monitoring.exposition import MetricsSnapshot
-from nebula.broker.monitoring.types import NodeSource
+from nebula.broker.lifecycle.service import NodeService
 from nebula.broker.process.memory import MemoryLimits
 from nebula.broker.process.turns import TimedPace, Turns
-from nebula.broker.services.service import NodeService
 from nebula.model import NebulaError
 
 IDLE_S = 60.0

@@ -1,8 +1,8 @@
 """The Kafka protocol server: client connections, request dispatch and responses.
 
 Start with `api_table`, which lists each API's handler, required ACLs, rows and audited changes. A handler is a method
-of a class in `apis` and receives a `Caller`. Handlers raise exceptions, and only `refusals` maps these to Kafka error
-codes.
+of a class in `apis`, or in `nebula.broker.queues`, and receives a `Caller`. Handlers raise exceptions, and only
+`refusals` maps these to Kafka error codes.
 
 - `host`: assembles this package and the coordinators.
 - `server`: client connections and response ordering. `connection`: the interface that other modules use.
@@ -14,11 +14,10 @@ codes.
 - `rows`: processes the lists in a request item by item, and long lists in slices.
 - `reference`: generates the manual's tables of APIs and ACLs.
 - `fetch_sessions`: the partitions that consumers fetch. `fetch_handover`: moves fetches to the fast path and back.
-- `share_sessions`: the partitions that the members of share groups fetch.
 - `partition_servers`: which replica may serve which request. `long_poll`: requests that wait for records.
 - `leader_hints`: names the new leaders in a produce response.
 - `pattern_topics`: regular-expression subscriptions. `topic_automaton`: matches them without RE2.
-- `publish`: publishing from within the process. `dead_letters`: writes those of share groups.
+- `publish`: publishing from within the process.
 - `schema_topic`: the registered schemas, and schema validation for topics.
 - `calls`: the calls between nodes that this package serves.
 """

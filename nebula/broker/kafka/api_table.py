@@ -29,8 +29,6 @@ from nebula.broker.kafka.apis.groups import GroupApi
 from nebula.broker.kafka.apis.logs import LogApi
 from nebula.broker.kafka.apis.metadata import MetadataApi
 from nebula.broker.kafka.apis.produce import ProduceApi
-from nebula.broker.kafka.apis.share_offsets import ShareOffsetApi
-from nebula.broker.kafka.apis.steady_member import SteadyShareApi
 from nebula.broker.kafka.apis.topics import PlacementApi, TopicApi
 from nebula.broker.kafka.apis.transactions import TransactionApi
 from nebula.broker.kafka.apis.users import TokenApi, UserApi
@@ -96,6 +94,8 @@ from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.refusals import CloseConnection
 from nebula.broker.kafka.rows import NO_ROWS, Rows, partition_errors
 from nebula.broker.process.turns import Turns
+from nebula.broker.queues.share_offsets import ShareOffsetApi
+from nebula.broker.queues.steady_member import SteadyShareApi
 from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.access.acls import Operation, Resource
 

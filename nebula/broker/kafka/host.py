@@ -20,8 +20,6 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumer_groups import Coordinators, GroupShards
 from nebula.broker.coordinators.group_limits import classic_limits, consumer_limits, streams_limits
 from nebula.broker.coordinators.group_topics import GroupTopics
-from nebula.broker.coordinators.share_partition_manager import LedSharePartitions
-from nebula.broker.coordinators.share_states import ShareStates
 from nebula.broker.coordinators.transaction_coordinators import TransactionCoordinators
 from nebula.broker.kafka.api_table import CALLS, Calls
 from nebula.broker.kafka.apis.acls import AclApi, QuotaApi
@@ -34,8 +32,6 @@ from nebula.broker.kafka.apis.groups import GroupApi
 from nebula.broker.kafka.apis.logs import LogApi
 from nebula.broker.kafka.apis.metadata import MetadataApi, TopicMetadataCache
 from nebula.broker.kafka.apis.produce import ProduceApi, TransactionalBatches
-from nebula.broker.kafka.apis.share_offsets import ShareOffsetApi
-from nebula.broker.kafka.apis.steady_member import SteadyShareApi
 from nebula.broker.kafka.apis.topics import PlacementApi, TopicApi
 from nebula.broker.kafka.apis.transactions import TransactionApi
 from nebula.broker.kafka.apis.users import TokenApi, UserApi
@@ -48,7 +44,6 @@ from nebula.broker.kafka.auth.tokens import TokenKeys
 from nebula.broker.kafka.calls import describe_quorum, elect_preferred_leaders, publish_batch
 from nebula.broker.kafka.client_sockets import ProduceShortcut
 from nebula.broker.kafka.connection_limits import IdleClients
-from nebula.broker.kafka.dead_letters import DeadLetters
 from nebula.broker.kafka.fetch_handover import FetchHandover
 from nebula.broker.kafka.fetch_sessions import Sessions
 from nebula.broker.kafka.leader_hints import LeaderHints
@@ -60,18 +55,23 @@ from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.response_memory import ResponseMemory
 from nebula.broker.kafka.schema_topic import SchemaTopic
 from nebula.broker.kafka.server import NodeServer, client_limits
-from nebula.broker.kafka.share_sessions import MemberKey, ShareSessions
 from nebula.broker.process.clock import Clock, DatedClock
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.jobs import JobRunner
 from nebula.broker.process.memory import MemoryLimits
 from nebula.broker.process.turns import Turns
+from nebula.broker.queues.dead_letters import DeadLetters
+from nebula.broker.queues.partition_manager import LedSharePartitions
+from nebula.broker.queues.sessions import MemberKey, ShareSessions
+from nebula.broker.queues.share_offsets import ShareOffsetApi
+from nebula.broker.queues.states import ShareStates
+from nebula.broker.queues.steady_member import SteadyShareApi
 from nebula.broker.replicas.commit_budget import CommitBudget
 from nebula.broker.replicas.fast_path import FastPath
 from nebula.broker.replicas.read_ahead import ReadAhead
 from nebula.broker.replicas.replica_manager import Replicas
+from nebula.broker.security.trust.node_trust import NodeTrust
 from nebula.broker.settings import NodeSettings
-from nebula.broker.trust.node_trust import NodeTrust
 from nebula.cluster.groups import Rebalance
 from nebula.wire.next_jobs import NEXT_JOBS
 

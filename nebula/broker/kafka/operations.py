@@ -1,5 +1,5 @@
 """Authorizes, executes and audits the reports and orders that the node's services declare
-(`broker/services/operations.py`)."""
+(`broker/lifecycle/operations.py`)."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from nebula.broker.control.controller import OLDER_NODES
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
-from nebula.broker.services.operations import (
+from nebula.broker.lifecycle.operations import (
     AdminOperation,
     AdminOrder,
     AdminReport,

@@ -25,9 +25,9 @@ from twisted.internet.ssl import (
 from twisted.logger import Logger
 
 from nebula.broker.process.clock import pause
+from nebula.broker.security.trust.certificate_files import PassphraseRequired, read_file
+from nebula.broker.security.trust.watched_files import WatchedFiles
 from nebula.broker.settings import NAME
-from nebula.broker.trust.certificate_files import PassphraseRequired, read_file
-from nebula.broker.trust.watched_files import WatchedFiles
 from nebula.client.core.connections.apis import DESCRIBE_GROUPS, METADATA, ApiKey
 from nebula.client.core.connections.cluster import error_without_remedy
 from nebula.client.core.connections.connection import OPEN

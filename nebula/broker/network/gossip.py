@@ -21,8 +21,8 @@ from nebula.broker.network.listeners import Listeners, listen_refusal
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.turns import SocketClass
-from nebula.broker.trust.node_trust import NodeTrust
-from nebula.broker.trust.stage import SecurityStage
+from nebula.broker.security.trust.node_trust import NodeTrust
+from nebula.broker.security.trust.stage import SecurityStage
 from nebula.gossip import GossipCluster, Member, Seal
 from nebula.gossip.cluster import GossipSettings
 from nebula.gossip.member import Status

@@ -10,7 +10,7 @@ Once a second, each node probes both of its connections to each peer, and exchan
 3. A cut link has to pass a large probe before it is trusted again. Otherwise a link with a wrong MTU would seem
    repaired whenever TCP reconnects. Healthy links get only small probes, which cannot block a connection.
 4. Calls to a peer with a cut link go through that third node.
-   Raft's messages do not: leaderships move instead (`fitness/handover.py`).
+   Raft's messages do not: leaderships move instead (`health/fitness/handover.py`).
 5. Only numbered calls are relayed (call rule 1). Nodes of 0.4.0 neither number their calls nor check numbers. So this
    node relays nothing to them or for them, and does not respond to the status by which they would find a relay to it.
 

@@ -31,11 +31,11 @@ from nebula.addresses import bare_host, is_loopback, text_of
 from nebula.broker.network.tls import TLSFactory
 from nebula.broker.network.tls_or_plain import TLSOrPlain
 from nebula.broker.network.transport import listen_tcp
+from nebula.broker.security.trust.certificate_files import UnusableFile
+from nebula.broker.security.trust.client_trust import ClientTrust
+from nebula.broker.security.trust.own_certificates import CertificateFiles, OwnCertificates
+from nebula.broker.security.trust.secret import Secret
 from nebula.broker.settings import NodeSettings
-from nebula.broker.trust.certificate_files import UnusableFile
-from nebula.broker.trust.client_trust import ClientTrust
-from nebula.broker.trust.own_certificates import CertificateFiles, OwnCertificates
-from nebula.broker.trust.secret import Secret
 from nebula.gossip.member import UNSPECIFIED
 from nebula.model import AddressUnavailable, StartRefused
 from nebula.ports import Ports

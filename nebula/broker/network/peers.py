@@ -55,8 +55,8 @@ from nebula.broker.process.turns import TIME_SLICE_S, SlicedQueue, SocketClass
 from nebula.broker.replicas.commit_budget import LIGHT_BYTES
 from nebula.broker.replicas.environment import Hello
 from nebula.broker.replicas.fast_path import FastPath
-from nebula.broker.trust.node_trust import NodeTrust
-from nebula.broker.trust.stage import SecurityStage
+from nebula.broker.security.trust.node_trust import NodeTrust
+from nebula.broker.security.trust.stage import SecurityStage
 from nebula.gossip.member import UNSPECIFIED
 from nebula.levels import FIRST, NUMBERED_CALLS, Level, level_of, supports_level
 from nebula.model import Buffer, DecodeError, GroupID, NebulaError, NodeName, Voter
@@ -173,7 +173,7 @@ class Peers:
         self._encoder = MessageEncoder()
         self.fast_path: FastPath | None = None
         self.is_urgent: Callable[[Voter, GroupID], bool] = lambda _to, _group: False
-        """Whether a group's small appends use the control connection (`load/congestion.py`)."""
+        """Whether a group's small appends use the control connection (`health/load/congestion.py`)."""
         self.apart: frozenset[NodeName] = frozenset()
         """Nodes with which this one keeps no connections, because a development cluster simulates a cut link."""
 

@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 from twisted.logger import Logger
 
-from nebula.broker.services.service import NodeService
+from nebula.broker.lifecycle.service import NodeService
 
 CHECK_S, MAX_MISSED_CHECKS = 1.0, 3
 """Checks are counted, and not seconds, so that a pause of the whole process is not taken for a blocked loop."""

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 Sample = tuple[str, tuple[str, ...], "float | Histogram"]
 """One figure of a metric: (its name, the values of its labels, how much).
-`nebula/broker/monitoring/metrics.py` lists the metrics."""
+`nebula/broker/health/monitoring/metrics.py` lists the metrics."""
 SIZE = 27
 """Buckets of a histogram: up to 2**26 microseconds, which is 67 s; longer ones count in the last."""
 

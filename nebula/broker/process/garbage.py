@@ -22,7 +22,7 @@ from functools import partial
 from typing import Protocol
 
 from nebula import native
-from nebula.broker.services.service import NodeService
+from nebula.broker.lifecycle.service import NodeService
 
 YOUNGEST, MIDDLE, OLDEST = range(3)
 WORK_S = 0.01

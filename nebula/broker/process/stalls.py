@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from twisted.logger import Logger
 
-from nebula.broker.services.service import NodeService
+from nebula.broker.lifecycle.service import NodeService
 
 LONG_S = 0.05
 STEP_S = 0.01

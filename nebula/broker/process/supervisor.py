@@ -11,8 +11,8 @@ from collections.abc import Callable, Mapping
 
 from twisted.logger import Logger
 
+from nebula.broker.lifecycle.service import NodeService
 from nebula.broker.process.clock import Clock, Timer
-from nebula.broker.services.service import NodeService
 
 WATCHDOG_S = 30
 """A node's loop that stood still for so long is stuck: no disk and no garbage collection takes a tenth of it."""

@@ -26,7 +26,7 @@ so that a failing disk is not constantly reread and its replicas resent.
 
 
 class Damage(NamedTuple):
-    """A replica on this node that is not whole. `monitoring/health_checks.py` reports it."""
+    """A replica on this node that is not whole. `health/monitoring/health_checks.py` reports it."""
 
     name: str
     state: Literal["repairing", "quarantined", "closed", "only copy"]

@@ -11,8 +11,17 @@ from nebula.broker.calls.declaration import PeerCall, R
 from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.change_refusals import UnknownTopic
 from nebula.broker.control.cluster_listener import ClusterListener
+from nebula.broker.health.problem_kinds import ProblemKind
+from nebula.broker.health.problems import HealthProblem, health_problem
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
+from nebula.broker.lifecycle.operations import (
+    AdminOperation,
+    AdminReport,
+    ReportAcl,
+    ReportRequest,
+)
+from nebula.broker.lifecycle.service import NodeService
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.turns import Turns
 from nebula.broker.replicas.replica_manager import Replicas
@@ -27,15 +36,6 @@ from nebula.broker.schedules.scheduler import Scheduler, unknown_status
 from nebula.broker.schedules.steering import RetrySteering
 from nebula.broker.schedules.transactions import TransactionCalls
 from nebula.broker.schedules.types import RecentDeliveries, ScheduleStatus
-from nebula.broker.services.operations import (
-    AdminOperation,
-    AdminReport,
-    ReportAcl,
-    ReportRequest,
-)
-from nebula.broker.services.problem_kinds import ProblemKind
-from nebula.broker.services.problems import HealthProblem, health_problem
-from nebula.broker.services.service import NodeService
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.errors.words import format_count, format_duration
 from nebula.model import DecodeError, NebulaError, NotLeading, TopicPartition

@@ -1,4 +1,4 @@
-"""The problems of tiered storage that need an operator. `monitoring/health_checks.py` reports them."""
+"""The problems of tiered storage that need an operator. `health/monitoring/health_checks.py` reports them."""
 
 from __future__ import annotations
 

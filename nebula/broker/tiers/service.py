@@ -17,21 +17,21 @@ from twisted.logger import Logger
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
+from nebula.broker.health.problem_kinds import ProblemKind
+from nebula.broker.health.problems import HealthProblem, health_problem
+from nebula.broker.lifecycle.operations import (
+    AdminOperation,
+    AdminReport,
+    ReportAcl,
+    order_of_subject,
+)
+from nebula.broker.lifecycle.service import NodeService
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.turns import Once, Turns
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica, ReplicaListener
 from nebula.broker.replicas.replica_manager import Replicas
-from nebula.broker.services.operations import (
-    AdminOperation,
-    AdminReport,
-    ReportAcl,
-    order_of_subject,
-)
-from nebula.broker.services.problem_kinds import ProblemKind
-from nebula.broker.services.problems import HealthProblem, health_problem
-from nebula.broker.services.service import NodeService
 from nebula.broker.tiers.cache import ObjectCache
 from nebula.broker.tiers.calls import announce_local_goals, check_tier_store
 from nebula.broker.tiers.deleted_topics import DeletedTopicCleaner, list_paths

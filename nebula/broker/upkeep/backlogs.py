@@ -12,9 +12,9 @@ from collections.abc import Callable, Iterator, Mapping
 from itertools import pairwise
 from typing import NamedTuple
 
+from nebula.broker.health.problem_kinds import ProblemKind
+from nebula.broker.health.problems import HealthProblem, health_problem
 from nebula.broker.process.counters import Sample
-from nebula.broker.services.problem_kinds import ProblemKind
-from nebula.broker.services.problems import HealthProblem, health_problem
 from nebula.errors.words import format_count
 
 PERIOD_S, PERIODS = 300.0, 3

@@ -8,9 +8,9 @@ from typing import NamedTuple
 
 from twisted.logger import Logger
 
+from nebula.broker.health.problem_kinds import ProblemKind
+from nebula.broker.health.problems import HealthProblem, health_problem
 from nebula.broker.process.counters import Sample
-from nebula.broker.services.problem_kinds import ProblemKind
-from nebula.broker.services.problems import HealthProblem, health_problem
 from nebula.errors.words import format_count
 from nebula.model import Offset, TopicPartition
 

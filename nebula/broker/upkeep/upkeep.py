@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator
 
+from nebula.broker.health.problems import HealthProblem
 from nebula.broker.process.clock import NodeClock
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.jobs import JobRunner
 from nebula.broker.replicas.host import ReplicaHost
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.services.problems import HealthProblem
 from nebula.broker.upkeep.backlogs import Backlogs
 from nebula.broker.upkeep.cleaner import Cleaner
 from nebula.broker.upkeep.compaction import CompactionRounds

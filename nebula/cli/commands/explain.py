@@ -27,8 +27,8 @@ from nebula.model import TopicPartition
 from nebula.operations.reports import REPORT_TIMEOUT_S, cluster_report
 
 if TYPE_CHECKING:
-    from nebula.broker.http.console.responses.groups import GroupResponse
-    from nebula.broker.monitoring.types import GroupPartition
+    from nebula.broker.admin.responses.groups import GroupResponse
+    from nebula.broker.health.monitoring.types import GroupPartition
     from nebula.client import GroupInfo, Lag, Moving, NebulaClient, Node, PartitionInfo
 
 MAX_SHOWN = 10

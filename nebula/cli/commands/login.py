@@ -19,7 +19,7 @@ from nebula.text_files import byte_order_mark
 if TYPE_CHECKING:
     import ssl
 
-    from nebula.broker.trust.secret import Secret
+    from nebula.broker.security.trust.secret import Secret
     from nebula.errors import ClientError
 
 PROBE_TIMEOUT_S = 5.0
@@ -46,7 +46,7 @@ def login(secret_file: str, name: str, no_switch: bool, brokers: BrokerList) -> 
     which becomes the current context. If the nodes use certificates from another CA, set NEBULA_CA, and the context
     uses that CA instead. If a node refuses the credentials, nothing is saved.
     """
-    from nebula.broker.trust.secret import read_secrets
+    from nebula.broker.security.trust.secret import read_secrets
     from nebula.model import StartRefused
 
     check_context_name(name)
@@ -113,7 +113,7 @@ def _connection_problem(secrets: tuple[Secret, ...], brokers: BrokerList, ca: st
 
 def _without_stray_bom(secrets: tuple[Secret, ...], brokers: BrokerList) -> tuple[Secret, ...]:
     """Remove a byte-order mark that an editor has added, if the nodes' certificates show that their secret has none."""
-    from nebula.broker.trust.secret import Secret
+    from nebula.broker.security.trust.secret import Secret
 
     text = secrets[0].reveal().encode("ascii", "surrogateescape")
     mark, _ = byte_order_mark(text)
@@ -138,8 +138,8 @@ def _login_error(
     """
     import ssl
 
-    from nebula.broker.trust.client_trust import client_authorities
-    from nebula.broker.trust.secret import admin_password
+    from nebula.broker.security.trust.client_trust import client_authorities
+    from nebula.broker.security.trust.secret import admin_password
     from nebula.client import NebulaClient
     from nebula.errors import ClientError
 
@@ -166,7 +166,7 @@ def _suspicious_characters(secret: bytes) -> Iterator[str]:
 
 def has_own_authority(name: str) -> bool:
     """Return whether a context's CA file has only certificates that are derived from cluster secrets."""
-    from nebula.broker.trust.client_trust import are_client_authorities
+    from nebula.broker.security.trust.client_trust import are_client_authorities
 
     path = context_files.authority_path(name)
     with suppress(OSError), open(path, "rb") as file:
@@ -182,8 +182,8 @@ def save_login(
     :param ca: the CA file to use instead of the cluster's own CA.
     :raises OSError: it cannot be written, or would replace a file of the user.
     """
-    from nebula.broker.trust.client_trust import client_authorities
-    from nebula.broker.trust.secret import admin_password
+    from nebula.broker.security.trust.client_trust import client_authorities
+    from nebula.broker.security.trust.secret import admin_password
 
     authorities, password = context_files.authority_path(name), context_files.password_path(name)
     is_authority_foreign = os.path.lexists(authorities) and not has_own_authority(name)

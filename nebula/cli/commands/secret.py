@@ -19,7 +19,7 @@ from nebula.operations import report_paths
 from nebula.operations.reports import fetch_report
 
 if TYPE_CHECKING:
-    from nebula.broker.trust.secret import Secret
+    from nebula.broker.security.trust.secret import Secret
 
 PENDING_SECRET_FILE = "secret.next"
 AT = "nebula.cli.commands.secret:"
@@ -76,7 +76,7 @@ class ContextCredentials:
         self._pending_path = os.path.join(context_files.folder(), PENDING_SECRET_FILE + suffix)
 
     def load_pending(self) -> Secret | None:
-        from nebula.broker.trust.secret import read_secrets
+        from nebula.broker.security.trust.secret import read_secrets
 
         with suppress(StartRefused):
             return read_secrets(self._pending_path)[0]
@@ -87,7 +87,7 @@ class ContextCredentials:
 
     def add_next_password(self, secret: Secret) -> None:
         """Append the password to its file. `connect` switches to it once the cluster refuses the current one."""
-        from nebula.broker.trust.secret import admin_password
+        from nebula.broker.security.trust.secret import admin_password
 
         name = _context_name()
         if name is None:
@@ -101,7 +101,7 @@ class ContextCredentials:
             context_files.write(path, f"{context_files.passwords(path)[0]}\n{admin_password(secret)}\n")
 
     def finish(self, secret: Secret) -> None:
-        from nebula.broker.trust.client_trust import client_authorities
+        from nebula.broker.security.trust.client_trust import client_authorities
 
         if (name := _context_name()) is not None:
             if has_own_authority(name):

@@ -32,7 +32,7 @@ from nebula.operations.topics import cancel_moves, find_lost_partitions, move_to
 from nebula.records.retries import retry_topic
 
 if TYPE_CHECKING:
-    from nebula.broker.http.console.responses.topics import TopicRow
+    from nebula.broker.admin.responses.topics import TopicRow
     from nebula.client import Config, NebulaClient, TopicInfo
 
 CONFIG = click.option(

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from shlex import quote
 from typing import TYPE_CHECKING
 
-from nebula.broker.services.problem_kinds import ProblemKind
+from nebula.broker.health.problem_kinds import ProblemKind
 from nebula.cli.doctor import older_reports
 from nebula.cli.doctor.failures import failure_findings
 from nebula.cli.doctor.findings import Finding
@@ -30,10 +30,10 @@ from nebula.operations.upgrade import older_and_unreachable
 from nebula.supervisor.names import machine_of
 
 if TYPE_CHECKING:
-    from nebula.broker.cluster_secret.report_types import SecurityReport
+    from nebula.broker.admin.responses.cluster import NodeRow
     from nebula.broker.control.cluster_level import LevelsReport
-    from nebula.broker.http.console.responses.cluster import NodeRow
-    from nebula.broker.monitoring.types import Verdict
+    from nebula.broker.health.monitoring.types import Verdict
+    from nebula.broker.security.cluster_secret.report_types import SecurityReport
     from nebula.client import NebulaClient
     from nebula.operations.report_paths import ClusterReport
 

@@ -16,7 +16,7 @@ from nebula.operations import report_paths
 from nebula.operations.reports import REPORT_TIMEOUT_S, fetch_report
 
 if TYPE_CHECKING:
-    from nebula.broker.http.console.responses.groups import FailureNumbers, GroupFailures
+    from nebula.broker.admin.responses.groups import FailureNumbers, GroupFailures
     from nebula.client import NebulaClient
 
 FAILURE_CHECKS = "dead_letters", "retries", "letter_retention"

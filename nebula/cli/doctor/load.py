@@ -12,7 +12,7 @@ from nebula.operations import report_paths
 from nebula.operations.reports import fetch_nebula_report
 
 if TYPE_CHECKING:
-    from nebula.broker.load.types import Bottleneck, LoadReport
+    from nebula.broker.health.load.types import Bottleneck, LoadReport
     from nebula.client import NebulaClient
 
 LOAD_CHECKS = ("saturation", "memory")

@@ -27,7 +27,7 @@ from nebula.operations import report_paths
 from nebula.operations.reports import fetch_nebula_report
 
 if TYPE_CHECKING:
-    from nebula.broker.http.console.responses.cluster import NodeRow
+    from nebula.broker.admin.responses.cluster import NodeRow
     from nebula.client import NebulaClient
 
 LONG_STALL_MS = 500.0

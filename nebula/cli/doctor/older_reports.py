@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from nebula.cli.doctor.findings import Finding
 
 if TYPE_CHECKING:
-    from nebula.broker.monitoring.types import Verdict
+    from nebula.broker.health.monitoring.types import Verdict
 
 
 def verdict_finding(verdict: Verdict, others: Iterable[Finding]) -> Finding:

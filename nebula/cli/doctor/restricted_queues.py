@@ -15,7 +15,7 @@ from nebula.operations.reports import REPORT_TIMEOUT_S, fetch_report
 from nebula.wire.queue_restrictions import QueueRestrictions
 
 if TYPE_CHECKING:
-    from nebula.broker.monitoring.restricted_queues import RestrictedQueue
+    from nebula.broker.health.monitoring.restricted_queues import RestrictedQueue
     from nebula.client import NebulaClient
 
 PAUSE_CHECK = "paused"

@@ -15,7 +15,7 @@ from nebula.operations import report_paths
 from nebula.operations.reports import fetch_report
 
 if TYPE_CHECKING:
-    from nebula.broker.http.console.responses.topics import TopicReader, TopicResponse
+    from nebula.broker.admin.responses.topics import TopicReader, TopicResponse
     from nebula.client import NebulaClient
 
 MAX_LISTED = 5

@@ -10,7 +10,7 @@ from nebula.cli.output import format_count
 from nebula.errors.words import join_names
 
 if TYPE_CHECKING:
-    from nebula.broker.cluster_secret.report_types import SecurityReport
+    from nebula.broker.security.cluster_secret.report_types import SecurityReport
 
 MANUAL_PAGE = "docs/security.md"
 SECRET_REQUIRED = 3

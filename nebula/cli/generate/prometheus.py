@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from nebula.broker.services.problem_kinds import AlertSeverity, ProblemKind
+from nebula.broker.health.problem_kinds import AlertSeverity, ProblemKind
 
 SCRAPE = """\
 rule_files: ["nebula-alerts*.yml"]  # nebula generate prometheus --alerts > nebula-alerts.yml

@@ -12,10 +12,10 @@ from nebula.broker.calls.declaration import CALL_NUMBER, peer_call
 from nebula.broker.calls.errors import PeerGone
 from nebula.broker.control.controller import CONTROLLER_TOPIC
 from nebula.broker.coordinators.calls import reset_share_states, write_markers, write_markers_without_terms
-from nebula.broker.coordinators.share_states import ShareStates
 from nebula.broker.network.call_order import NUMBERED_CALL
 from nebula.broker.network.calls import exchange_statuses, exchange_statuses_without_stamps
 from nebula.broker.network.peers import PeerProtocol
+from nebula.broker.queues.states import ShareStates
 from nebula.broker.tiers.calls import announce_local_goals
 from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.cluster.shares.records import TOPIC as SHARE_STATES
@@ -23,7 +23,7 @@ from nebula.cluster.transactions.records import TOPIC as TRANSACTIONS
 from nebula.levels import SIXTH
 from nebula.model import TopicPartition
 from nebula.wire import errors
-from tests.broker.fitness.test_fitness import cut, others
+from tests.broker.health.fitness.test_fitness import cut, others
 from tests.support.simulator.cluster.late_call_worlds import JOBS, QueueStarter
 from tests.support.simulator.cluster.late_calls import intercepting
 from tests.support.simulator.cluster.scene import Scene

@@ -7,9 +7,9 @@ from collections import Counter
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.admin.calls import run_console_request
 from nebula.broker.control.calls import submit_command
 from nebula.broker.control.controller import CONTROLLER_TOPIC
-from nebula.broker.http.console.calls import run_console_request
 from nebula.broker.http.rest.calls import change_schema_registry
 from nebula.broker.kafka.calls import publish_batch
 from nebula.broker.mirrors.calls import apply_mirrored_offsets, apply_mirrored_queues

@@ -19,7 +19,7 @@ from nebula.broker.control.cluster_formation import (
 )
 from nebula.broker.control.identity import Identity
 from nebula.broker.replicas.environment import Hello
-from nebula.broker.trust.stage import SecurityStage
+from nebula.broker.security.trust.stage import SecurityStage
 from nebula.levels import FIRST, NEWEST, SECOND, THIRD, Level
 from nebula.model import Voter
 from tests.support.simulator.disk import SimulatedDisk

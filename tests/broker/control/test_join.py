@@ -16,10 +16,10 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.control import securing
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.securing import find_secrets, join_token, open_to
+from nebula.broker.security.trust.authority import Authority, host_name
+from nebula.broker.security.trust.secret import Secret
+from nebula.broker.security.trust.token import JoinToken, authority_of
 from nebula.broker.settings import NodeSettings
-from nebula.broker.trust.authority import Authority, host_name
-from nebula.broker.trust.secret import Secret
-from nebula.broker.trust.token import JoinToken, authority_of
 from nebula.levels import THIRD
 from nebula.model import StartRefused
 from tests.support.simulator.disk import SimulatedDisk

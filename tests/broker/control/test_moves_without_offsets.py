@@ -8,7 +8,7 @@ from unittest import mock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.backup.places import BackupDirectory
-from nebula.broker.coordinators.led_share_partition import LedSharePartition
+from nebula.broker.queues.led_partition import LedSharePartition
 from nebula.cli import health
 from nebula.levels import NEWEST
 from nebula.model import TopicPartition

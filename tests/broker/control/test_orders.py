@@ -11,8 +11,8 @@ from nebula.broker.control.change_refusals import ClusterChangeRefused, OlderNod
 from nebula.broker.control.cluster_level import ClusterLevel
 from nebula.broker.control.last_backup import LastBackup
 from nebula.broker.control.maintenance import TERM_MARGIN, Maintenance
+from nebula.broker.lifecycle.operations import ReportAcl
 from nebula.broker.replicas.environment import CONTROLLER
-from nebula.broker.services.operations import ReportAcl
 from nebula.cluster.commands import FinalizeLevel, Reassign, RecreatePartition
 from nebula.levels import BACKUP_TIME, FOURTH, NEWEST, SECOND, THIRD
 from nebula.model import START, NebulaError, Position

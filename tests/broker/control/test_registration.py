@@ -6,8 +6,8 @@ from twisted.internet.threads import deferToThread
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 
 from nebula import __version__
-from nebula.broker.components.housekeeping import HousekeepingService
 from nebula.broker.control import cluster_formation
+from nebula.broker.lifecycle.components.housekeeping import HousekeepingService
 from nebula.client import NebulaClient
 from nebula.cluster.commands import FinalizeLevel
 from nebula.levels import NEWEST, SECOND, THIRD

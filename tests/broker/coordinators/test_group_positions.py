@@ -9,7 +9,7 @@ from nebula.broker.coordinators import consumer_groups, shard
 from nebula.broker.coordinators.calls import reset_share_states
 from nebula.broker.coordinators.consumed_offsets import ConsumedRounds
 from nebula.broker.coordinators.lag import LagWatch
-from nebula.broker.monitoring.group_reports import GroupReports
+from nebula.broker.health.monitoring.group_reports import GroupReports
 from nebula.cluster.commands import DeleteTopic
 from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.cluster.shares.partition import ShareRefused
@@ -18,7 +18,7 @@ from nebula.cluster.shares.records import pack_spans
 from nebula.cluster.shares.spans import RecordState, StoredSpan
 from nebula.model import NebulaError, NotLeading, TopicPartition
 from nebula.wire import errors
-from tests.broker.kafka.apis.test_share_acknowledgements import QueueTestCase
+from tests.broker.queues.test_share_acknowledgements import QueueTestCase
 
 TIER = "quick"
 

@@ -20,7 +20,7 @@ from nebula.broker.coordinators.lag import (
     LagWatch,
     RecentTimes,
 )
-from nebula.broker.monitoring.group_reports import _describe_stall, _with_commit
+from nebula.broker.health.monitoring.group_reports import _describe_stall, _with_commit
 from nebula.cluster.groups import Committed
 from nebula.records.batch import CONTROL
 from nebula.records.committed_progress import metadata_of
@@ -28,7 +28,7 @@ from nebula.records.committed_retries import CommittedRetry, encode_retries
 from nebula.records.compaction import filler_batch
 from nebula.records.record import build_batch
 from nebula.storage import CorruptLog
-from tests.broker.monitoring import test_health
+from tests.broker.health.monitoring import test_health
 
 TIER = "quick"
 

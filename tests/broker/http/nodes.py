@@ -6,7 +6,7 @@ from twisted.internet.defer import ensureDeferred
 from twisted.python.failure import Failure
 
 from nebula import wire
-from nebula.broker.http.console.console_users import http_caller
+from nebula.broker.admin.console_users import http_caller
 from nebula.cluster.access.acls import CLUSTER_NAME, AddRules, Filter, Operation, Pattern, RemoveRules, Resource, Rule
 from nebula.model import TopicPartition
 from nebula.records.batch import TRANSACTIONAL, read_header, walk

@@ -6,8 +6,8 @@ from types import NoneType, UnionType
 from typing import Any, Literal, Union, get_args, get_origin, get_type_hints, is_typeddict
 
 from generators.console_api_page import queries
-from nebula.broker.http.console.responses.events import EventsResponse
-from nebula.broker.http.console.responses.lists import ResponseTime
+from nebula.broker.admin.responses.events import EventsResponse
+from nebula.broker.admin.responses.lists import ResponseTime
 
 TYPES = {path.removeprefix("/api/"): answer for path, answer, _takes in queries()} | {"events": EventsResponse}
 """The type of each answer that is read once, by its path: `topics/NAME`, say."""

@@ -9,7 +9,7 @@ from unittest import mock
 from twisted.internet.defer import Deferred
 from twisted.web.http import Request
 
-from nebula.broker.http.console.tables import BadRequest
+from nebula.broker.admin.tables import BadRequest
 from nebula.broker.http.events import MAX_STREAMS
 from nebula.broker.http.server import MAX_BODY_BYTES, MAX_DISCARDED_BYTES, HttpServer
 from tests.broker.http.test_server import SiteCase

@@ -1,4 +1,4 @@
-"""The console's static files and their restrictions. `tests/broker/http/console/pages` tests the pages in a browser."""
+"""The console's static files and their restrictions. `tests/broker/admin/pages` tests the pages in a browser."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from twisted.web.resource import Resource, getChildForRequest
 from twisted.web.server import Site
 from twisted.web.test.requesthelper import DummyRequest
 
-from nebula.broker.http.console.static import FOLDER, KINDS, mount, names
+from nebula.broker.http.console import FOLDER, KINDS, mount, names
 from tests.support.tiers import in_tier
 
 TIER = "quick"

@@ -9,8 +9,8 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.admin.decoders import describe_bytes
 from nebula.broker.http import downloads
-from nebula.broker.http.decoders import describe_bytes
 from nebula.broker.http.downloads import IncompleteDownload, form_of
 from nebula.cli.record_lines import parsed
 

@@ -17,10 +17,10 @@ from twisted.trial.unittest import TestCase
 from nebula.broker.http import server
 from nebula.broker.http.server import HttpServer
 from nebula.broker.network.listeners import Listener
-from nebula.broker.trust.authority import Authority
-from nebula.broker.trust.client_trust import ClientTrust, client_authorities
-from nebula.broker.trust.node_trust import utc_now
-from nebula.broker.trust.secret import Secret
+from nebula.broker.security.trust.authority import Authority
+from nebula.broker.security.trust.client_trust import ClientTrust, client_authorities
+from nebula.broker.security.trust.node_trust import utc_now
+from nebula.broker.security.trust.secret import Secret
 from tests.broker.http.test_server import FakeNode
 
 TIER = "quick"

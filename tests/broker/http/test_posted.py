@@ -6,8 +6,8 @@ import gzip
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.admin.source import MAX_BODY_BYTES, HttpCall, RecordRequestRefused, parse_query
 from nebula.broker.http.rest.posted import MAX_RECORDS, PostedBody, PostedRecord, posted_records
-from nebula.broker.http.source import MAX_BODY_BYTES, HttpCall, RecordRequestRefused, parse_query
 from nebula.broker.settings import allowed_origins
 from nebula.model import StartRefused
 from tests.support.tiers import in_tier

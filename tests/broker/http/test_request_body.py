@@ -2,9 +2,9 @@
 
 from twisted.internet.defer import Deferred
 
+from nebula.broker.admin.source import json_reply
 from nebula.broker.http.request_body import MEMORY_PER_BODY_BYTE
 from nebula.broker.http.server import HttpServer
-from nebula.broker.http.source import json_reply
 from nebula.broker.kafka.request_memory import RequestMemory
 from tests.broker.http.test_server import SiteCase
 

@@ -8,7 +8,7 @@ from typing import get_type_hints
 from twisted.trial.unittest import SynchronousTestCase
 
 from generators.console_api_page import page, queries
-from nebula.broker.http.console.responses.groups import ConsumerGroupRow
+from nebula.broker.admin.responses.groups import ConsumerGroupRow
 from tests.broker.http.responses import misfits
 
 TIER = "quick"

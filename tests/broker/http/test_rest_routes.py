@@ -6,8 +6,8 @@ from unittest.mock import Mock
 
 from twisted.internet.defer import Deferred, fail, succeed
 
+from nebula.broker.admin.source import EVENTS, HttpReply, RecordRequestRefused
 from nebula.broker.http import api, connections, events, server
-from nebula.broker.http.source import EVENTS, HttpReply, RecordRequestRefused
 from tests.broker.http.test_api import FakeConsole
 from tests.broker.http.test_server import SiteCase
 

@@ -16,12 +16,12 @@ from twisted.internet.testing import MemoryReactorClock, StringTransportWithDisc
 from twisted.trial.unittest import SynchronousTestCase
 
 from generators.metrics_page import page
+from nebula.broker.health.monitoring.event_log import MAX_RECENT_EVENTS, EventLog
+from nebula.broker.health.monitoring.metrics import METRICS, exposed
 from nebula.broker.http import connections, events
 from nebula.broker.http.connections import GRACE_S, HEADER_S, MAX_CONNECTIONS, MAX_PIPELINED_REQUESTS
 from nebula.broker.http.events import KEEP_ALIVE_S, MAX_STREAMS
 from nebula.broker.http.server import HttpServer
-from nebula.broker.monitoring.event_log import MAX_RECENT_EVENTS, EventLog
-from nebula.broker.monitoring.metrics import METRICS, exposed
 from nebula.broker.process.counters import Histogram
 
 TIER = "quick"

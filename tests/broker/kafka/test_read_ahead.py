@@ -6,8 +6,8 @@ from tempfile import TemporaryDirectory
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.coordinators.share_reader import ShareReader
 from nebula.broker.disk.files import RealFile
+from nebula.broker.queues.reader import ShareReader
 from nebula.broker.replicas.read_ahead import TIMEOUT_S
 from nebula.broker.replicas.tail_reader import TailReader
 from nebula.records.batch import read_header

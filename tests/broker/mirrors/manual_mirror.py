@@ -11,12 +11,12 @@ from twisted.internet.defer import Deferred, ensureDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
+from nebula.broker.lifecycle.operations import OrderRequest, ReportRequest
 from nebula.broker.mirrors import group_copy, source_logs, sources
 from nebula.broker.mirrors.service import Mirrors
 from nebula.broker.mirrors.tail_comparison import read_committed
 from nebula.broker.mirrors.topic_copy import SET_FOR_TOPIC
 from nebula.broker.process.clock import pause
-from nebula.broker.services.operations import OrderRequest, ReportRequest
 from nebula.client.core.administration.admin import Config
 from nebula.client.core.administration.groups import GroupRow
 from nebula.client.core.connections.cluster import Metadata

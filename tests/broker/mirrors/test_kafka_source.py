@@ -15,7 +15,7 @@ from confluent_kafka import Consumer, KafkaError, Producer
 from confluent_kafka import TopicPartition as Place
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.trust.certificate_files import trusting_context
+from nebula.broker.security.trust.certificate_files import trusting_context
 from nebula.client import NebulaClient
 from nebula.client.core.administration.acls import Acl
 from nebula.testing import Broker

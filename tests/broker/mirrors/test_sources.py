@@ -9,14 +9,14 @@ from OpenSSL import SSL
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.mirrors.sources import SourcesFile
-from nebula.broker.trust.certificate_files import trusting_context
-from nebula.broker.trust.client_trust import ClientTrust, client_authorities
-from nebula.broker.trust.secret import Secret, admin_password, read_secrets
+from nebula.broker.security.trust.certificate_files import trusting_context
+from nebula.broker.security.trust.client_trust import ClientTrust, client_authorities
+from nebula.broker.security.trust.secret import Secret, admin_password, read_secrets
 from nebula.model import StartRefused
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.broker.mirrors.pair import short_intervals
-from tests.broker.trust.handshake import connect
+from tests.broker.security.trust.handshake import connect
 from tests.cli.running import nebula
 from tests.support.authorities import pem, sign
 from tests.support.tiers import in_tier
@@ -67,7 +67,7 @@ class SourcesFileTests(SynchronousTestCase):
         file = SourcesFile(self.write("sources.toml", BROKERS.encode()))
         for added, expected in (("[new]", "brokers is missing"), ("", "has no source 'new'. It has: old")):
             self.write("sources.toml", (BROKERS + added).encode())
-            with mock.patch("nebula.broker.trust.watched_files.CHECK_INTERVAL_S", 0):
+            with mock.patch("nebula.broker.security.trust.watched_files.CHECK_INTERVAL_S", 0):
                 file.tick()
             self.assertEqual(list(file.sources), ["old"])
             self.assertIn(expected, file.why_absent("new"))

@@ -5,10 +5,10 @@ from unittest import mock
 from twisted.internet.defer import Deferred, ensureDeferred, succeed
 
 from nebula.broker.control.controller import OLDER_NODES
+from nebula.broker.lifecycle.operations import ReportAcl
 from nebula.broker.mirrors.fencing import unfenced_topics
 from nebula.broker.mirrors.sources import MirrorSource, SourceClient
 from nebula.broker.mirrors.types import MirrorRefused
-from nebula.broker.services.operations import ReportAcl
 from nebula.cluster.configs import FENCED, FENCED_BY
 from nebula.cluster.mirrors import MIRROR, PROMOTED, ReportMirrorLoss, SetMirror
 from nebula.errors.client import ConnectionLost, InvalidConfig, NoSuchTopic, NotAuthorised

@@ -16,7 +16,7 @@ from nebula.broker.network.link_monitor import BULK_PROOFS, CONTROL_PROOFS, MAX_
 from nebula.broker.network.peer_frames import LENGTH
 from nebula.broker.network.peers import PeerProtocol, Peers, RaftServer
 from nebula.broker.process.limited_warnings import LimitedWarnings
-from nebula.broker.trust.stage import SecurityStage
+from nebula.broker.security.trust.stage import SecurityStage
 from nebula.levels import NEWEST, NODE_STATUS
 from nebula.model import NebulaError, Voter
 from nebula.raft import messages as m

@@ -35,9 +35,9 @@ from nebula.broker.network.peers import (
 from nebula.broker.network.tls import TLSFactory, TLSProtocol
 from nebula.broker.process.limited_warnings import LimitedWarnings
 from nebula.broker.replicas.environment import Hello
-from nebula.broker.trust.node_trust import NodeTrust
-from nebula.broker.trust.secret import Secret
-from nebula.broker.trust.stage import SecurityStage
+from nebula.broker.security.trust.node_trust import NodeTrust
+from nebula.broker.security.trust.secret import Secret
+from nebula.broker.security.trust.stage import SecurityStage
 from nebula.levels import FIRST, NUMBERED_CALLS
 from nebula.raft import codec
 from tests.support.tiers import in_tier

@@ -17,9 +17,9 @@ from nebula.broker.network.gossip import GossipProtocol
 from nebula.broker.network.listeners import Listeners, http_listener
 from nebula.broker.network.tls import TLSFactory
 from nebula.broker.network.tls_or_plain import FIRST_S, HANDSHAKE, MAX_SILENT_CONNECTIONS, TLSOrPlain
+from nebula.broker.security.trust.own_certificates import OwnCertificates
+from nebula.broker.security.trust.stage import SecurityStage
 from nebula.broker.settings import NodeSettings
-from nebula.broker.trust.own_certificates import OwnCertificates
-from nebula.broker.trust.stage import SecurityStage
 from nebula.gossip import Seal
 from nebula.model import AddressUnavailable, StartRefused
 from tests.broker.network.test_secured_links import OURS

@@ -24,11 +24,11 @@ from nebula.broker.network.peers import Peers, raft_factory
 from nebula.broker.network.tls import TLSFactory, TLSProtocol
 from nebula.broker.network.transport import FramedProtocol, GatherServer, connect_tcp, listen_tcp
 from nebula.broker.replicas.environment import Hello
-from nebula.broker.trust.authority import host_name
-from nebula.broker.trust.node_trust import NodeTrust
-from nebula.broker.trust.secret import Secret
-from nebula.broker.trust.stage import SecurityStage
-from nebula.broker.trust.token import JoinToken, authority_of
+from nebula.broker.security.trust.authority import host_name
+from nebula.broker.security.trust.node_trust import NodeTrust
+from nebula.broker.security.trust.secret import Secret
+from nebula.broker.security.trust.stage import SecurityStage
+from nebula.broker.security.trust.token import JoinToken, authority_of
 from nebula.ports import Ports
 
 TIER = "quick"

@@ -14,9 +14,9 @@ from twisted.internet.testing import StringTransport
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
-from nebula.broker.components.replicas import ReplicaService
 from nebula.broker.kafka.connection_limits import close_connections
 from nebula.broker.kafka.server import NodeServer
+from nebula.broker.lifecycle.components.replicas import ReplicaService
 from nebula.broker.network import transport
 from nebula.broker.network.peer_frames import MessageEncoder
 from nebula.broker.network.peers import PeerProtocol

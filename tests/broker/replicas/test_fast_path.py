@@ -10,7 +10,7 @@ from types import SimpleNamespace
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import native
-from nebula.broker.monitoring.node_report import row_of
+from nebula.broker.health.monitoring.node_report import row_of
 from nebula.broker.network.peers import PeerProtocol
 from nebula.broker.replicas import attached_replicas
 from nebula.broker.replicas.fast_path import FastPath

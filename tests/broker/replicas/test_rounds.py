@@ -6,7 +6,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.components import housekeeping
+from nebula.broker.lifecycle.components import housekeeping
 from nebula.broker.replicas.replica_manager import CHECKPOINT_BYTES
 from nebula.broker.replicas.rounds import PAUSE_S, SHORT_SLICE_S, SLICE_US, Rounds, visit_slowly
 from nebula.records.batch import read_header

@@ -10,13 +10,13 @@ from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.connection import Caller
+from nebula.broker.lifecycle.operations import ReportAcl, ReportRequest
 from nebula.broker.schedules import scheduler
 from nebula.broker.schedules.calls import append_scheduled
 from nebula.broker.schedules.index import ScheduleIndex
 from nebula.broker.schedules.log_reader import ScheduleReader
 from nebula.broker.schedules.service import FAILING_S, LATE_S, Schedules
 from nebula.broker.schedules.transactions import TransactionCalls
-from nebula.broker.services.operations import ReportAcl, ReportRequest
 from nebula.client.core.records.committed_batches import committed_between
 from nebula.cluster.access.acls import Operation
 from nebula.cluster.configs import FENCED, PROMOTION, RESTORING, UNFINISHED, UNRECONCILED

@@ -18,9 +18,9 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.backup import schedule_cut
 from nebula.backup.cluster_access import ClusterAccess
 from nebula.broker.control import cluster_formation, creation
-from nebula.broker.trust.certificate_files import trusting_context
-from nebula.broker.trust.client_trust import client_authorities
-from nebula.broker.trust.secret import admin_password, read_secrets
+from nebula.broker.security.trust.certificate_files import trusting_context
+from nebula.broker.security.trust.client_trust import client_authorities
+from nebula.broker.security.trust.secret import admin_password, read_secrets
 from nebula.client.core.administration.acls import Acl
 from nebula.cluster.commands import CreateTopic, FinalizeLevel, RegisterNode
 from nebula.cluster.state import ClusterState

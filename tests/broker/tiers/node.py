@@ -8,7 +8,7 @@ from types import SimpleNamespace
 from twisted.internet.defer import maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.services.operations import ReportRequest
+from nebula.broker.lifecycle.operations import ReportRequest
 from nebula.broker.tiers.service import PROBE_S, Tiers
 from nebula.broker.tiers.store import TierStore
 from nebula.cluster.config_edits import GRACE_PERIOD

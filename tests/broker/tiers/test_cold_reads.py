@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.internet.defer import Deferred
 from twisted.logger import capturedLogs, formatEvent
 
-from nebula.broker.services.operations import ReportAcl
+from nebula.broker.lifecycle.operations import ReportAcl
 from nebula.broker.tiers import service
 from nebula.broker.tiers.id_object import TierRefused
 from nebula.broker.tiers.partition import LIST_AGAIN_S

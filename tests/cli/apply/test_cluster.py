@@ -2,8 +2,8 @@
 
 import os
 
-from nebula.broker.trust.client_trust import client_authorities
-from nebula.broker.trust.secret import admin_password, read_secrets
+from nebula.broker.security.trust.client_trust import client_authorities
+from nebula.broker.security.trust.secret import admin_password, read_secrets
 from nebula.cli.apply import command
 from nebula.cli.cluster import connect, parse_addresses
 from nebula.errors import NoSuchTopic, TopicProtected

@@ -14,8 +14,8 @@ from scramp import ScramClient, ScramMechanism
 from twisted.internet.defer import Deferred, maybeDeferred, succeed
 from twisted.python.failure import Failure
 
-from nebula.broker.http.console.search import parse_search
-from nebula.broker.http.console.tables import page_of
+from nebula.broker.admin.search import parse_search
+from nebula.broker.admin.tables import page_of
 from nebula.broker.kafka.auth.bearer import BearerExchange, Verifier
 from nebula.broker.kafka.auth.exchange import AuthenticatedUser, CredentialsRejected, Reply
 from nebula.broker.kafka.auth.passwords import credential

@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 from contextlib import suppress
 
+from nebula.broker.admin.source import HttpCall
 from nebula.broker.http.rest.posted import posted_records
-from nebula.broker.http.source import HttpCall
 from nebula.schemas import RegistryRefusal, SchemaText, parsed
 from nebula.schemas.__main__ import do
 from nebula.schemas.store import SchemaStore

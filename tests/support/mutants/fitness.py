@@ -5,13 +5,13 @@ from __future__ import annotations
 from nebula.broker.control.view import ClusterView, UnreachableNodes
 from nebula.broker.disk.data_directory import DataDirectory
 from nebula.broker.disk.probe import DiskProbe
-from nebula.broker.fitness import checks
-from nebula.broker.fitness.handover import Handover
-from nebula.broker.fitness.quorum import PartialFailures
-from nebula.broker.fitness.recent_cuts import RecentCuts
-from nebula.broker.fitness.service import NodeFitness
+from nebula.broker.health.fitness import checks
+from nebula.broker.health.fitness.handover import Handover
+from nebula.broker.health.fitness.quorum import PartialFailures
+from nebula.broker.health.fitness.recent_cuts import RecentCuts
+from nebula.broker.health.fitness.service import NodeFitness
+from nebula.broker.health.monitoring.partition_health import PartitionHealth
 from nebula.broker.kafka.api_table import Calls
-from nebula.broker.monitoring.partition_health import PartitionHealth
 from nebula.broker.network.link_monitor import LinkMonitor
 from nebula.broker.network.peers import Peers
 from tests.support.mutants.catchers import Seeds, Test
@@ -19,20 +19,20 @@ from tests.support.mutants.mutation import Mutant
 
 
 def _by(name: str) -> tuple[Test]:
-    return (Test(f"broker.fitness.test_fitness.{name}"),)
+    return (Test(f"broker.health.fitness.test_fitness.{name}"),)
 
 
 def _by_handover(name: str) -> tuple[Test]:
-    return (Test(f"broker.fitness.test_handover_limits.{name}"),)
+    return (Test(f"broker.health.fitness.test_handover_limits.{name}"),)
 
 
-UNFIT = "broker.fitness.test_unfit_nodes"
+UNFIT = "broker.health.fitness.test_unfit_nodes"
 HUNG = (Test(f"{UNFIT}.RowTests.test_an_idle_node_with_a_hung_disk_hands_over_and_is_not_live"),)
 VANISH = _by("RowTests.test_a_leader_whose_appends_vanish_steps_down")
 CUT = _by("RowTests.test_the_third_node_leads_while_a_link_is_cut")
 FULL = _by_handover("HelpfulHandoverTests.test_a_full_leader_hands_over_although_its_heir_needs_a_slow_disk")
 FLAPPING = _by_handover("FlappingLinkTests.test_a_flapping_link_moves_each_leadership_once")
-PORTS = "broker.fitness.test_client_ports.ClientPortTests"
+PORTS = "broker.health.fitness.test_client_ports.ClientPortTests"
 
 # fmt: off
 FITNESS = (

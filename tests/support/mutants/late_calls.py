@@ -3,21 +3,20 @@
 from __future__ import annotations
 
 from nebula.broker.calls.peer_calls import PeerCalls
-from nebula.broker.cluster_secret.rotation import Rotation
-from nebula.broker.components.raft import RaftService
 from nebula.broker.control.membership import ClusterMembership
 from nebula.broker.control.view import ClusterView
-from nebula.broker.coordinators.share_group_states import ShareGroupStates
-from nebula.broker.coordinators.share_state_shard import ShareStateShard
-from nebula.broker.coordinators.share_states import ShareStates
 from nebula.broker.coordinators.transaction_markers import MarkerWriter
 from nebula.broker.coordinators.verified_partitions import VerifiedPartitions
+from nebula.broker.lifecycle.components.raft import RaftService
 from nebula.broker.mirrors.group_offsets import MirroredOffsets
 from nebula.broker.network.call_order import CallOrder
 from nebula.broker.network.link_monitor import LinkMonitor, _Peer
 from nebula.broker.network.peers import Peers
+from nebula.broker.queues.group_states import ShareGroupStates
+from nebula.broker.queues.states import ShareStates, ShareStateShard
 from nebula.broker.replicas.dormancy import Dormancy
 from nebula.broker.replicas.steady import SteadyGroups
+from nebula.broker.security.cluster_secret.rotation import Rotation
 from nebula.broker.tiers.service import Tiers
 from nebula.cluster.transactions import transitions
 from tests.support.mutants.catchers import Seeds, Test
@@ -93,7 +92,7 @@ LATE_CALLS = (
            ShareStateShard.replace, "not is_later(state.serial, current.serial)", "False", (SHARE_WRITES,)),
     Mutant("a late call begins the rotation to an earlier secret",
            Rotation.begin, " or new.rank < max(each.rank for each in own_secrets)", "",
-           (Test("broker.cluster_secret.test_secret_rotation.RotationTests.test_old_news"),)),
+           (Test("broker.security.cluster_secret.test_secret_rotation.RotationTests.test_old_news"),)),
     Mutant("a marker is written in any term",
            MarkerWriter.write_in_term, "replica is None or replica.term == row[-1]", "True",
            (_scene("MarkerTests.test_a_marker_for_an_earlier_term_is_refused"),)),

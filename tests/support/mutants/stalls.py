@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.leader_announcements import LeaderAnnouncements
-from nebula.broker.monitoring.node_report import NodeReporter
-from nebula.broker.monitoring.report_rounds import ReportRounds
+from nebula.broker.health.monitoring.node_report import NodeReporter
+from nebula.broker.health.monitoring.report_rounds import ReportRounds
 from nebula.broker.replicas.replica_manager import Replicas
 from tests.support.mutants.catchers import Test
 from tests.support.mutants.mutation import Mutant
 
 
 def _by(name: str) -> tuple[Test]:
-    return (Test(f"broker.fitness.test_fitness.{name}"),)
+    return (Test(f"broker.health.fitness.test_fitness.{name}"),)
 
 
 def _by_long(name: str) -> tuple[Test]:
-    return (Test(f"broker.fitness.test_unfit_nodes.{name}"),)
+    return (Test(f"broker.health.fitness.test_unfit_nodes.{name}"),)
 
 
 # fmt: off

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import NebulaClient
 from nebula.testing.processes import ProcessCluster, eventually
-from tests.broker.monitoring.test_real_nodes import samples
+from tests.broker.health.monitoring.test_real_nodes import samples
 from tests.support.shared_clusters import wait_for_end
 from tests.system.interop.java_tools import tool
 

@@ -11,8 +11,8 @@ from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.trust.client_trust import client_authorities
-from nebula.broker.trust.secret import read_secrets
+from nebula.broker.security.trust.client_trust import client_authorities
+from nebula.broker.security.trust.secret import read_secrets
 from nebula.ports import Ports
 from nebula.testing.processes import ProcessCluster, eventually
 from tests.cli.running import nebula

@@ -10,7 +10,7 @@ from functools import cache
 import click
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.monitoring.metrics import METRICS
+from nebula.broker.health.monitoring.metrics import METRICS
 from nebula.broker.settings import SETTABLE
 from nebula.cli.main import ALIASES, root
 from nebula.client import Settings

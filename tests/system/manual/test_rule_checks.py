@@ -38,7 +38,7 @@ CHECKS = {
     "membership rule 1": "broker.control.cluster_formation:decide_formation",
     "membership rule 3": "raft.node:RaftNode.change",
     "membership rule 4": "raft.election:LeaderElector.planned_change",
-    "membership rule 5": "broker.fitness.handover:Handover.may_take_over",
+    "membership rule 5": "broker.health.fitness.handover:Handover.may_take_over",
     "call rule 1": "broker.network.call_order:CallOrder.unwrap",
     "call rule 2": "broker.coordinators.transaction_markers:MarkerWriter.write_in_term",
     "call rule 3": "broker.network.peers:Peers.greet_again",

@@ -9,7 +9,7 @@ import re
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.services.problem_kinds import ProblemKind
+from nebula.broker.health.problem_kinds import ProblemKind
 from tests.support import ROOT
 
 TIER = "quick"

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.simulator.cluster.job_steering import SteeredWorld
 
 TIER = "full"
-ALSO_TESTS = ("broker/schedules", "broker/http/console", "client")
+ALSO_TESTS = ("broker/schedules", "broker/admin", "client")
 
 
 class SeedTests(SynchronousTestCase):

@@ -46,7 +46,7 @@ MODULES = {
 """What programs import from, with the names that count beside `__all__` and the errors."""
 ARCHITECTURE = "NebulaNode RaftNode RaftServer NodeServer TopicManager NebulaLog GossipCluster LeaderElector".split()  # noqa: SIM905
 """The classes that the architecture is named after."""
-METRIC_MODULES = "nebula.broker.monitoring.metrics", "nebula.http.metrics"
+METRIC_MODULES = "nebula.broker.health.monitoring.metrics", "nebula.broker.monitoring.metrics", "nebula.http.metrics"
 PROTOCOLS = "__enter__", "__aenter__", "__iter__", "__aiter__", "__next__", "__anext__"
 
 

@@ -23,7 +23,7 @@ from tests.system.upgrades.upgrade_case import LONG_S, UpgradeCase
 
 TIER = "full"
 NEEDS = ("s3",)
-ALSO_TESTS = ("backup", "broker/retries")
+ALSO_TESTS = ("backup", "broker/queues/retries")
 
 WAITING = [b"b", b"d"]
 POSTPONE = """

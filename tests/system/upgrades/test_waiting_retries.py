@@ -16,7 +16,7 @@ from tests.cli.running import nebula
 from tests.system.upgrades.releases import RELEASES, MixedCluster, run
 
 TIER = "full"
-ALSO_TESTS = ("broker/retries",)
+ALSO_TESTS = ("broker/queues/retries",)
 
 (RELEASE,) = (each for each in RELEASES if each.level == EIGHTH)
 POSTPONE = """

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import NamedTuple
 
-from nebula.broker.http.source import HttpCall, RecordRequestRefused
+from nebula.broker.admin.source import HttpCall, RecordRequestRefused
 from nebula.broker.settings import WORDS
 from nebula.cluster.configs import effective_config
 from nebula.cluster.topics import INTERNAL, Topic

@@ -7,12 +7,12 @@ from datetime import UTC, datetime, timedelta
 from functools import partial
 from uuid import uuid4
 
+from nebula.broker.admin.source import HttpCall, HttpReply, RecordRequestRefused, json_reply
 from nebula.broker.control.change_refusals import UnknownTopic
 from nebula.broker.control.view import ClusterView
 from nebula.broker.http.rest.posted import PostedBody, PostedRecord, checked_partition, posted_records, whole_number
 from nebula.broker.http.rest.records import PUBLISH_PARAMETERS, HttpRecords, check_parameters
 from nebula.broker.http.rest.registry import Aside
-from nebula.broker.http.source import HttpCall, HttpReply, RecordRequestRefused, json_reply
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.schedules.service import MAX_LISTED, Schedules

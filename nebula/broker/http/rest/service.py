@@ -12,6 +12,7 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
 from nebula import __version__
+from nebula.broker.admin.source import HttpCall, HttpReply
 from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.creation import TopicCreation
 from nebula.broker.control.identity import Identity
@@ -20,15 +21,14 @@ from nebula.broker.disk.system import StoppableJobRunner
 from nebula.broker.http.rest.records import HttpRecords, RecordRequestRefused
 from nebula.broker.http.rest.registry import SchemaRegistry
 from nebula.broker.http.rest.schedules import HttpSchedules
-from nebula.broker.http.source import HttpCall, HttpReply
 from nebula.broker.kafka.api_table import Calls
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
+from nebula.broker.lifecycle.service import NodeService
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.jobs import Job, JobRunner
 from nebula.broker.replicas.commit_budget import CommitBudget
 from nebula.broker.schedules.service import Schedules
-from nebula.broker.services.service import NodeService
 from nebula.broker.settings import NodeSettings
 from nebula.levels import HTTP_DATA, HTTP_DATA_OPT_IN
 from nebula.model import NebulaError

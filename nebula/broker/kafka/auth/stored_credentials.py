@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from nebula.broker.control.change_refusals import ConfigRefused, result_or_raise
 from nebula.broker.control.view import ClusterView
-from nebula.broker.services.operations import (
+from nebula.broker.lifecycle.operations import (
     AdminOperation,
     AdminOrder,
     AdminReport,

@@ -16,7 +16,7 @@ from twisted.internet.defer import Deferred, succeed
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.auth.exchange import AuthenticatedUser, CredentialsRejected
 from nebula.broker.kafka.auth.passwords import credential
-from nebula.broker.trust.secret import Secret
+from nebula.broker.security.trust.secret import Secret
 from nebula.cluster.access.tokens import MAX_TOKENS, DelegationToken
 from nebula.cluster.access.users import SetCredential
 

@@ -336,7 +336,7 @@ class TopicCalls:
         return parse_configs((await cluster.retried(what, ask, deadline))["configs"])
 
     async def report(self, path: str, deadline: float, node: int | None = None, topic: str = "") -> Any:
-        """Fetch a console API response (`nebula.broker.http.console.responses`) over the Kafka port; None if the broker
+        """Fetch a console API response (`nebula.broker.admin.responses`) over the Kafka port; None if the broker
         is not Nebula.
 
         :param node: the node to ask; None for any node.

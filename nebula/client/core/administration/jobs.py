@@ -1,4 +1,4 @@
-"""Lists and steers the jobs of a group. `nebula.broker.http.console.jobs.operations` describes the requests."""
+"""Lists and steers the jobs of a group. `nebula.broker.admin.jobs.operations` describes the requests."""
 
 from __future__ import annotations
 

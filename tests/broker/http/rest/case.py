@@ -8,11 +8,11 @@ from functools import partial
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.http.console.console_users import CredentialsRequired, http_caller
+from nebula.broker.admin.console_users import CredentialsRequired, http_caller
+from nebula.broker.admin.source import HttpCall, parse_query
 from nebula.broker.http.rest import records, registry
 from nebula.broker.http.rest.service import RestService, run_in_thread
 from nebula.broker.http.rest.table_process import TableResponse
-from nebula.broker.http.source import HttpCall, parse_query
 from nebula.broker.schedules.service import Schedules
 from nebula.broker.schedules.transactions import TransactionCalls
 from nebula.schemas.__main__ import do

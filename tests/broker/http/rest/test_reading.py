@@ -8,9 +8,9 @@ from uuid import UUID
 
 from twisted.internet.defer import maybeDeferred, succeed
 
-from nebula.broker.http.console.console_users import CredentialsRequired
+from nebula.broker.admin.console_users import CredentialsRequired
+from nebula.broker.admin.source import EVENTS, RecordRequestRefused
 from nebula.broker.http.rest import records, table_process
-from nebula.broker.http.source import EVENTS, RecordRequestRefused
 from nebula.cluster.commands import AddPartitions, CreateTopic, DeleteTopic
 from nebula.levels import TAGGED_EVENT_IDS
 from nebula.model import NebulaError

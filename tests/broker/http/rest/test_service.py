@@ -5,8 +5,8 @@ from __future__ import annotations
 from unittest import mock
 
 from nebula import __version__
+from nebula.broker.admin.source import EVENTS
 from nebula.broker.http.rest import service
-from nebula.broker.http.source import EVENTS
 from nebula.broker.settings import load_settings
 from nebula.levels import HTTP_DATA, HTTP_DATA_OPT_IN
 from nebula.schemas.store import SCHEMAS_TOPIC

@@ -8,7 +8,7 @@ from nebula.broker.control.calls import ControllerUnreachable
 from nebula.broker.control.controller import OLDER_NODES
 from nebula.broker.kafka.apis import acls
 from nebula.broker.kafka.auth.exchange import CredentialsRejected
-from nebula.broker.trust.secret import Secret
+from nebula.broker.security.trust.secret import Secret
 from nebula.cluster.access.acls import Operation, Pattern, Resource
 from nebula.wire import errors
 from nebula.wire.scram import ITERATIONS, MAX_ITERATIONS

@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula import wire
 from nebula.broker.kafka.rows import MAX_CONCURRENT_ROWS
 from nebula.broker.process.turns import TIME_SLICE_S, Pace
-from nebula.broker.trust.secret import Secret
+from nebula.broker.security.trust.secret import Secret
 from nebula.cluster.access.acls import AddRules, Operation, Pattern, Resource, Rule
 from nebula.cluster.access.quotas import PRODUCED, AlterQuotas
 from nebula.cluster.access.tokens import DelegationToken, MakeToken

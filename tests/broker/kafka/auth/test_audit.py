@@ -14,7 +14,7 @@ from nebula.broker.kafka.apis.config_codes import RESOURCE_BROKER, RESOURCE_TOPI
 from nebula.broker.kafka.apis.config_tunnel import OPERATION_PREFIX, REPORT_PREFIX
 from nebula.broker.kafka.audited_changes import OffsetResets
 from nebula.broker.kafka.auth import audit
-from nebula.broker.services.operations import AdminReport, LaterOutcome, ReportAcl, order_of_subject
+from nebula.broker.lifecycle.operations import AdminReport, LaterOutcome, ReportAcl, order_of_subject
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.model import NebulaError

@@ -7,7 +7,7 @@ from twisted.internet.defer import CancelledError
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
-from nebula.broker.http.console.console_users import ConsoleUsers
+from nebula.broker.admin.console_users import ConsoleUsers
 from nebula.broker.kafka.auth.authentication import EACH
 from nebula.broker.kafka.auth.passwords import credential
 from nebula.wire import errors

@@ -17,11 +17,11 @@ from twisted.internet.address import IPv4Address
 from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.http.console.console_users import ConsoleUsers
+from nebula.broker.admin.console_users import ConsoleUsers
 from nebula.broker.http.server import HttpServer
 from nebula.broker.kafka.auth.bearer import RENEWED_S
 from nebula.broker.kafka.auth.passwords import credential
-from nebula.broker.trust.secret import Secret
+from nebula.broker.security.trust.secret import Secret
 from nebula.client.core.connections.apis import FIND_COORDINATOR
 from nebula.cluster.access.tokens import DelegationToken, EndToken, MakeToken
 from nebula.cluster.access.users import DropCredential

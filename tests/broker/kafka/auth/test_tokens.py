@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.apis.users import MAX_TOKEN_LIFETIME_MS, TOKEN_EXPIRY_MS
 from nebula.broker.kafka.auth.passwords import credential
-from nebula.broker.trust.secret import Secret
+from nebula.broker.security.trust.secret import Secret
 from nebula.cluster.access.acls import AddRules, Operation, Pattern, Resource, Rule
 from nebula.cluster.access.tokens import MAX_TOKENS_PER_OWNER, DelegationToken, DelegationTokens, MakeToken
 from nebula.cluster.access.users import DropCredential

@@ -177,7 +177,9 @@ class SimulatedCluster:
             with ExitStack() as patched:
                 patched.enter_context(mock.patch.object(Controller.compact, "__defaults__", (SNAPSHOT_BYTES,)))
                 environment = partial(ReplicaEnvironment, journal=self.journal)
-                patched.enter_context(mock.patch("nebula.broker.components.replicas.ReplicaEnvironment", environment))
+                patched.enter_context(
+                    mock.patch("nebula.broker.lifecycle.components.replicas.ReplicaEnvironment", environment)
+                )
                 patched.enter_context(
                     mock.patch("nebula.broker.disk.commit.SLOW_FLUSH_S", 0.0015)
                 )  # more worlds defer syncs

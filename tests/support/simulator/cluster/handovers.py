@@ -22,9 +22,9 @@ from types import SimpleNamespace
 from typing import Any, NamedTuple
 from unittest import mock
 
-from nebula.broker.fitness import client_ports
-from nebula.broker.fitness.handover import Handover
-from nebula.broker.monitoring.partition_health import CONTROLLER_NAME
+from nebula.broker.health.fitness import client_ports
+from nebula.broker.health.fitness.handover import Handover
+from nebula.broker.health.monitoring.partition_health import CONTROLLER_NAME
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.errors.client import ClientError
 from tests.support.simulator.cluster import cluster

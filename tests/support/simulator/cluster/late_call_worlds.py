@@ -6,8 +6,8 @@ import random
 from itertools import count
 from unittest import mock
 
+from nebula.broker.admin.calls import transfer_leaderships
 from nebula.broker.control.identity import Identity
-from nebula.broker.http.console.calls import transfer_leaderships
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.client.core.connections.apis import ALTER_SHARE_OFFSETS
 from nebula.cluster.groups.records import TOPIC as OFFSETS_TOPIC

@@ -10,8 +10,8 @@ from itertools import count
 
 from twisted.internet.defer import Deferred, TimeoutError
 
-from nebula.broker.http.console.console_users import http_caller
-from nebula.broker.http.source import HttpCall
+from nebula.broker.admin.console_users import http_caller
+from nebula.broker.admin.source import HttpCall
 from nebula.broker.kafka.connection import ANONYMOUS
 from nebula.broker.process.clock import pause
 from nebula.cluster.commands import EditConfigs

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from twisted.internet.defer import Deferred, gatherResults
 
-from nebula.broker.http.console.console_users import http_caller
+from nebula.broker.admin.console_users import http_caller
 from nebula.broker.kafka.connection import ANONYMOUS
 from nebula.errors.client import ClientError
 from tests.support.simulator.cluster.files import SYNC_S

@@ -1,0 +1,100 @@
+"""The console's actions that add and remove ACLs."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable
+
+from nebula.broker.admin.internal_calls import InternalCalls
+from nebula.broker.admin.permissions import operation_of, principal_of, resource_of, words
+from nebula.broker.admin.tables import ActionBody, ActionOutcome, BadRequest, text
+from nebula.broker.health.monitoring.cluster_snapshot import ClusterSnapshot
+from nebula.broker.kafka.connection import Caller
+from nebula.cluster.access.acls import ANYWHERE, CLUSTER_NAME, Filter, Operation, Pattern, Resource, Rule, describe_rule
+from nebula.errors.permissions import user_name
+
+DENY, ALLOW = 2, 3
+"""The ACL permission types of Kafka's protocol."""
+
+
+def rule_of(body: ActionBody) -> Rule:
+    """Parse an ACL from the fields that /api/rights uses. :raises BadRequest: it is invalid."""
+    resource, name = resource_of(text(body, "kind"), str(body.get("name") or ""))
+    return Rule(
+        principal_of(text(body, "user")),
+        str(body.get("host") or ANYWHERE),
+        operation_of(text(body, "do")),
+        resource,
+        Pattern.PREFIXED if body.get("prefix") else Pattern.LITERAL,
+        name,
+        body.get("allow") is not False,
+    )
+
+
+class Granter:
+    """Adds and removes ACLs for the console."""
+
+    def __init__(
+        self,
+        snapshot: ClusterSnapshot,
+        internal_calls: InternalCalls,
+        check: Callable[[Caller, Operation, Resource, str], None],
+    ) -> None:
+        self._snapshot = snapshot
+        self._internal_calls = internal_calls
+        self._check = check
+
+    async def add(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
+        self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
+        rule = rule_of(body)
+        if rule in self._snapshot.state.access.acls.rules:
+            raise BadRequest(f"This ACL already exists: {describe_rule(rule)}.", "", 409)
+        if execute:
+            row = {
+                "principal": rule.principal,
+                "host": rule.host,
+                "operation": rule.operation,
+                "resource_type": rule.resource,
+                "resource_name": rule.name,
+                "resource_pattern_type": rule.pattern,
+                "permission_type": ALLOW if rule.allow else DENY,
+            }
+            await self._internal_calls.run("CreateAcls", {"creations": [row]}, reader, "results")
+        return ActionOutcome(
+            f"{'Added' if execute else 'This would be added'}: {describe_rule(rule)}.",
+            _rule_command("add", rule, exact=True),
+        )
+
+    async def remove(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
+        """Remove exactly this ACL, and no similar one."""
+        self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
+        rule, acls = rule_of(body), self._snapshot.state.access.acls
+        if rule not in acls.rules:
+            raise BadRequest(f"There is no such ACL: {describe_rule(rule)}.", "", 404)
+        similar = acls.listed(Filter(rule.principal, None, rule.operation, rule.resource, Pattern.ANY, rule.name))
+        if execute:
+            row = {
+                "principal_filter": rule.principal,
+                "host_filter": rule.host,
+                "operation": rule.operation,
+                "resource_type_filter": rule.resource,
+                "resource_name_filter": rule.name,
+                "pattern_type_filter": rule.pattern,
+                "permission_type": ALLOW if rule.allow else DENY,
+            }
+            await self._internal_calls.run("DeleteAcls", {"filters": [row]}, reader, "filter_results")
+        verb = "Removed" if execute else "This would be removed"
+        return ActionOutcome(f"{verb}: {describe_rule(rule)}.", _rule_command("remove", rule, len(similar) > 1))
+
+
+def _rule_command(action: str, rule: Rule, exact: bool) -> str:
+    """The equivalent `nebula acl` command. With `exact`, it includes the pattern, permission type and host."""
+    line = ["nebula", "acl", action, user_name(rule.principal), words(rule.operation.name), words(rule.resource.name)]
+    line += [rule.name] if rule.resource is not Resource.CLUSTER else []
+    if exact:
+        line += ["--prefix"] if rule.pattern is Pattern.PREFIXED else []
+        line += [] if rule.allow else ["--deny"]
+        line += ["--host", rule.host] if rule.host != ANYWHERE else []
+    if action == "remove":
+        line += ["--exact", "--yes"] if exact else ["--yes"]
+    return shlex.join(line)

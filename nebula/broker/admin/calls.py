@@ -1,0 +1,117 @@
+"""The calls between nodes that the console makes, beside those of monitoring."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Literal, NamedTuple, TypedDict
+
+from nebula.broker.admin.event_archive import ArchivedPeriod
+from nebula.broker.admin.partition_search import NotHere, SearchedPiece
+from nebula.broker.admin.responses.jobs import JobRow
+from nebula.broker.admin.tables import BadRequest
+from nebula.broker.calls.declaration import CALL_NUMBER, LEADER_TERM, READ_ONLY, peer_call
+from nebula.broker.tiers.partition import PartitionTierStatus
+from nebula.cluster.access.acls import Rule
+from nebula.levels import FOURTH, JOB_STEERING, QUEUE_REPORTS, SECOND, SEVENTH, TIERS
+from nebula.model import NotLeading, Offset
+from nebula.records.job_selection import JobSelection, ListedState
+from nebula.storage import CorruptLog, NotLocal
+
+PAGE_S = 2.0
+"""How long a page waits for another node."""
+
+
+class JobCounts(NamedTuple):
+    """The jobs of one partition."""
+
+    partition: int
+    ready: int
+    running: int
+    delayed: int
+    next_due_s: float | None
+
+
+class JobQuery(NamedTuple):
+    """The jobs of a list."""
+
+    group: str
+    jobs: JobSelection
+    form: Literal["short", "decoded", "raw"]
+    """The form of their records; `short` leaves them out."""
+
+
+class JobPart(NamedTuple):
+    """The jobs of one state in one partition."""
+
+    state: ListedState
+    topic: str
+    topic_id: str
+    partition: int
+    commit: tuple[Offset, str] | None
+    """The offset and metadata of a consumer group or, for dead letters, of their resends."""
+
+
+class LocalTransactions(TypedDict):
+    """One node's open transactions. Each row begins with the transaction's age in seconds."""
+
+    coordinated: list[tuple[float, int, str, str, float]]
+    """Age, producer ID, transactional ID, state and timeout."""
+    held: list[tuple[float, int, str, int]]
+    """Age, producer ID, topic and partition."""
+
+
+@peer_call("past", READ_ONLY, since=SECOND, timeout_s=5.0)
+def read_event_archive(since_ms: int, until_ms: int, /) -> ArchivedPeriod:
+    """The receiver's events of a period, and the partitions that it led at the start."""
+
+
+@peer_call("span", READ_ONLY, NotHere, CorruptLog, NotLocal, since=SECOND)
+def find_time_range(topic: str, partition: int, from_ms: int, to_ms: int, /) -> tuple[Offset, Offset, int]:
+    """The first and the end offset of a time range, and the average size of a record in bytes."""
+
+
+@peer_call("look", READ_ONLY, NotHere, BadRequest, since=SECOND)
+def search_records(
+    topic: str, partition: int, low: Offset, high: Offset, wanted: Mapping[str, Any], is_whole: bool, /
+) -> SearchedPiece:
+    """Search one piece of a partition, from the offset `low` on."""
+
+
+@peer_call("needed", READ_ONLY, since=SECOND, timeout_s=PAGE_S)
+def list_used_acls() -> list[Rule] | None:
+    """The ACLs that have decided a request on the receiver since its start; null if they are too many."""
+
+
+@peer_call("tier_status", READ_ONLY, since=TIERS, timeout_s=PAGE_S)
+def get_tier_status(topic: str, /) -> list[PartitionTierStatus]:
+    """The tiered partitions that the receiver leads, of one topic or, for an empty name, of all."""
+
+
+@peer_call("transactions", READ_ONLY, since=FOURTH, timeout_s=PAGE_S)
+def list_open_transactions() -> LocalTransactions:
+    """The open transactions that the receiver coordinates, and those in the partitions that it leads."""
+
+
+@peer_call("queue", READ_ONLY, since=QUEUE_REPORTS, timeout_s=PAGE_S)
+def count_jobs(group: str, topic: str, topic_id: str, partitions: list[int], /) -> tuple[list[JobCounts], int]:
+    """A share group's jobs in each of these partitions that the receiver leads, and the number that were given up."""
+
+
+@peer_call("queue_limits", READ_ONLY, since=SEVENTH, timeout_s=PAGE_S)
+def describe_queue_limits(group: str, /) -> list[str]:
+    """The limits that hold back a share group's jobs in the partitions that the receiver leads."""
+
+
+@peer_call("read_jobs", READ_ONLY, NotHere, NotLeading, since=JOB_STEERING, timeout_s=6.0)
+def read_jobs(query: JobQuery, part: JobPart, start: int, count: int, /) -> tuple[list[JobRow], int | None]:
+    """Up to `count` jobs in a partition that the receiver leads, and the position at which more may follow."""
+
+
+@peer_call("errand", LEADER_TERM, BadRequest, since=SECOND)
+def run_console_request(api: str, body: Mapping[str, Any], principal: str, host: str, /) -> Any:
+    """Execute a Kafka request for a console user, as a coordinator or a partition's leader."""
+
+
+@peer_call("yield", CALL_NUMBER, since=SECOND)
+def transfer_leaderships() -> object:
+    """Transfer all of the receiver's leaderships."""

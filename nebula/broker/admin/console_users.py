@@ -1,0 +1,186 @@
+"""Authentication and authorization of console users.
+If clients must authenticate, so must console users, and the same ACLs apply."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Iterator
+from contextlib import contextmanager
+from hashlib import sha256
+from typing import cast
+
+from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.python.failure import Failure
+
+from nebula.broker.admin.tables import BadRequest, not_caught_up
+from nebula.broker.kafka.auth.authentication import Authenticator
+from nebula.broker.kafka.auth.authorizer import Authorizer
+from nebula.broker.kafka.auth.exchange import AuthenticatedUser, CredentialsRejected, Reply
+from nebula.broker.kafka.connection import ANONYMOUS, Caller, KafkaConnection, RefusedBatches
+from nebula.broker.replicas.commit_budget import BudgetAccount
+from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
+
+PLAIN = "PLAIN"
+"""The SASL mechanism that corresponds to HTTP's Basic authentication."""
+HTTP = "HTTP"
+"""The mechanism name of console authentication in the audit log."""
+MAX_CACHED_CREDENTIALS = 1000
+"""The number of cached authentications, which save hashing a password for every page."""
+
+
+class NoConnection:
+    """Stands for a client's connection in calls that come through HTTP."""
+
+    open = True
+    login = None
+
+    def __init__(self) -> None:
+        self.refused = RefusedBatches()
+        self.account = BudgetAccount()
+        self.software = ""
+        self.fetch_session = None
+        self.at_close: set[object] = set()
+
+    def pause_requests(self, leave: object) -> None:
+        """Do nothing: the connection has no other requests."""
+
+    def resume_requests(self, leave: object) -> None:
+        """Do nothing: the connection has no other requests."""
+
+    def max_response_bytes(self) -> int:
+        """A limit that suffices for all of the console's requests."""
+        return 1 << 20
+
+    def abort(self) -> None:
+        """Do nothing: the HTTP connection stays open."""
+
+    end_soon = abort
+
+
+def http_caller(principal: str, host: str) -> Caller:
+    """The `Caller` for a user who sends requests over HTTP."""
+    return Caller(cast(KafkaConnection, NoConnection()), "console", f"/{host}", principal=principal)
+
+
+def _digest(authorization: str) -> bytes:
+    """The cache key of an Authorization header. It is a digest, so that no password stays in memory."""
+    return sha256(authorization.encode()).digest()
+
+
+class CredentialsRequired(BadRequest):
+    """The request has no credentials, or wrong ones."""
+
+    code = "NEB-2404"
+
+
+class ConsoleUsers:
+    """Authenticates HTTP requests, caches the results, and checks the users' permissions."""
+
+    def __init__(self, authorizer: Authorizer, authenticator: Authenticator) -> None:
+        self._authorizer = authorizer
+        self._authenticator = authenticator
+        self._verified: dict[bytes, tuple[AuthenticatedUser, object]] = {}
+        """The user and the key that verified it (`Authenticator.key_of`), by the digest of an `Authorization`
+        header."""
+
+    def prove(self, authorization: str, host: str) -> Deferred[None] | None:
+        """Verify a password that is not cached yet, on the thread that verifies those of clients,
+        so that `reader` finds it.
+
+        Returns None if there is nothing to verify. Failures count like those of Kafka clients.
+        """
+        if not authorization or not self._authorizer.enabled or self._cached_user(authorization) is not None:
+            return None
+
+        def proved(reply: Reply) -> None:
+            if reply.proved is not None:
+                if len(self._verified) >= MAX_CACHED_CREDENTIALS:
+                    self._verified.clear()
+                self._verified[_digest(authorization)] = reply.proved, self._authenticator.key_of(reply.proved, PLAIN)
+                self._authenticator.succeeded(host, HTTP, reply.proved.user)
+
+        def failed(failure: Failure) -> None:
+            failure.trap(CredentialsRejected)
+            self._authenticator.failed(host, HTTP, cast(CredentialsRejected, failure.value))
+
+        kind, _, header = authorization.partition(" ")
+        if kind.lower() == "bearer":
+            return maybeDeferred(self._authenticator.by_bearer, header.strip()).addCallbacks(proved, failed)
+        try:
+            user, _, password = base64.b64decode(header, validate=True).decode().partition(":")
+        except ValueError:
+            user = password = ""
+        if kind.lower() != "basic" or not user:
+            return None
+        return maybeDeferred(self._authenticator.by_password, host, user, password).addCallbacks(proved, failed)
+
+    def _cached_user(self, authorization: str) -> AuthenticatedUser | None:
+        """The user who sends this header, if the password was checked and is still the user's,
+        or the token has not ended."""
+        proved, key = self._verified.get(_digest(authorization), (None, None))
+        if proved is None or (proved.until_ms is not None and proved.until_ms <= self._authenticator.wall_ms()):
+            return None
+        return proved if self._authenticator.key_of(proved, PLAIN) == key else None
+
+    def reader(self, authorization: str, host: str) -> Caller:
+        """The user whose name and password are in an HTTP request's `Authorization` header;
+        in an open cluster the anonymous one.
+
+        :raises CredentialsRequired: authentication is required and the credentials are invalid,
+            or `prove` was not called.
+        :raises BadRequest: this node has just started, so it may not know the user yet.
+        """
+        if not self._authorizer.enabled:
+            return http_caller(ANONYMOUS, host)
+        proved = self._cached_user(authorization)
+        if proved is None and authorization and self._authenticator.lacks_acls:
+            raise not_caught_up()
+        if proved is None:
+            raise CredentialsRequired(
+                "Sign in as a user of this cluster.", "`nebula user` adds users and sets passwords.", 401
+            )
+        return http_caller(f"User:{proved.user}", host)
+
+    # ── authorization ───────────────────────────────────────────────────────────────────────────────────────────────
+
+    def sees(self, reader: Caller, resource: Resource, name: str) -> bool:
+        """Whether the reader may know that this resource exists."""
+        return self._authorizer.may(reader, Operation.DESCRIBE, resource, name)
+
+    def sees_any(self, reader: Caller, resource: Resource) -> bool:
+        """Whether the reader may see any resource of this type, existing or not."""
+        return self._authorizer.somewhere(reader, Operation.DESCRIBE, resource)
+
+    def writes(self, reader: Caller, topic: str) -> bool:
+        """Whether the reader may publish to this topic."""
+        return self._authorizer.may(reader, Operation.WRITE, Resource.TOPIC, topic)
+
+    def check(self, reader: Caller, operation: Operation, resource: Resource, name: str) -> None:
+        """:raises BadRequest: the reader lacks this permission."""
+        if not self._authorizer.may(reader, operation, resource, name):
+            raise BadRequest(self._authorizer.denied(reader, operation, resource, name), "", 403)
+
+    @contextmanager
+    def without_suggestions(self, reader: Caller) -> Iterator[None]:
+        """Suppress suggestions for misspelt names, for a reader who may not see everything."""
+        try:
+            yield
+        except BadRequest as error:
+            if error.status == 404 and not self.sees(reader, Resource.CLUSTER, CLUSTER_NAME):
+                error.remedy = ""
+            raise
+
+    def check_path(self, reader: Caller, path: list[str]) -> None:
+        """Check that the reader may see this path.
+
+        The cluster, a topic or a group requires the permission to describe it.
+        Every user may request their own details, and lists, which contain only what they may see.
+
+        :raises BadRequest: the permission is missing.
+        """
+        if len(path) == 2 and path[0] in ("topics", "tiers", "schedules"):
+            self.check(reader, Operation.DESCRIBE, Resource.TOPIC, path[1])
+        elif len(path) == 2 and path[0] in ("groups", "jobs"):
+            self.check(reader, Operation.DESCRIBE, Resource.GROUP, path[1])
+        elif path[0] not in ("topics", "groups", "me"):
+            self.check(reader, Operation.DESCRIBE, Resource.CLUSTER, CLUSTER_NAME)

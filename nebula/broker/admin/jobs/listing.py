@@ -1,0 +1,232 @@
+"""The handler of /api/jobs/GROUP.
+
+A list consists of *parts*: the jobs of one state in one partition. They have a fixed order, so a cursor names a part
+and a position in it. Jobs move while they are listed, and a list may therefore miss one, or show it twice.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Literal, NamedTuple
+
+from attrs import define
+from twisted.internet.defer import Deferred, TimeoutError
+
+from nebula.broker.admin.calls import JobPart, JobQuery, read_jobs
+from nebula.broker.admin.internal_calls import InternalCalls
+from nebula.broker.admin.responses.groups import GroupFailures, GroupResponse, JobError
+from nebula.broker.admin.responses.jobs import JobRow, JobsResponse, JobTotals
+from nebula.broker.admin.source import Query
+from nebula.broker.admin.tables import MAX_PAGE_ROWS, ROWS, BadRequest, number, query_text
+from nebula.broker.control.view import ClusterView
+from nebula.broker.kafka.auth.authorizer import Authorizer
+from nebula.broker.kafka.connection import Caller
+from nebula.broker.process.clock import Clock, with_timeout
+from nebula.cluster.access.acls import Operation, Resource
+from nebula.errors.client import LEVEL_TOO_LOW
+from nebula.errors.words import format_count
+from nebula.levels import JOB_STEERING
+from nebula.model import NebulaError
+from nebula.records.job_selection import ALL_JOBS, LISTED_STATES, JobSelection, ListedState, error_filter
+from nebula.records.retries import retry_topic
+from nebula.records.schedules import schedule_topic
+
+PAGE_S, PART_S = 1.0, 8.0
+"""Seconds after which a page begins no further part, and the timeout of one part."""
+_CURSOR = re.compile(r"([0-3])~([\w.-]{1,249})~([0-9]{1,9})~([0-9a-f]{1,40})")
+
+
+class PartKey(NamedTuple):
+    """Identifies a part, and gives the parts their order."""
+
+    rank: int
+    """The position of its state in `LISTED_STATES`."""
+    topic: str
+    partition: int
+
+    @property
+    def state(self) -> ListedState:
+        return LISTED_STATES[self.rank]
+
+
+RUNNING, RETRYING, DEAD, READY = range(len(LISTED_STATES))
+
+
+def require_level(cluster: ClusterView) -> None:
+    """:raises BadRequest: some nodes may be unable to list and steer jobs."""
+    if not cluster.finalized(JOB_STEERING):
+        text = f"{LEVEL_TOO_LOW} Listing and steering jobs needs cluster level {JOB_STEERING}, of release 0.7."
+        raise BadRequest(text, "Upgrade all nodes, then run `nebula upgrade`.", 409)
+
+
+def parse_selection(jobs: object, error: object) -> JobSelection:
+    """:raises BadRequest: the parameters are not a valid selection."""
+    if jobs is not None and not isinstance(jobs, list):
+        raise BadRequest(f"jobs is {jobs!r:.100}.", 'It must be a list, such as ["mails-0@17"].')
+    try:
+        return JobSelection.parse(jobs, error)
+    except ValueError as invalid:
+        raise BadRequest(f"The selection is not valid: {invalid}.") from None
+
+
+@define(eq=False, repr=False)
+class JobLister:
+    """Lists a group's jobs.
+
+    A user who may describe the group and a topic sees its jobs. Errors and records need `read` on the topic.
+    """
+
+    _cluster: ClusterView
+    _calls: InternalCalls
+    _authorizer: Authorizer
+    _clock: Clock
+    _shows_values: bool
+
+    async def page(self, group: GroupResponse, parameters: Query, reader: Caller) -> JobsResponse:
+        """:raises BadRequest: a parameter is not valid, or the reader may not search the errors."""
+        require_level(self._cluster)
+        failures, query, states = group["failures"], _job_query(group["group"], parameters), _states(parameters)
+        assert failures is not None
+        count, (first, start) = number(parameters, "rows", ROWS, 0, MAX_PAGE_ROWS), _parse_cursor(parameters)
+        count = count if query.form == "short" else 1
+        parts = sorted(key for key in self._parts(group, failures, query) if key >= first and key.state in states)
+        if query.jobs.error is not None:
+            self._require_errors({key.topic for key in parts}, reader)
+        rows, problems, cursor = list[JobRow](), list(_uncounted(group, failures, states)), None
+        has_schedules = group["queue"] is not None and (failures["waiting_retries"] or 0) > group["queue"]["delayed"]
+        if has_schedules and "retrying" in states and self._cluster.state.topics.retries_of(query.group) is None:
+            problems.append(f"The topic {retry_topic(query.group)} is not marked as this group's, so it is not listed.")
+        deadline = self._clock.seconds() + PAGE_S
+        visible, ready = [each for each in parts if self._may(reader, Operation.DESCRIBE, each.topic)], 0
+        for key in visible:
+            position: int | None = start if key == first else 0
+            while position is not None and len(rows) < count and self._clock.seconds() < deadline:
+                reading = self._read(query, key, group["protocol"] == "share", position, count - len(rows), reader)
+                try:
+                    found, position = await with_timeout(self._clock, PART_S, Deferred.fromCoroutine(reading))
+                except (NebulaError, TimeoutError) as error:
+                    found, position, reason = [], None, str(error).rstrip(".") or "its leader has not responded"
+                    problems.append(f"The {key.state} jobs in {key.topic}-{key.partition} are missing: {reason}.")
+                rows += self._permitted(found, reader)
+                ready += len(found) if key.rank == READY else 0
+            if position is not None:
+                cursor = f"{key.rank}~{key.topic}~{key.partition}~{position:x}"
+                break
+        totals = _totals(group, failures)
+        is_complete = query.jobs == ALL_JOBS and not (first.topic or cursor or problems) and visible == parts
+        if is_complete and "ready" in states:  # a difference of offsets includes transaction markers
+            totals["ready"] = ready
+        return {
+            "counts": totals,
+            "errors": [*failures["retry_errors"], *_letter_errors(failures)],
+            "letter_topics": failures["topics"],
+            "rows": rows,
+            "next": cursor,
+            "incomplete": " ".join(problems[:3]) or None,
+        }
+
+    def _parts(self, group: GroupResponse, failures: GroupFailures, query: JobQuery) -> Iterator[PartKey]:
+        """The parts that may have selected jobs."""
+        topics, retries, ranges = self._cluster.state.topics, retry_topic(query.group), query.jobs.ranges
+        for key in _unfinished_parts(group):
+            is_named = ranges is None or any(key[1:] == each[:2] for each in ranges)
+            if key.topic == retries or (is_named and query.jobs.error is None):
+                yield key
+        if topics.retries_of(query.group) is not None and topics.schedules_of(retries) is not None:
+            yield PartKey(RETRYING, schedule_topic(retries), 0)
+        for row in failures["topics"]:
+            if (topic := self._cluster.topic(row["topic"])) is not None:
+                yield from (PartKey(DEAD, topic.name, index) for index in range(len(topic.partitions)))
+
+    async def _read(
+        self, query: JobQuery, key: PartKey, is_queue: bool, start: int, count: int, reader: Caller
+    ) -> tuple[list[JobRow], int | None]:
+        topic, commit = self._cluster.topic(key.topic), None
+        if topic is None or key.partition >= len(topic.partitions):
+            return [], None
+        if key.rank == DEAD:
+            commit = (await self._calls.resent_offsets(key.topic)).get(key.partition, (0, ""))
+        elif not is_queue and key.topic != schedule_topic(retry_topic(query.group)):
+            commit = (await self._calls.committed(query.group, key.topic, [key.partition], reader))[key.partition]
+        part = JobPart(key.state, key.topic, topic.topic_id, key.partition, commit)
+        raft_group = await self._calls.led_group(key.topic, key.partition)
+        return await self._cluster.ask_leader(raft_group, read_jobs, query, part, start, count)
+
+    def _may(self, reader: Caller, operation: Operation, topic: str) -> bool:
+        return self._authorizer.may(reader, operation, Resource.TOPIC, topic)
+
+    def _require_errors(self, topics: set[str], reader: Caller) -> None:
+        """:raises BadRequest: the reader may not see the errors in these topics, which a filter would reveal."""
+        if not self._shows_values:
+            raise BadRequest("Errors are hidden, because the setting console_values is false.", "", 403)
+        for topic in sorted(topics):
+            if not self._may(reader, Operation.READ, topic):
+                raise BadRequest(self._authorizer.denied(reader, Operation.READ, Resource.TOPIC, topic), "", 403)
+
+    def _permitted(self, rows: list[JobRow], reader: Caller) -> Iterator[JobRow]:
+        for row in rows:
+            topic = row["stored_in"] if row["state"] == "dead" else row["id"].rpartition("-")[0]
+            if self._shows_values and self._may(reader, Operation.READ, topic):
+                yield row
+            elif self._may(reader, Operation.DESCRIBE, topic):
+                yield {**row, "hidden": True, "error": None, "preview": None, "record": None, "traceback": None}
+
+
+def _job_query(group: str, parameters: Query) -> JobQuery:
+    job = query_text(parameters, "job")
+    form: Literal["raw", "decoded"] = "raw" if query_text(parameters, "raw") == "1" else "decoded"
+    jobs = parse_selection([job] if job else None, query_text(parameters, "error") or None)
+    return JobQuery(group, jobs, form if job else "short")
+
+
+def _states(parameters: Query) -> tuple[str, ...]:
+    if (state := query_text(parameters, "state")) and state not in LISTED_STATES:
+        raise BadRequest(f"state is {state!r:.100}.", f"Choose from {', '.join(LISTED_STATES)}.")
+    return (state,) if state else LISTED_STATES
+
+
+def _parse_cursor(parameters: Query) -> tuple[PartKey, int]:
+    if not (cursor := query_text(parameters, "cursor")):
+        return PartKey(0, "", 0), 0
+    if (match := _CURSOR.fullmatch(cursor)) is None:
+        raise BadRequest(f"cursor is {cursor!r:.100}.", "It must be the cursor that the previous page has named.")
+    return PartKey(int(match[1]), match[2], int(match[3])), int(match[4], 16)
+
+
+def _unfinished_parts(group: GroupResponse) -> Iterator[PartKey]:
+    if group["queue"] is not None:
+        for each in group["queue"]["partitions"]:
+            counts = (RUNNING, each["running"]), (RETRYING, each["delayed"]), (READY, each["ready"])
+            yield from (PartKey(rank, each["topic"], each["partition"]) for rank, count in counts if count)
+    else:
+        for row in group["partitions"]:
+            if row["lag"] != 0:
+                yield from (PartKey(rank, row["topic"], row["partition"]) for rank in (RETRYING, READY))
+
+
+def _uncounted(group: GroupResponse, failures: GroupFailures, states: tuple[str, ...]) -> Iterator[str]:
+    if group["queue"] is not None and group["queue"]["uncounted"] and states != ("dead",):
+        yield f"The jobs in {format_count(group['queue']['uncounted'], 'partition')} could not be counted."
+    if failures["uncounted"] and "dead" in states:
+        yield f"The dead letters in {format_count(failures['uncounted'], 'partition')} are not counted yet."
+
+
+def _totals(group: GroupResponse, failures: GroupFailures) -> JobTotals:
+    queue, retrying, running, ready = group["queue"], failures["waiting_retries"], None, None
+    if queue is not None and not queue["uncounted"]:
+        running, ready = queue["running"], queue["ready"]
+    elif queue is None and group["lag"] is not None and retrying is not None:
+        ready = max(0, group["lag"] - retrying)
+    dead = None if failures["uncounted"] else failures["dead_letters"]
+    return {"running": running, "retrying": retrying, "dead": dead, "ready": ready}
+
+
+def _letter_errors(failures: GroupFailures) -> list[JobError]:
+    """The errors of dead letters, summed over their topics."""
+    rows: dict[str, JobError] = {}
+    for each in failures["errors"]:
+        wanted = error_filter(each["pattern"], each["error"])
+        row = rows.setdefault(wanted, {"state": "dead", "error": each["error"], "filter": wanted, "jobs": 0})
+        row["jobs"] += each["letters"]
+    return sorted(rows.values(), key=lambda row: -row["jobs"])

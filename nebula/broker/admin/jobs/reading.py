@@ -1,0 +1,215 @@
+"""JobReader: lists the jobs of a group in one partition that this node leads."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterator
+from typing import NamedTuple
+
+from attrs import define
+
+from nebula.broker.admin.calls import JobPart, JobQuery
+from nebula.broker.admin.partition_search import NotHere, PartitionSearcher, UncommittedRecords
+from nebula.broker.admin.queues import QueueCounter
+from nebula.broker.admin.responses.jobs import JobRow
+from nebula.broker.process.clock import DatedClock
+from nebula.broker.process.turns import Pace, Turns
+from nebula.broker.replicas.replica import Replica
+from nebula.broker.replicas.replica_manager import Replicas
+from nebula.broker.schedules.service import Schedules
+from nebula.broker.schedules.steering import WaitingRetry
+from nebula.cluster.shares import RecordState
+from nebula.cluster.shares.records import ShareKey
+from nebula.cluster.shares.spans import UNBOUNDED
+from nebula.model import NotLeading, Offset, TopicPartition
+from nebula.records.batch import walk
+from nebula.records.columns import records_between
+from nebula.records.committed_progress import unfinished_of
+from nebula.records.committed_retries import decode_retries
+from nebula.records.job_selection import JobId, first_line
+from nebula.records.letters import details_of, failure_of, origin_of
+from nebula.records.record import Record
+from nebula.records.resends import ResendProgress, job_of_letter
+from nebula.records.retries import RetryState, job_headers, retry_topic
+from nebula.records.schedules import DUE_MS, schedule_topic
+from nebula.storage import CorruptLog, NotLocal
+
+PREVIEW_BYTES = 100
+READ_BYTES = 128 << 10
+SEARCH_S = 0.5
+"""Seconds after which a search returns what it has found, with the offset at which it continues."""
+READ_COST, BATCH_COST, RECORD_COST = 300, 10, 40
+"""The work of a read, and of each batch and record in it, in the units of `Pace`."""
+
+
+class JobSpan(NamedTuple):
+    """Adjacent records in the wanted state."""
+
+    first: Offset
+    end: Offset
+    attempts: int | None = None
+    due_ms: int | None = None
+    worker: str | None = None
+
+
+class FoundJob(NamedTuple):
+    id: JobId
+    record: Record
+    """The record as the job's handler gets it."""
+    span: JobSpan
+    error: str = ""
+    traceback: str | None = None
+
+    def shortened(self) -> FoundJob:
+        """The job with only what a list shows of it."""
+        value = self.record.value and self.record.value[:PREVIEW_BYTES]
+        return FoundJob(self.id, Record(0, 0, None, value, ()), self.span, first_line(self.error))
+
+
+@define(eq=False, repr=False)
+class JobReader:
+    """Handles the peer call "read_jobs"."""
+
+    _replicas: Replicas
+    _queues: QueueCounter
+    _schedules: Schedules
+    _searcher: PartitionSearcher
+    _clock: DatedClock
+    _turns: Turns
+
+    async def read(self, query: JobQuery, part: JobPart, start: int, count: int) -> tuple[list[JobRow], int | None]:
+        if part.topic == schedule_topic(retry_topic(query.group)):
+            steering = self._schedules.steering(part.topic)
+            jobs, after = await steering.page(
+                query.jobs, start, count, lambda each: _in_requested_form(_stored_retry(each), query)
+            )
+        else:
+            replica = self._replicas.by_name.get(TopicPartition(part.topic, part.partition))
+            if replica is None or not replica.serving:
+                raise NotLeading(f"{part.topic}-{part.partition} has a new leader")
+            try:
+                jobs, after = await self._search(query, part, replica, start, count)
+            except (CorruptLog, NotLocal, OSError) as error:
+                replica.read_failed(error)
+                raise NotHere(f"{replica.name} cannot be read: {error}") from error
+        return [await self._row(each, query, part) for each in jobs], after
+
+    async def _row(self, job: FoundJob, query: JobQuery, part: JobPart) -> JobRow:
+        tp, value, due_ms = TopicPartition(*job.id[:2]), job.record.value, job.span.due_ms
+        is_raw = query.form == "raw"
+        return {
+            "id": str(job.id),
+            "state": part.state,
+            "stored_in": part.topic,
+            "attempts": job.span.attempts,
+            "error": job.error or None,
+            "next_attempt_ms": due_ms if due_ms is not None and due_ms in DUE_MS else None,
+            "worker": job.span.worker,
+            "preview": None if value is None else value[:PREVIEW_BYTES].decode(errors="backslashreplace"),
+            "hidden": False,
+            "record": None if query.form == "short" else await self._searcher.describe(tp, job.record, is_raw),
+            "traceback": job.traceback,
+        }
+
+    async def _search(
+        self, query: JobQuery, part: JobPart, replica: Replica, start: Offset, count: int
+    ) -> tuple[list[FoundJob], Offset | None]:
+        jobs, deadline, pace = list[FoundJob](), self._clock.seconds() + SEARCH_S, Pace(self._turns)
+        resent = ResendProgress(*part.commit, query.group) if part.commit and part.state == "dead" else None
+        is_retry, end = part.topic == retry_topic(query.group), UNBOUNDED
+        if resent is None and not is_retry and query.jobs.ranges:
+            start, end = max(start, query.jobs.ranges[0].first), query.jobs.ranges[-1].end
+        for span in [JobSpan(resent.start, end)] if resent else await self._spans(query.group, part, replica):
+            async for offset, record in _committed_records(replica, max(start, span.first), min(end, span.end), pace):
+                if offset > start and self._clock.seconds() >= deadline:
+                    return jobs, offset
+                job = record and (_dead_job(record, resent) if resent else _job(record, part, span, is_retry))
+                if job and query.jobs.has(job.id, job.error):
+                    if len(jobs) == count:
+                        return jobs, offset
+                    jobs.append(_in_requested_form(job, query))
+        return jobs, None
+
+    async def _spans(self, group: str, part: JobPart, replica: Replica) -> list[JobSpan]:
+        if part.commit is not None:
+            return list(_committed_spans(part.commit, part.state == "retrying"))
+        state = await self._queues.state(ShareKey(group, part.topic_id, part.partition), replica)
+        if state is None:
+            raise NotHere(f"the group's state in {replica.name} is unavailable")
+        if part.state == "running":
+            acquired = (each for each in state.spans if each.state is RecordState.ACQUIRED)
+            return [JobSpan(*each[:2], max(0, each.delivery_count - 1), worker=each.member) for each in acquired]
+        if part.state == "retrying":
+            zero_ms = self._clock.wall_ms() - 1000 * self._clock.seconds()
+            delayed = (each for each in state.spans if each.delayed)
+            return [JobSpan(*each[:2], each.delivery_count, round(zero_ms + 1000 * each.until)) for each in delayed]
+        released = (each for each in state.spans if each.state is RecordState.AVAILABLE and not each.delayed)
+        return [*(JobSpan(*each[:2], each.delivery_count) for each in released), JobSpan(state.end, UNBOUNDED, 0)]
+
+
+def _committed_spans(commit: tuple[Offset, str], is_retrying: bool) -> Iterator[JobSpan]:
+    """A consumer group's records that wait for a retry, or else its other unfinished ones."""
+    retries = sorted(decode_retries(*commit))
+    if is_retrying:
+        yield from (JobSpan(each.offset, each.offset + 1, each.attempts, each.due_ms) for each in retries)
+        return
+    (unfinished, end), waiting = unfinished_of(commit), {each.offset for each in retries}
+    yield from (JobSpan(offset, offset + 1) for offset in sorted(unfinished - waiting))
+    first = max(commit[0], end)
+    for offset in [*sorted(each for each in waiting if each >= first), UNBOUNDED]:
+        yield JobSpan(first, offset)
+        first = offset + 1
+
+
+async def _committed_records(
+    replica: Replica, first: Offset, end: Offset, pace: Pace
+) -> AsyncIterator[tuple[Offset, Record | None]]:
+    """The committed records between two offsets. Before each read, there is an item without a record."""
+    while max(first, replica.log_start) < min(end, replica.high_watermark):
+        if not replica.serving:
+            raise NotLeading(f"{replica.name} has a new leader")
+        yield (first := max(first, replica.log_start)), None
+        size = 1 if end == first + 1 else READ_BYTES
+        chunks, read_to, aborted = await replica.await_batches(first, size, replica.high_watermark)
+        uncommitted = UncommittedRecords(replica.producers.state.transactions.open, aborted.between(first, read_to))
+        pace.spend(READ_COST)
+        for chunk, at, header in ((each, *batch) for each in chunks for batch in walk(each)):
+            if not header.is_control and uncommitted.state(header) is None:
+                for record in records_between([memoryview(chunk)[at : at + header.size]], first, end):
+                    yield record.offset, record
+                    if pace.spend(RECORD_COST):
+                        await pace.rest()
+            if pace.spend(BATCH_COST):
+                await pace.rest()
+        first = read_to if chunks else end
+
+
+def _in_requested_form(job: FoundJob, query: JobQuery) -> FoundJob:
+    return job.shortened() if query.form == "short" else job
+
+
+def _job(record: Record, part: JobPart, span: JobSpan, is_retry: bool) -> FoundJob:
+    if is_retry and (state := RetryState.of(record.headers)):
+        return _retried_job(record, state, span._replace(attempts=state.attempts + (span.attempts or 0)))
+    return FoundJob(JobId(part.topic, part.partition, record.offset), record, span)
+
+
+def _stored_retry(retry: WaitingRetry) -> FoundJob:
+    _entry, record, schedule, state = retry
+    delivered = record._replace(key=schedule.key, value=schedule.value)
+    return _retried_job(delivered, state, JobSpan(record.offset, record.offset + 1, state.attempts, schedule.due_ms))
+
+
+def _retried_job(record: Record, state: RetryState, span: JobSpan) -> FoundJob:
+    original = Record(state.offset, state.timestamp, record.key, record.value, job_headers(record.headers))
+    return FoundJob(JobId(*state[:3]), original, span, state.error)
+
+
+def _dead_job(letter: Record, resent: ResendProgress) -> FoundJob | None:
+    failure, origin = failure_of(letter.headers), origin_of(letter.key, letter.value, letter.headers)
+    if failure is None or origin is None or not resent.select(letter.offset, letter.headers):
+        return None
+    job, details = job_of_letter(letter.headers, failure.group), details_of(letter.headers)
+    headers = tuple(origin.headers) if job.topic == origin.topic else job_headers(origin.headers)
+    record = Record(job.offset, details.timestamp or letter.timestamp, origin.key, letter.value, headers)
+    span = JobSpan(letter.offset, letter.offset + 1, details.attempts)
+    return FoundJob(job, record, span, failure.error, details.traceback)

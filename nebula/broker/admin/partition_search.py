@@ -1,0 +1,359 @@
+"""Searches a part of a partition, on a node that has a replica and off the reactor's thread."""
+
+from __future__ import annotations
+
+import json
+import re
+import time
+from base64 import b64encode
+from bisect import bisect_right
+from collections.abc import Callable, Generator, Iterable, Mapping
+from decimal import Decimal, InvalidOperation
+from functools import partial
+from typing import Any, NamedTuple, TypeVar
+
+from twisted.internet.defer import Deferred
+
+from nebula.broker.admin.decoders import (
+    MAX_TEXT_LENGTH,
+    Decoder,
+    RecordSchemas,
+    describe_bytes,
+    describe_hidden_bytes,
+    installed_decoders,
+)
+from nebula.broker.admin.responses.records import RecordPart, RecordRow, Uncommitted
+from nebula.broker.process.jobs import Job, JobRunner
+from nebula.broker.replicas.replica import Replica
+from nebula.broker.replicas.replica_manager import Replicas
+from nebula.model import Buffer, NebulaError, Offset, TopicPartition
+from nebula.records.batch import HEADER_SIZE, Header, walk
+from nebula.records.compression import decompress
+from nebula.records.record import MAX_RECORDS_BYTES, Record, read_records
+from nebula.records.tier_objects import AbortedRow
+from nebula.schemas.values import parse_framing
+from nebula.storage import CorruptLog, NotLocal
+
+T = TypeVar("T")
+PART_BYTES = 512 << 10
+"""The bytes of a log that one call searches."""
+STEP_S = 0.002
+"""Seconds after which the thread lets the reactor have its turn."""
+MAX_MATCHES = 1000
+"""The maximum number of matches in one piece. The piece ends before the next one."""
+RAW = "raw"
+"""A flag of the call "look", and the `kind` of the parts in its result: their text is the stored bytes in base64."""
+
+
+class NotHere(NebulaError):
+    """This node has no replica of the partition, or it is not ready."""
+
+    code = "NEB-2403"
+
+
+class SearchedPiece(NamedTuple):
+    """The results of searching one piece of a partition."""
+
+    records: list[RecordRow]
+    """The matching records, oldest first."""
+    until: Offset
+    """The piece ends here."""
+    number: int
+    """The number of records scanned."""
+    nbytes: int
+    oldest_ms: int
+    """The smallest timestamp of its batches. Earlier records are usually older."""
+
+
+class UncommittedRecords:
+    """Which batches of a piece belong to transactions that were aborted, or are open.
+    It is a copy, for another thread."""
+
+    def __init__(self, open_since: Mapping[int, Offset], aborted: Iterable[AbortedRow]) -> None:
+        self._open = dict(open_since)
+        self._aborted: dict[int, list[tuple[Offset, Offset]]] = {}
+        for producer_id, first, end in aborted:
+            self._aborted.setdefault(producer_id, []).append((first, end))
+
+    def state(self, header: Header) -> Uncommitted | None:
+        """Return the state of a batch's transaction, or None if consumers get its records."""
+        if not header.is_transactional:
+            return None
+        offset, spans = header.base_offset, self._aborted.get(header.producer_id, [])
+        if offset >= self._open.get(header.producer_id, offset + 1):
+            return "open"
+        before = bisect_right(spans, offset, key=lambda span: span[0])
+        return "aborted" if before and offset < spans[before - 1][1] else None
+
+
+class PartitionSearcher:
+    """Answers the peers' calls "span" and "look"."""
+
+    def __init__(self, replicas: Replicas, jobs: JobRunner, hide: bool, schemas: RecordSchemas | None = None) -> None:
+        """:param hide: do not show keys and values."""
+        self._schemas = schemas
+        self._replicas = replicas
+        self._jobs = jobs
+        self._hide = hide
+        self._decoders: dict[str, Decoder] | None = None
+
+    def has(self, topic: str, partition: int) -> bool:
+        """Whether this node can search the partition locally."""
+        replica = self._replicas.by_name.get(TopicPartition(topic, partition))
+        if replica is None or replica.stopped:
+            return False
+        return replica.leads or (replica.leader is not None and not replica.has_cold_records)
+
+    def _replica(self, topic: str, partition: int) -> Replica:
+        replica = self._replicas.by_name.get(TopicPartition(topic, partition))
+        if replica is None or replica.stopped:
+            raise NotHere(f"{topic}-{partition} is not on this node")
+        return replica
+
+    async def span(self, topic: str, partition: int, from_ms: int, to_ms: int) -> tuple[Offset, Offset, int]:
+        """The first and the end offset of a time range, and the average size of a record in bytes."""
+        replica = self._replica(topic, partition)
+        start, end = replica.log_start, replica.high_watermark
+        if from_ms > 0:
+            found = await replica.offset_for_time(from_ms)
+            start = max(start, found[1]) if found is not None else end
+        if to_ms < 1 << 62:
+            found = await replica.offset_for_time(to_ms)
+            end = min(end, found[1]) if found is not None else end
+        size = replica.log.size_bytes
+        if replica.has_cold_records and (tier := replica.tier) is not None:
+            await tier.listed()
+            size += tier.status()["stored_bytes"]
+        record_bytes = size // max(1, replica.high_watermark - replica.log.log_start)
+        return start, max(start, end), record_bytes
+
+    async def scan(
+        self, topic: str, partition: int, low: Offset, high: Offset, wanted: Mapping[str, Any], whole: bool
+    ) -> SearchedPiece:
+        """Search one piece of a partition, from `low` up to at most `high`. With `whole`, values are not truncated.
+
+        Records of aborted and open transactions are marked if `wanted` has "marked".
+        Nodes of earlier releases do not get them.
+        """
+        replica = self._replica(topic, partition)
+        low = max(low, replica.log_start)
+        high = min(high, replica.high_watermark)
+        if low >= high:
+            return SearchedPiece([], high, 0, 0, 0)
+        try:
+            chunks, end, aborted = await replica.await_batches(low, PART_BYTES, high)
+            if not chunks:  # reads return whole batches, and the range ends inside one
+                chunks, end, aborted = await replica.await_batches(low, 1, replica.high_watermark)
+        except (CorruptLog, NotLocal, OSError) as error:
+            replica.read_failed(error)
+            raise NotHere(f"{topic}-{partition} cannot be read on this node: {error}") from error
+        until = min(high, end) if chunks else high
+        uncommitted = UncommittedRecords(replica.producers.state.transactions.open, aborted.between(low, until))
+        tp, marked = TopicPartition(topic, partition), bool(wanted.get("marked"))
+        row = partial(_row, tp, _raw_part if wanted.get(RAW) else partial(self._part, topic, whole))
+        return await self._run(
+            self._scan_chunks(chunks, tp, (low, until), RecordFilter.of(wanted), row, uncommitted, marked)
+        )
+
+    async def describe(self, tp: TopicPartition, record: Record, is_raw: bool) -> RecordRow:
+        """One record as a search would show it."""
+
+        def job() -> Job[RecordRow]:
+            self._load_decoders()
+            yield
+            return _row(tp, _raw_part if is_raw else partial(self._part, tp.topic, False), record, None)
+
+        return await self._run(job())
+
+    def _load_decoders(self) -> None:
+        if self._decoders is None:
+            self._decoders = installed_decoders()
+
+    async def _run(self, job: Job[T]) -> T:
+        done: Deferred[T] = Deferred()
+
+        def on_done(result: T | None, error: BaseException | None) -> None:
+            if result is not None:
+                done.callback(result)
+            else:
+                done.errback(error or NotHere("the node is stopping"))
+
+        self._jobs.run(job, on_done)
+        return await done
+
+    def _scan_chunks(
+        self,
+        chunks: list[Buffer],
+        tp: TopicPartition,
+        span: tuple[Offset, Offset],
+        wanted: RecordFilter,
+        row: Callable[[Record, Uncommitted | None], RecordRow],
+        uncommitted: UncommittedRecords,
+        marked: bool,
+    ) -> Generator[None, None, SearchedPiece]:
+        """Scan the chunks, on the search thread."""
+        self._load_decoders()
+        found: list[RecordRow] = []
+        count, nbytes, oldest, began = 0, 0, 1 << 62, time.perf_counter()
+        for chunk in chunks:
+            for at, header in walk(chunk):
+                nbytes += header.size
+                if header.is_control or not header.count:  # a gap has no timestamp
+                    continue
+                state = uncommitted.state(header)
+                for record in (
+                    self._matching_records(tp.topic, chunk, at, header, wanted) if marked or state is None else ()
+                ):
+                    if span[0] <= record.offset < span[1]:
+                        if len(found) == MAX_MATCHES:
+                            count += record.offset - max(span[0], header.base_offset)
+                            return SearchedPiece(
+                                found, record.offset, count, nbytes, min(oldest, header.base_timestamp)
+                            )
+                        found.append(row(record, state))
+                count += max(0, min(span[1], header.end_offset) - max(span[0], header.base_offset))
+                oldest = min(oldest, header.base_timestamp)
+                if time.perf_counter() - began > STEP_S:
+                    yield
+                    began = time.perf_counter()
+        return SearchedPiece(found, span[1], count, nbytes, oldest if count else 0)
+
+    def _part(self, topic: str, whole: bool, record: Record, part: str, data: bytes | None) -> RecordPart | None:
+        """A key, a value or a header's value for display."""
+        if self._hide or data is None:
+            return describe_hidden_bytes(data)
+        schemas = self._schemas if part != "header" else None
+        decoded = schemas.decoded(topic, part, data, record.headers) if schemas is not None else None
+        found = describe_bytes(data, topic, part, self._decoders, 1 << 30 if whole else MAX_TEXT_LENGTH, decoded)
+        if found is None or whole or (decoded is None and found["kind"] not in (self._decoders or ())):
+            return found
+        if len(data) <= MAX_TEXT_LENGTH:
+            found["base64"] = b64encode(data).decode()
+        if decoded is not None and (framed := parse_framing(data, record.headers, part)) is not None:
+            found["schema"] = framed[0]
+        return found
+
+    def _matching_records(
+        self, topic: str, chunk: Buffer, at: int, header: Header, wanted: RecordFilter
+    ) -> list[Record]:
+        """The wanted records of one batch. Keys and values that have a schema are judged as they are shown."""
+        if header.newest_ms < wanted.from_ms:
+            return []
+        schemas, parts = self._schemas, [part for part in ("key", "value") if wanted.said[part]]
+        if parts and schemas is not None and schemas.describes(topic):
+
+            def as_shown(record: Record) -> Record:
+                found = {part: schemas.decoded(topic, part, getattr(record, part), record.headers) for part in parts}
+                texts: dict[str, Any] = {part: each[1].encode() for part, each in found.items() if each}
+                return record._replace(**texts)
+
+            return [record for record in read_records(chunk, at) if wanted.matches(as_shown(record))]
+        data = bytes(chunk[at + HEADER_SIZE : at + header.size])
+        if not wanted.may_be_in(decompress(header.codec, data, MAX_RECORDS_BYTES) if header.codec else data):
+            return []
+        return [record for record in read_records(chunk, at) if wanted.matches(record)]
+
+
+def _raw_part(_record: Record, _part: str, data: bytes | None) -> RecordPart | None:
+    return None if data is None else {"kind": RAW, "text": b64encode(data).decode(), "bytes": len(data), "cut": False}
+
+
+def _row(
+    tp: TopicPartition,
+    part: Callable[[Record, str, bytes | None], RecordPart | None],
+    record: Record,
+    state: Uncommitted | None,
+) -> RecordRow:
+    """A record in the API's form."""
+    return {
+        "topic": tp.topic,
+        "partition": tp.partition,
+        "offset": record.offset,
+        "ts": record.timestamp / 1000,
+        "timestamp": record.timestamp,
+        "key": part(record, "key", record.key),
+        "value": part(record, "value", record.value),
+        "headers": [{"name": name, "value": part(record, "header", value)} for name, value in record.headers],
+        "transaction": state,
+    }
+
+
+FIELD = re.compile(r"([A-Za-z_][\w.-]*)=(.*)", re.DOTALL)
+FieldTest = Callable[[bytes | None], bool]
+
+
+class RecordFilter:
+    """The conditions of a search on key, value, headers and time. All of them must hold."""
+
+    def __init__(
+        self, key: str = "", value: str = "", header: str = "", from_ms: int = 0, to_ms: int = 1 << 62
+    ) -> None:
+        self.said = {"key": key, "value": value, "header": header, "from_ms": from_ms, "to_ms": to_ms}
+        """The filter as it is sent between nodes."""
+        self.from_ms, self.to_ms = from_ms, to_ms
+        self._key, self._value = _compile_test(key), _compile_test(value)
+        self._header = header
+        self._needles = [needle for needle in (_needle(key), _needle(value), _needle(header)) if needle]
+
+    @classmethod
+    def of(cls, said: Mapping[str, Any]) -> RecordFilter:
+        """Parse a filter from another node. :raises TypeError, ValueError: it is malformed."""
+        return cls(str(said["key"]), str(said["value"]), str(said["header"]), int(said["from_ms"]), int(said["to_ms"]))
+
+    def may_be_in(self, data: bytes) -> bool:
+        """Whether these bytes may contain a matching record. This skips most batches without decoding them."""
+        return all(needle in data for needle in self._needles)
+
+    def matches(self, record: Record) -> bool:
+        return (
+            self.from_ms <= record.timestamp < self.to_ms
+            and (self._key is None or self._key(record.key))
+            and (self._value is None or self._value(record.value))
+            and (not self._header or any(self._is_header(name, content) for name, content in record.headers))
+        )
+
+    def _is_header(self, name: str, content: bytes | None) -> bool:
+        text, data = self._header, content or b""
+        wanted, equals, part = text.partition("=")
+        if equals and wanted:
+            return name == wanted and part.encode() in data
+        return text in name or text.encode() in data
+
+
+def _compile_test(text: str) -> FieldTest | None:
+    """A test of bytes; None if there is no condition."""
+    if not text:
+        return None
+    if text.startswith("="):
+        whole = text[1:].encode()
+        return lambda data: data == whole
+    part, field = text.encode(), FIELD.fullmatch(text)
+    if field is None:
+        return lambda data: data is not None and part in data
+    path, value = field[1].split("."), field[2]
+    return lambda data: data is not None and (part in data or _has_json_field(data, path, value))
+
+
+def _has_json_field(data: bytes, path: list[str], value: str) -> bool:
+    """Whether `data` is JSON with this value at this path."""
+    if data[:1] != b"{":
+        return False
+    try:
+        found = json.loads(data, parse_float=Decimal, parse_int=Decimal)
+        for name in path:
+            found = found[name]
+        if isinstance(found, Decimal):  # compared exactly: a float would round long numbers
+            return found == Decimal(value)
+        return value == (found if isinstance(found, str) else json.dumps(found, default=_plain_number))
+    except (ValueError, KeyError, TypeError, RecursionError, InvalidOperation):
+        return False
+
+
+def _plain_number(number: Decimal) -> int | float:
+    return int(number) if number.as_tuple().exponent == 0 else float(number)
+
+
+def _needle(text: str) -> bytes:
+    """Bytes that every match of a condition contains: of a field, its last name."""
+    field = FIELD.fullmatch(text)
+    return (field[1].rpartition(".")[2] if field is not None else text.removeprefix("=")).encode()

@@ -1,0 +1,59 @@
+"""The response types of /api/jobs/GROUP."""
+
+from __future__ import annotations
+
+from typing import Annotated, TypedDict
+
+from nebula.broker.admin.responses.groups import DeadLetterTopic, JobError
+from nebula.broker.admin.responses.records import RecordRow
+from nebula.records.job_selection import ListedState
+
+
+class JobRow(TypedDict):
+    """An unfinished job. Its error and its contents are null unless you may read its topic."""
+
+    id: Annotated[str, "the position of its original record, as `TOPIC-PARTITION@OFFSET`"]
+    state: Annotated[ListedState, "a consumer group's running jobs count as `ready`"]
+    stored_in: Annotated[str, "the topic that holds it now"]
+    attempts: Annotated[int | None, "its failed attempts, if they are recorded"]
+    error: Annotated[str | None, "its last error, if that is recorded"]
+    next_attempt_ms: Annotated[int | None, "the due time of its retry, in milliseconds since 1970"]
+    worker: Annotated[str | None, "the member that holds a running job"]
+    preview: Annotated[str | None, "the first 100 bytes of its value, as text"]
+    hidden: Annotated[bool, "whether its error and its contents are left out"]
+    record: Annotated[RecordRow | None, "its record; only with the parameter `job`"]
+    traceback: Annotated[str | None, "the traceback of a dead letter; only with the parameter `job`"]
+
+
+class JobTotals(TypedDict):
+    """The number of a group's jobs in each state, regardless of the filters. A number is null if it is unknown."""
+
+    running: Annotated[int | None, "jobs that workers hold"]
+    retrying: Annotated[int | None, "jobs that wait for another attempt"]
+    dead: Annotated[int | None, "dead letters that are not resent"]
+    ready: Annotated[
+        int | None, "jobs that wait for a worker. Transaction markers count too, unless this page lists all jobs"
+    ]
+
+
+class JobsResponse(TypedDict):
+    """A page of a group's jobs."""
+
+    counts: Annotated[JobTotals, "the number of jobs by state"]
+    errors: Annotated[list[JobError], "the 20 most frequent errors of retries, and those of dead letters"]
+    letter_topics: Annotated[list[DeadLetterTopic], "the topics that hold its dead letters"]
+    rows: Annotated[list[JobRow], "by state, then by partition and offset; stored retries by their due times"]
+    next: Annotated[str | None, "the `cursor` of the next page; null at the end. A search can return an empty page"]
+    incomplete: Annotated[str | None, "why jobs may be missing; null if none is"]
+
+
+JOB_LIST_PARAMETERS = {
+    "state": "only jobs in this state: `running`, `retrying`, `dead` or `ready`",
+    "error": "only jobs whose last error contains this text; with a leading `=`, the whole error",
+    "job": "only the job with this ID, with its record",
+    "raw": "`1` gives the parts of that record in base64",
+    "rows": "rows per page: 30 by default, at most 500",
+    "cursor": "the `next` of the previous page",
+    "current": "`1` measures the counts for this request, instead of using the last periodic measurement",
+}
+"""The query parameters of /api/jobs/GROUP, with their descriptions."""

@@ -1,0 +1,80 @@
+"""The response types of /api/topics and /api/topics/NAME."""
+
+from __future__ import annotations
+
+from typing import Annotated, TypedDict
+
+from nebula.broker.admin.responses.lists import PageNumbers
+from nebula.broker.health.monitoring.types import PartitionState
+from nebula.model import NodeName, Offset
+
+
+class TopicRow(TypedDict):
+    """A topic."""
+
+    topic: Annotated[str, "the name"]
+    partitions: Annotated[int, "the number of partitions"]
+    replicas: Annotated[int, "the replication factor"]
+    internal: Annotated[bool, "whether it is an internal topic"]
+    state: Annotated[PartitionState, "the worst state among its partitions"]
+    records: Annotated[int | None, "the number of readable offsets"]
+    bytes: Annotated[int | None, "the size of one replica"]
+    published_per_s: Annotated[float | None, "records produced"]
+    published_bytes_per_s: Annotated[float | None, "bytes of those records"]
+    read_per_s: Annotated[float | None, "records fetched"]
+    last_record: Annotated[float | None, "the timestamp of the newest record"]
+    groups: Annotated[int, "the number of consumer groups that consume it"]
+    lag: Annotated[int | None, "the highest lag among those groups, in records"]
+
+
+class TopicsResponse(PageNumbers):
+    """The topics that you may see."""
+
+    rows: Annotated[list[TopicRow], "sorted by name, unless `sort` is given"]
+
+
+class TopicPartitionRow(TypedDict):
+    """A partition of a topic."""
+
+    partition: Annotated[int | None, "the partition number"]
+    state: Annotated[PartitionState, "as in `/api/raft`"]
+    leader: Annotated[NodeName | None, "the leader"]
+    replicas: Annotated[list[NodeName], "preferred leader first"]
+    start: Annotated[Offset | None, "the log start offset"]
+    end: Annotated[Offset | None, "the offset after the last record"]
+    records: Annotated[int | None, "the number of offsets from `start` to `end`"]
+    bytes: Annotated[int | None, "the size of one replica"]
+    published_per_s: Annotated[float | None, "records produced"]
+
+
+class TopicReader(TypedDict):
+    """A consumer group that consumes a topic."""
+
+    group: Annotated[str, "the name"]
+    lag: Annotated[int | None, "its lag in this topic, in records"]
+    seconds: Annotated[float | None, "the age of its oldest uncommitted record"]
+
+
+class ConfigRow(TypedDict):
+    """A config of a topic or a group."""
+
+    name: Annotated[str, "the name"]
+    value: Annotated[str | None, "the effective value"]
+    means: Annotated[str | None, "the value in readable form, such as `7 days`"]
+    set: Annotated[bool, "whether it overrides the default"]
+    about: Annotated[str, "the config's description"]
+
+
+class TopicResponse(TypedDict):
+    """A topic with its partitions, groups and configs."""
+
+    topic: Annotated[str, "the name"]
+    id: Annotated[str, "the topic id"]
+    internal: Annotated[bool, "whether it is an internal topic"]
+    replicas: Annotated[int, "the replication factor"]
+    state: Annotated[PartitionState, "the worst state among its partitions"]
+    partitions: Annotated[list[TopicPartitionRow], "sorted by number"]
+    groups: Annotated[list[TopicReader], "the groups that consume it, limited to those that you may see"]
+    has_schedules: Annotated[bool, "whether it has a schedule topic"]
+    may_publish: Annotated[bool, "whether you may publish to it from this console"]
+    configs: Annotated[list[ConfigRow], "sorted by name"]

@@ -1,0 +1,153 @@
+"""The handler of /api/topics."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from typing import get_args
+
+from nebula.broker.admin.responses.topics import (
+    ConfigRow,
+    TopicPartitionRow,
+    TopicReader,
+    TopicResponse,
+    TopicRow,
+    TopicsResponse,
+)
+from nebula.broker.admin.source import Query
+from nebula.broker.admin.tables import BadRequest, page_of, query_text, suggest_name, table
+from nebula.broker.health.monitoring.cluster_snapshot import ClusterSnapshot
+from nebula.broker.health.monitoring.node_snapshot import per_s
+from nebula.broker.health.monitoring.partition_health import PartitionHealth
+from nebula.broker.health.monitoring.types import PartitionState
+from nebula.broker.process.turns import Pace
+from nebula.cluster.config_units import in_words
+from nebula.cluster.configs import DEFINITIONS, Definition
+from nebula.cluster.topics import Topic
+
+STATES = get_args(PartitionState)
+
+
+def worst(health: list[PartitionHealth]) -> PartitionState:
+    """The most urgent state."""
+    return max((health.state for health in health), key=STATES.index, default="ok")
+
+
+def _records(health: list[PartitionHealth]) -> int | None:
+    known = [each.commit - each.start for each in health if each.commit is not None and each.start is not None]
+    return sum(known) if len(known) == len(health) else None
+
+
+class TopicHandlers:
+    """The handlers for topics, which use the current snapshot."""
+
+    def __init__(
+        self, snapshot: ClusterSnapshot, readers: Callable[[], Awaitable[Mapping[str, list[TopicReader]]]]
+    ) -> None:
+        """:param readers: gives the consumer groups that read each topic."""
+        self._snapshot = snapshot
+        self._readers = readers
+
+    async def rows(self, query: Query, may_see: Callable[[str], bool], pace: Pace) -> TopicsResponse:
+        """The list of topics. `may_see` returns whether the reader may see a topic."""
+        internal, search_text, readers = (
+            query_text(query, "internal"),
+            query_text(query, "q").lower(),
+            await self._readers(),
+        )
+        everything = pace.through(self._snapshot.state.topics.topics.items(), 3)
+        topics = {
+            name: topic async for name, topic in everything if (internal or not topic.is_internal) and may_see(name)
+        }
+        names = sorted(name for name in topics if search_text in name.lower())
+        if query_text(query, "sort", "topic") == "topic":  # in this order, only the page's rows need to be built
+            numbers, names = page_of(names, len(topics), query)
+            return {**numbers, "rows": [self._row(topics[name], readers.get(name, [])) for name in names]}
+        all_rows = [self._row(topics[name], readers.get(name, [])) async for name in pace.through(names, 15)]
+        numbers, rows = table(all_rows, "topic", query)
+        return {**numbers, "total": len(topics), "rows": rows}
+
+    def _row(self, topic: Topic, readers: list[TopicReader]) -> TopicRow:
+        health = self._snapshot.of_topic(topic)
+        rate = self._snapshot.rate([info.group for info in topic.partitions])
+        sizes = [health.nbytes for health in health if health.nbytes is not None]
+        times = [health.newest_ms for health in health if health.newest_ms is not None]
+        newest = max(times) if times and len(times) == len(health) else -1
+        return {
+            "topic": topic.name,
+            "partitions": len(topic.partitions),
+            "replicas": len(topic.partitions[0].goal),
+            "internal": topic.is_internal,
+            "state": worst(health),
+            "records": _records(health),
+            "bytes": sum(sizes) if len(sizes) == len(health) else None,
+            "published_per_s": per_s(rate, 0),
+            "published_bytes_per_s": per_s(rate, 1),
+            "read_per_s": per_s(rate, 2),
+            "last_record": newest / 1000 if newest >= 0 else None,
+            "groups": len(readers),
+            "lag": max((row["lag"] for row in readers if row["lag"] is not None), default=None),
+        }
+
+    async def one(self, name: str) -> TopicResponse:
+        """A topic with its partitions, groups and configs, before the reader's permissions are applied.
+
+        :raises BadRequest: there is none of this name.
+        """
+        snapshot, readers = self._snapshot, await self._readers()
+        topic = existing_topic(name, snapshot)
+        health = snapshot.of_topic(topic)
+        return {
+            "topic": name,
+            "id": topic.topic_id,
+            "internal": topic.is_internal,
+            "replicas": len(topic.partitions[0].goal),
+            "state": worst(health),
+            "partitions": [self._partition(topic, health) for health in health],
+            "groups": readers.get(name, []),
+            "configs": config_rows(DEFINITIONS, topic.configs, topic.own),
+            "may_publish": False,
+            "has_schedules": snapshot.state.topics.schedules_of(name) is not None,
+        }
+
+    def _partition(self, topic: Topic, health: PartitionHealth) -> TopicPartitionRow:
+        rate = self._snapshot.rate([health.expected.group])
+        return {
+            "partition": health.expected.partition,
+            "state": health.state,
+            "leader": health.leader,
+            "replicas": list(health.expected.hosts),
+            "start": health.start,
+            "end": health.commit,
+            "records": _records([health]),
+            "bytes": health.nbytes,
+            "published_per_s": per_s(rate, 0),
+        }
+
+
+def existing_topic(name: str, snapshot: ClusterSnapshot) -> Topic:
+    """:raises BadRequest: there is no such topic."""
+    topic = snapshot.state.topics.topics.get(name)
+    if topic is None:
+        raise no_topic(name, snapshot)
+    return topic
+
+
+def no_topic(name: str, snapshot: ClusterSnapshot) -> BadRequest:
+    """The error for a topic that does not exist."""
+    return BadRequest(f"There is no topic {name!r}.", suggest_name(name, snapshot.state.topics.topics), 404)
+
+
+def config_rows(
+    definitions: Mapping[str, Definition], in_effect: Mapping[str, str], own: Mapping[str, str]
+) -> list[ConfigRow]:
+    """The configs of a topic or a group, by name."""
+    return [
+        {
+            "name": name,
+            "value": in_effect.get(name, definition.default),
+            "means": in_words(name, in_effect.get(name, definition.default)),
+            "set": name in own,
+            "about": definition.doc,
+        }
+        for name, definition in sorted(definitions.items())
+    ]

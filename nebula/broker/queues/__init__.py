@@ -1,0 +1,24 @@
+"""Queues, which Kafka calls share groups: the delivery of jobs to workers, and the storing of their acknowledgements.
+
+The rules are in `nebula.cluster.shares`, which does no I/O. A group's members are managed by its coordinator, like
+those of a consumer group (`coordinators/consumer_groups.py`).
+
+A job passes four modules:
+
+1. `share_fetch`: handles ShareFetch and ShareAcknowledge. Begin here.
+2. `delivery`: reads the log, and locks records for a member.
+3. `led_partition`: one partition as a group reads it. It applies acknowledgements, and expires locks.
+4. `states`: stores the partition's new state in ``__share_group_state``. The response waits for that.
+
+Around that path:
+
+- `sessions`: the partitions that each member fetches. `waiting`: which waiting member is woken for which partition.
+- `next_jobs`, `steady_member`: shorter requests and less work for a worker that has a backlog.
+- `partition_manager`: loads and unloads the partitions that this node leads.
+- `reader`: reads their logs. `excerpts`: reduces batches to the locked records.
+- `limiter`: this node's part of a group's limits. `allocators`: the node that divides them.
+- `dead_letters`: publishes the jobs that a group has given up.
+- `share_offsets`: the APIs that describe, reset and delete a group's position.
+  `group_states`: initializes and deletes the states of a group.
+- `retries`: the retry topics. `group_retries`: the coordinator's interface to them.
+"""

@@ -1,0 +1,42 @@
+"""The report on a node's security, which `nebula doctor`, `nebula secret` and `nebula token` read."""
+
+from __future__ import annotations
+
+from typing import TypedDict
+
+from nebula.broker.security.trust.stage import SecurityStage
+from nebula.model import NodeName
+
+TrustReport = TypedDict(
+    "TrustReport",
+    {
+        "stage": SecurityStage,
+        "secret": str | None,  # the name of the secret in use
+        "accepts": list[str],  # the names of the other accepted secrets
+        "number": int,  # the number of the newest secret
+        "certificate": str | None,
+        "authority": str | None,
+        "without": list[NodeName],  # the peers that have no secret
+        "guarded": bool,  # whether clients must authenticate
+        "open_clients": int,  # the connections without TLS or without authentication
+        "from": list[str],  # some of their addresses
+        "reached_at": str,
+    },
+)
+
+
+class JoinTokenRow(TypedDict):
+    """A valid join token, with the seconds until it expires."""
+
+    id: str
+    left_s: int
+
+
+class SecurityReport(TrustReport):
+    port: int
+    """The gossip port."""
+    tokens: list[JoinTokenRow]
+    waits: dict[str, str]
+    """The nodes that have not finished a secret rotation, with the reasons."""
+    first_login: bool
+    """Whether the password of `admin` is still derived from the secret."""
