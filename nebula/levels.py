@@ -44,7 +44,9 @@ EIGHTH: Level = 8
 """Version 0.6.0."""
 NINTH: Level = 9
 """Version 0.7.0."""
-NEWEST: Level = NINTH
+TENTH: Level = 10
+"""Version 0.8.0."""
+NEWEST: Level = TENTH
 """The highest level that this release supports."""
 CONSUMER_PROTOCOL: Level = THIRD
 """Groups with server-side assignment (KIP-848, KIP-1071), and per-group configs."""

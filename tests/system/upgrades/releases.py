@@ -15,7 +15,7 @@ from io import BytesIO
 from pathlib import Path
 from typing import NamedTuple
 
-from nebula.levels import EIGHTH, FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, THIRD, Level
+from nebula.levels import EIGHTH, FIFTH, FIRST, FOURTH, NINTH, SECOND, SEVENTH, SIXTH, THIRD, Level
 from nebula.testing.processes import ClusterFailed, ProcessCluster
 from tests.support import ROOT
 
@@ -45,6 +45,7 @@ RELEASES = (
     Release("9f7c0977", SIXTH),
     Release("7adb52a2", SEVENTH),
     Release("add1c293", EIGHTH),
+    Release("6f3c00bf", NINTH),
 )
 
 
