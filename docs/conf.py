@@ -51,6 +51,15 @@ def include_changelog(app, page: str, source: list[str]) -> None:
         source[0] = path.read_text(encoding="utf-8").replace("](docs/", "](")
 
 
+def include_appendix(app, page: str, source: list[str]) -> None:
+    """Replace the page of an appendix, which only says how to get it, with the generated text."""
+    from generators import APPENDICES, appendix
+
+    if page in APPENDICES:
+        app.env.note_reread()  # it depends on the code
+        source[0] = appendix(page)
+
+
 def raises_apart(_app, _what, _name, _object, _options, lines: list[str]) -> None:
     """Sphinx sees ``:raises X:`` only where a paragraph begins; the docstrings also have it after a sentence."""
     text = re.sub(r"(?<=\S)\s+:raises ", "\n\n:raises ", "\n".join(lines))
@@ -61,4 +70,5 @@ def setup(app) -> None:
     """Register the hooks with Sphinx."""
     app.connect("source-read", themed_images)
     app.connect("source-read", include_changelog)
+    app.connect("source-read", include_appendix)
     app.connect("autodoc-process-docstring", raises_apart)

@@ -1,6 +1,13 @@
-"""Write all generated files."""
+"""Write all generated files, or print one appendix of the manual."""
 
-from generators import files
+from argparse import ArgumentParser
 
-for path, text in files():
-    path.write_text(text, encoding="utf-8")
+from generators import APPENDICES, appendix, files
+
+parser = ArgumentParser(prog="python -m generators", description=__doc__)
+parser.add_argument("appendix", nargs="?", choices=APPENDICES)
+if name := parser.parse_args().appendix:
+    print(appendix(name), end="")
+else:
+    for path, text in files():
+        path.write_text(text, encoding="utf-8")

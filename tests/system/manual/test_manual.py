@@ -20,10 +20,7 @@ NEEDS = ("curl", "kcat")
 DOCS = ROOT / "docs"
 FIRST = (ROOT / "README.md", DOCS / "start.md")
 ELSEWHERE = {
-    "console-api.md",
-    "errors.md",
     "metrics.md",
-    "node-calls.md",
     "configs.md",
     "differences.md",
     "learning.md",

@@ -17,10 +17,11 @@ from nebula.client import Settings
 from nebula.errors.registry import REGISTRY
 from nebula.tap import Options
 from tests.support import ROOT
+from tests.system.manual.pages import site_text
 
 TIER = "quick"
 
-UNCHECKED = {"configs.md", "differences.md", "node-calls.md"}
+UNCHECKED = {"configs.md", "differences.md"}
 """Pages that are generated from the code. The second names what Nebula lacks."""
 PAGES = [ROOT / "README.md", *(page for page in sorted((ROOT / "docs").rglob("*.md")) if page.name not in UNCHECKED)]
 BLOCK = re.compile(r"^ *```(\w*)[^\n]*\n(.*?)^ *```$|\n\n((?: {4}[^\n]*\n)+)", re.M | re.S)
@@ -150,7 +151,7 @@ class NameTests(SynchronousTestCase):
 
     def test_all_names_exist(self) -> None:
         """If this failed, a reader would type a name from the manual, and Nebula would not know it."""
-        found = {page.name: sorted(unknown_names(page.read_text(encoding="utf-8"))) for page in PAGES}
+        found = {page.name: sorted(unknown_names(site_text(page))) for page in PAGES}
         unknown = {page: names for page, names in found.items() if names}
         self.assertFalse(unknown, f"correct these names, or add those of other programs to FOREIGN: {unknown}")
 

@@ -12,10 +12,10 @@ from twisted.trial.unittest import SynchronousTestCase
 from generators import files
 from nebula.client import NebulaClient
 from tests.support import ROOT
+from tests.system.manual.pages import DOCS, site_text
 
 TIER = "quick"
 
-DOCS = ROOT / "docs"
 PAGES = sorted([*ROOT.glob("*.md"), *DOCS.glob("*.md")])
 LINK = re.compile(r'\]\(([^)\s]+)\)|\b(?:src|srcset)="([^"]+)"')
 FENCED = re.compile(r"^```.*?^```$", re.M | re.S)
@@ -23,7 +23,7 @@ FENCED = re.compile(r"^```.*?^```$", re.M | re.S)
 
 @cache
 def without_code_blocks(page: Path) -> str:
-    return FENCED.sub("", page.read_text(encoding="utf-8"))
+    return FENCED.sub("", site_text(page))
 
 
 def anchors(page: Path) -> set[str]:
@@ -75,8 +75,7 @@ class GitHostTests(SynchronousTestCase):
         self.assertEqual(sorted(listed), [name for name in dir(NebulaClient) if not name.startswith("_")])
 
     def test_generated_pages(self) -> None:
-        """If this failed, the types of messages, or the pages of commands, errors, metrics or the console's API,
-        would be outdated."""
+        """If this failed, the types of messages, or the pages of commands or metrics, would be outdated."""
         outdated = [
             path.name for path, text in files() if not path.exists() or path.read_text(encoding="utf-8") != text
         ]

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from copy import deepcopy
 from functools import partial
+from importlib import import_module
 from types import NoneType, SimpleNamespace
 from typing import Any, NamedTuple
 from unittest import mock
@@ -18,7 +19,6 @@ from unittest import mock
 from twisted.internet.defer import maybeDeferred
 from twisted.python.failure import Failure
 
-from generators.peer_calls_page import declared_calls
 from nebula.broker.calls.declaration import CONNECTION_ORDER, READ_ONLY, PeerCall
 from nebula.broker.calls.errors import PeerGone
 from nebula.broker.calls.peer_calls import PeerCalls
@@ -27,6 +27,7 @@ from nebula.broker.network.call_order import NUMBERED_CALL
 from nebula.broker.network.calls import exchange_statuses
 from nebula.broker.network.peers import PeerProtocol, Peers
 from nebula.model import GroupID, Voter
+from tests.support import ROOT
 from tests.support.simulator.cluster.cluster import SimulatedCluster
 from tests.support.simulator.cluster.member import Member
 
@@ -37,9 +38,17 @@ ONLY_WITH_OLD_RELEASES = {"end_transactions", "mirror_offsets"}
 """Calls that are exchanged only with releases up to 0.4.0, and are therefore never relayed."""
 
 
+def declared_calls() -> list[PeerCall[Any, Any]]:
+    """All calls between nodes."""
+    broker = ROOT / "nebula" / "broker"
+    paths = [broker / "calls" / "transport_calls.py", *broker.rglob("calls.py")]
+    modules = [import_module(".".join(path.relative_to(ROOT).with_suffix("").parts)) for path in paths]
+    return [each for module in modules for each in vars(module).values() if isinstance(each, PeerCall)]
+
+
 def never_late(counts: Mapping[str, int]) -> list[str]:
     """The calls that change state and can arrive late, but are not among those that `counts` has."""
-    calls = [call for package in declared_calls().values() for call in package]
+    calls = declared_calls()
     can_be_late = {call.name for call in calls if call.checks not in (READ_ONLY, CONNECTION_ORDER) and call.is_relayed}
     return sorted({*can_be_late, relay_call.name, exchange_statuses.name} - ONLY_WITH_OLD_RELEASES - counts.keys())
 
