@@ -87,7 +87,7 @@ def nebula(at: str, topic: str, what: str, count: int, value: bytes, each: bool)
 def twisted(at: str, topic: str, what: str, count: int, value: bytes, each: bool) -> Timed:
     from twisted.internet import defer, task
 
-    from nebula.client.core.network import parse_brokers
+    from nebula.client.core.connections.network import parse_brokers
     from nebula.client.deferred import Client
 
     found: list[Timed] = []

@@ -63,8 +63,8 @@ class Leader(Wire, ManualBroker):
 
     def __init__(self, folder: str, guarded: bool) -> None:
         self.me = VOTERS[0]
-        login = "on" if guarded else "off"
-        super().__init__(RealDisk(), self.me, directory=folder, syncs=Instant(), login=login)
+        auth = "on" if guarded else "off"
+        super().__init__(RealDisk(), self.me, directory=folder, syncs=Instant(), auth=auth)
         for voter in VOTERS[1:]:
             self.meet(*voter)
         self.create(TOPIC, replicas=tuple(voter.node for voter in VOTERS), segment_bytes=str(8 << 20))

@@ -70,7 +70,7 @@ KINDS: dict[str, Callable[[str, dict[str, Any]], Any]] = {
 
 def calls(kind: str) -> Iterator[tuple[str, Callable[[], object]]]:
     from nebula.client import Message
-    from nebula.client.core.building import encoded
+    from nebula.client.core.records.building import encoded
     from nebula.client.serialization.serializers import decode
     from nebula.schemas import SchemaText, parsed
 

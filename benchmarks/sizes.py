@@ -361,7 +361,7 @@ def members(count: int) -> None:
 def connections(count: int) -> None:
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    settings = {"CONNECTIONS": str(count + 100), "CONNECTIONS_EACH": str(count + 100)}
+    settings = {"MAX_CONNECTIONS": str(count + 100), "MAX_CONNECTIONS_PER_IP": str(count + 100)}
     with WatchedCluster(3, settings=settings) as cluster, ExitStack() as stack:
         leader, wires = cluster.leader_of("t0", 0), []
         with step(cluster, f"{count} connect, and publish once"):

@@ -17,10 +17,8 @@ from generators import ROOT
 from generators.signatures import expanded_signature
 from nebula import testing
 from nebula.client.core.arguments import REQUIRED
-from nebula.compat.exports import DEFINING_MODULES
+from nebula.exports import DEFINING_MODULES
 
-HIDDEN = {"self", "odd", "patience"}
-"""The last two are deprecated."""
 BLOCKING_TYPES = {"RecordsT": "Records", "FutureT": "Future[Published]", "BlockT": "Block"}
 """The values that the type variables of `BaseClient` have in `NebulaClient`."""
 QUALIFIED = {"Client": "nebula.client.deferred.Client"}
@@ -77,7 +75,7 @@ def rewrite(
     parameters = [
         each.replace(annotation=plain_type(each.annotation), default=plain_default(each.default))
         for each in signature.parameters.values()
-        if each.name not in HIDDEN
+        if each.name != "self"
     ]
     returns = plain_type(signature.return_annotation)
     return str(inspect.Signature(parameters)), str(returns) if isinstance(returns, str) and not is_class else None

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from nebula.errors.registry import FORMER_NAMES, REGISTRY
+from nebula.errors.registry import REGISTRY
 
 SECTIONS = {
     "NEB-0": "Internal errors",
@@ -38,11 +38,10 @@ def page() -> str:
             if entry.code.startswith(prefix):
                 kafka = f" · Kafka {', '.join(map(str, entry.kafka))}" if entry.kafka else ""
                 retriable = " · retriable" if entry.retriable else ""
-                former = f" Formerly `{FORMER_NAMES[entry.code]}`." if entry.code in FORMER_NAMES else ""
                 lines += [
                     f"### {entry.code} {entry.name}{kafka}{retriable}",
                     "",
-                    f"{entry.what}{former}",
+                    entry.what,
                     "",
                     f"*What to do:* {entry.remedy}",
                     "",

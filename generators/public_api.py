@@ -1,7 +1,7 @@
 """Derives the public names from their declaration, `docs/public-api.md`, and lists them in `docs/public-api.txt`.
 
 ``python -m generators.public_api`` adds new names to the list, and never removes one. `make reference` does not run it,
-because a public name has to be kept for good.
+so that no name becomes public, or stops being public, by accident.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from generators.signatures import expanded_signature
 from nebula import tap
 from nebula.broker.admin.responses.changes import ACTIONS
 from nebula.broker.health.monitoring.metrics import METRICS
-from nebula.broker.settings import ALIASES, SETTABLE
+from nebula.broker.settings import SETTABLE
 from nebula.cli.main import root
 from nebula.cluster.config_edits import CLUSTER
 from nebula.cluster.configs import DEFINITIONS
@@ -128,7 +128,7 @@ def _entries() -> Entries:
     yield "command twistd nebula", [f"--{flag.rstrip('=')}" for flag in tap.Options().longOpt]
     tables: dict[str, Iterable[str]] = {
         "route": _routes(),
-        "setting": [*(each.name for each in SETTABLE), *ALIASES],
+        "setting": [each.name for each in SETTABLE],
         "topic config": DEFINITIONS,
         "broker config": CLUSTER,
         "group config": GROUPS,

@@ -41,7 +41,7 @@ def _choose() -> tuple[Any, str]:
 
     :raises StartRefused: the environment variable has an unknown value, or requires an extension that is missing.
     """
-    variable, value = builder.choice()
+    variable, value = builder.CHOICE, builder.choice()
     if value not in ("", "c", "py"):
         raise StartRefused(f"{variable}={value}: the value must be c or py")
     if value == "py":
@@ -55,7 +55,7 @@ def _choose() -> tuple[Any, str]:
 EXTENSION, REASON = _choose()
 """The C extension, or None, and the reason."""
 LANGUAGE = "Python" if EXTENSION is None else "C"
-IS_DISABLED = builder.choice()[1] == "py"
+IS_DISABLED = builder.choice() == "py"
 """Whether the environment turns the extension off."""
 
 _FUNCTIONS: Any = EXTENSION

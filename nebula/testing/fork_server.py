@@ -33,7 +33,7 @@ NODE_MODULES = (
     "nebula.broker.http.server",
 )  # fmt: skip
 """The modules that a node imports, some of them only during startup."""
-READ_AT_IMPORT = ("NEBULA_NATIVE", "NEBULA_KERNEL", "PYTHONPATH")
+READ_AT_IMPORT = ("NEBULA_NATIVE", "PYTHONPATH")
 """Environment variables that are read at import time, so that a fork cannot change them."""
 POLL_S = 0.01
 """The interval at which a process without a pidfd is polled."""

@@ -153,7 +153,7 @@ class StateCase(SynchronousTestCase):
     def cluster(self, stack: ExitStack, name: str) -> tuple[Broker, NebulaClient]:
         directory = os.path.join(self.directory, name)
         broker = stack.enter_context(
-            Broker(directory=directory, login="on", admin_password_file=self.password, sources_file=self.sources)
+            Broker(directory=directory, auth="on", admin_password_file=self.password, sources_file=self.sources)
         )
         return broker, broker.client(user="admin", password=PASSWORD)
 

@@ -7,7 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.lifecycle.start_checks import start_checks, tier_bucket
 from nebula.broker.security.trust.secret import generate_next_secret, write_secrets
-from nebula.broker.settings import NodeSettings, allowed_origins, load_settings
+from nebula.broker.settings import allowed_origins, load_settings
 from nebula.buckets import InvalidBucket
 from nebula.model import StartRefused
 
@@ -72,18 +72,13 @@ class SettingLimitTests(SynchronousTestCase):
             allowed_origins("HTTPS://A:443/, http://b:80 https://c:80"), {"https://a", "http://b", "https://c:80"}
         )
 
-    def test_flags_that_are_false_or_deprecated(self):
-        """If this failed, a variable would overrule a flag, or an old name would lose its effect."""
+    def test_flags_that_are_false(self):
+        """If this failed, a variable would overrule a flag."""
         settings = load_settings(
-            {"node": "n1", "insecure": False, "login": "on", "port": None},
+            {"node": "n1", "insecure": False, "auth": "on", "port": None},
             {"NEBULA_INSECURE": "1", "NEBULA_AUTH": "off", "NEBULA_PORT": "9"},
         )
-        self.assertEqual(
-            (settings.insecure, settings.auth, settings.port, NodeSettings(node="n1", login="on").auth),
-            (False, "on", 9, "on"),
-        )
-        self.assertRaisesRegex(StartRefused, "values differ", load, login="on", auth="off")
-        self.assertFalse(load(lanes="off", fast_path=False).fast_path)
+        self.assertEqual((settings.insecure, settings.auth, settings.port), (False, "on", 9))
 
     def test_peers(self):
         """If this failed, a node would count itself twice, or start with a peer that it cannot contact."""

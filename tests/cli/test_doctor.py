@@ -211,7 +211,7 @@ class SteadyTests(SynchronousTestCase):
             said("C", "", "on, but not for TLS connections: x"), ["fast path is on, but not for TLS connections: x"]
         )
         self.assertEqual(said("C", "", "off: the setting fast_path=false"), [])
-        self.assertEqual(said("Python", "NEBULA_KERNEL=py"), [])
+        self.assertEqual(said("Python", "NEBULA_NATIVE=py"), [])
         self.assertEqual(said("C", "compiled when Nebula was installed"), [])
         self.assertEqual(said(None, None), [], "an older release says nothing")
 

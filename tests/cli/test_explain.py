@@ -140,8 +140,8 @@ class RaftTests(FakeClusterCase):
         replicas = [{"node": n, "role": r, "match": m, "term": 1, "commit": 0, "heard": 0} for n, r, m in states]
         self.topics["orders"] = []
         self.reports |= {"map": {}, "raft?": {"rows": [{"name": "orders-0", "commit": 10, "replicas": replicas}]}}
-        rows = self.columns(0, "raft orders-0", "behind", "peers_behind")
-        self.assertEqual(rows, [(0, {"n2": 3}), (3, None), (None, None)])
+        rows = self.columns(0, "raft orders-0", "behind")
+        self.assertEqual(rows, [(0,), (3,), (None,)])
         self.assertIn("topic=orders&partition=0", self.paths[-1])
 
     def test_watching_one_topic(self):

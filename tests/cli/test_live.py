@@ -282,8 +282,6 @@ class TailingTests(Live):
             ran = await self.ran(*words)
             self.assertEqual(ran.code, 2, ran)
             self.assertIn(r"caf\xe9: ", ran.err)
-        for command in ("doctor", "raft"):
-            self.assertNotIn("No such option", (await self.ran(command, "--http", "127.0.0.1:8001")).err)
         for line, why in (
             ("hello", "Expecting value"),
             ('{"valu": 1}', "it has no value"),

@@ -270,7 +270,7 @@ class FaceTests(SynchronousTestCase):
     def test_editors_know_every_keyword(self) -> None:
         """If this failed, editors would not complete a setting, and type checkers would treat it as misspelt."""
         for given, kind, excluded in (
-            (SettingArguments, Settings, {"host", "acks", "patience"}),
+            (SettingArguments, Settings, {"host", "acks"}),
             (ConsumeArguments, client.Consume, {"partitions", "start", "end", "until_end", "group"}),
         ):
             hints = {name: hint.__forward_arg__ for name, hint in given.__annotations__.items()}
@@ -308,7 +308,7 @@ class FaceTests(SynchronousTestCase):
             ({"max_in_flight": 0}, "max_in_flight is 0"),
             ({"acks": 2}, "acks is 2"),
             ({"compression": "zip"}, "one of none, gzip"),
-            ({"patience": 0}, "at least 0.001 s"),
+            ({"stall_timeout": 0}, "at least 0.001 s"),
             ({"port": 0}, "port is 0"),
         ):
             for make in (NebulaClient, aio.Client, lambda **options: deferred.Client(MemoryReactorClock(), **options)):

@@ -1,36 +1,22 @@
-"""Programs of earlier releases keep working.
-`tests.system.upgrades.test_surface` compares with the releases themselves."""
+"""What tools see of the clients, and where a new share group starts."""
 
 from __future__ import annotations
 
 import inspect
-import pickle
-import runpy
 import typing
-from contextlib import redirect_stdout
-from dataclasses import replace
-from importlib import import_module
-from io import StringIO
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula import errors
 from nebula.client import (
-    GroupRow,
     NebulaClient,
-    Node,
     PartitionInfo,
     Quorum,
     Records,
-    Settings,
     TopicInfo,
     aio,
     deferred,
 )
-from nebula.client._compat import LongRow
-from nebula.errors.registry import FORMER_NAMES
-from nebula.moved import MOVED
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.client.test_contract import PATIENCE
@@ -39,77 +25,9 @@ from tests.support.tiers import in_tier
 TIER = "quick"
 
 
-class RowTests(SynchronousTestCase):
-    """Rows that have got more fields."""
-
-    def test_programs_of_every_release(self) -> None:
-        """If this failed, a program that unpacks, compares or stores what `nodes()` returns would stop
-        after an upgrade."""
-        node = Node(1, "h", 7001, rack="a")
-        number, _host, _port, running = node
-        *_, last = node
-        _number, _host, _port, _running, rack = node
-        messages = [(warning["category"], warning["message"], warning["filename"]) for warning in self.flushWarnings()]
-        self.assertEqual(
-            messages, [(DeprecationWarning, "unpacking Node into 5 names is deprecated: read rack by name", __file__)]
-        )
-        self.assertEqual((number, running, last, rack, node.rack, node[4]), (1, True, True, "a", "a", "a"))
-        self.assertEqual(("%s %s %s %s" % node, len(node), len(node._fields)), ("1 h 7001 True", 4, 4))
-        self.assertTrue(node == (1, "h", 7001, True) and node == (1, "h", 7001, True, "a"))
-        self.assertNotEqual(node, node._replace(rack="b"))
-        self.assertEqual(
-            node._replace(port=1)._asdict(), {"id": 1, "host": "h", "port": 1, "running": True, "rack": "a"}
-        )
-        self.assertEqual(
-            repr(pickle.loads(pickle.dumps(node))), "Node(id=1, host='h', port=7001, running=True, rack='a')"
-        )
-        self.assertEqual([(name, kind) for name, _state, kind in [GroupRow("g", "Empty", "", "share")]], [("g", "")])
-
-    def test_no_further_long_rows(self) -> None:
-        """If this failed, another type would depend on its caller's bytecode. New result types are dataclasses."""
-        self.assertEqual(
-            {cls.__name__ for cls in LongRow.__subclasses__()}, {"Node", "GroupRow", "GroupInfo", "MemberInfo"}
-        )
-
-
 class NameTests(SynchronousTestCase):
-    """Former names and import paths."""
-
-    def test_moved_modules(self) -> None:
-        """If this failed, a former import path would lead to a name that has moved again."""
-        for name in MOVED:
-            self.assertTrue(
-                [attribute for attribute in vars(import_module(f"nebula.{name}")) if not attribute.startswith("_")],
-                name,
-            )
-        self.assertRaises(ModuleNotFoundError, import_module, "nebula.client.core.nothing")
-
-    def test_moved_script(self) -> None:
-        """If this failed, a command that two manuals name would print nothing."""
-        with redirect_stdout(StringIO()) as out:
-            runpy.run_module("nebula.broker.kafka.rights_reference", run_name="__main__")
-        self.flushWarnings()  # runpy warns if the test above has imported it
-        self.assertIn("| Produce |", out.getvalue())
-
-    def test_errors(self) -> None:
-        """If this failed, `except PollTooRare` would catch nothing,
-        or `nebula errors` would not find a name from an old log."""
-        for code, former in FORMER_NAMES.items():
-            entry = errors.REGISTRY[code]
-            self.assertEqual((errors.find(former), errors.find(entry.name)), (entry, entry))
-            if code.startswith("NEB-3"):
-                self.assertIs(getattr(errors, former), getattr(errors, entry.name))
-
-    def test_stall_timeout(self) -> None:
-        """If this failed, one of the setting's two names would be refused, or ignored."""
-        for options in ({"patience": 7}, {"stall_timeout": 7}):
-            with NebulaClient(**options) as client:
-                for settings in (client._core.settings, Settings(**options), replace(Settings(), **options)):
-                    self.assertEqual((settings.stall_timeout, settings.patience), (7, 7))
-        self.assertRaises(TypeError, NebulaClient, patience=1, stall_timeout=2)
-
     def test_isr(self) -> None:
-        """If this failed, `isr` would name other replicas than the released `in_step`."""
+        """If this failed, `isr` would name other replicas than `in_step`."""
         self.assertEqual((PartitionInfo(0, 1, 1, [1, 2], [1], 0, 0).isr, Quorum([1, 2], [2]).isr), ([1], [2]))
 
     def test_mocks_and_type_hints(self) -> None:

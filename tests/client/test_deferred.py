@@ -174,7 +174,7 @@ class ClientTests(SynchronousTestCase):
         """If this failed, a poll would not give what was published, or not what came later."""
         self.memory.result(self.client.publish_many("stars", [(None, str(n)) for n in range(5)], partition=0), self)
         reader = self.memory.result(self.client.consume("stars", 0), self)
-        polled = reader.poll(3)
+        polled = reader.poll(max_records=3)
         self.assertEqual([record.value for record in self.memory.result(polled, self)], [b"0", b"1", b"2"])
         self.assertEqual(reader.position("stars", 0), 3)
         self.assertEqual(len(self.memory.result(reader.poll(), self)), 2)
@@ -188,41 +188,13 @@ class ClientTests(SynchronousTestCase):
         self.memory.result(reader.close(), self)
         self.failureResultOf(self.after(reader.poll()), ClientClosed)
 
-    def test_poll_in_either_order(self) -> None:
-        """If this failed, a program written for either order of `poll`'s arguments would get more records
-        than it asked for."""
+    def test_order_of_the_arguments_of_poll(self) -> None:
+        """If this failed, `poll(2)` would limit the records here, and the time in the other clients."""
         self.memory.result(self.client.publish_many("stars", [(None, "v")] * 5, partition=0), self)
         reader = self.memory.result(self.client.consume("stars", 0), self)
-        for options, count, taken in (
-            ((30, 1), 1, "timeout=30, max_records=1"),
-            ((2, 500), 2, "timeout=2, max_records=2"),
-            ((0.5, 500), 5, None),
-        ):
+        for arguments, count in (((2,), 5), ((30, 1), 1), ((2, 500), 5)):
             reader.seek("stars", 0, 0)
-            self.assertEqual(len(self.memory.result(reader.poll(*options), self)), count)
-            messages = [warning["message"] for warning in self.flushWarnings() if warning["filename"] == __file__]
-            self.assertEqual(
-                messages, [f"this call is interpreted as poll({taken}): pass the arguments by name"] if taken else []
-            )
-        for options in ((500, 0.5), (0.5, 500), (1, 500)):
-            self.assertEqual(self.memory.result(reader.poll(*options), self), [])
-        self.flushWarnings()
-
-    def test_poll_warns_where_the_clients_differ(self) -> None:
-        """If this failed, `poll(2)` would silently limit the records here, and only the time in the other clients."""
-        self.memory.result(self.client.publish_many("stars", [(None, "v")] * 5, partition=0), self)
-        reader = self.memory.result(self.client.consume("stars", 0), self)
-        for args, keywords, count, categories in (
-            ((2,), {}, 2, [FutureWarning]),
-            ((500, 0.5), {}, 5, [DeprecationWarning]),
-            ((2,), {"timeout": 1}, 2, [DeprecationWarning]),
-            ((2.0,), {}, 5, []),
-            ((2,), {"max_records": 3}, 3, []),
-        ):
-            reader.seek("stars", 0, 0)
-            self.assertEqual(len(self.memory.result(reader.poll(*args, **keywords), self)), count)
-            warned = [warning["category"] for warning in self.flushWarnings() if warning["filename"] == __file__]
-            self.assertEqual(warned, categories)
+            self.assertEqual(len(self.memory.result(reader.poll(*arguments), self)), count)
 
     def after(self, deferred: Deferred[Any]) -> Deferred[Any]:
         self.memory.pump(0.1)

@@ -28,7 +28,7 @@ from uuid import uuid4
 from twisted.internet.defer import Deferred
 
 from nebula.client import Message, NebulaClient, Published, Records, Serializer, aio, deferred
-from nebula.errors import ClientError, NoSuchTopic, PollTooRare
+from nebula.errors import ClientError, NoSuchTopic, MaxPollIntervalExceeded
 
 
 @dataclass
@@ -74,7 +74,7 @@ def twisted(client: deferred.Client, records: deferred.Subscription) -> None:
     assert_type(records.seek("t", 0, 0), None)
 
 
-errors: list[ClientError] = [NoSuchTopic("t"), PollTooRare()]
+errors: list[ClientError] = [NoSuchTopic("t"), MaxPollIntervalExceeded()]
 NoSuchTopic().no_such_attribute  # wrong
 """
 """Each client's forms. Exactly the lines marked as wrong must be reported."""

@@ -66,15 +66,15 @@ class FallbackTests(SynchronousTestCase):
         self.patch(builder, "compiler_commands", lambda: [])
         with mock.patch.dict(os.environ, NEBULA_NATIVE="c"):
             self.assertRaises(SystemExit, builder.build_in_place)
-        with mock.patch.dict(os.environ, NEBULA_KERNEL="py"):
-            self.assertEqual(builder.build_in_place(), "NEBULA_KERNEL=py was set when Nebula was installed")
+        with mock.patch.dict(os.environ, NEBULA_NATIVE="py"):
+            self.assertEqual(builder.build_in_place(), "NEBULA_NATIVE=py was set when Nebula was installed")
             self.assertEqual(builder.missing_compiler(None), [])
 
     def test_tag_of_a_wheel_without_the_extension(self) -> None:
         """If this failed, a wheel that was built for a free-threaded Python would be reused for one that can
         have the extension."""
         self.patch(builder, "unsupported", lambda: "this Python is free-threaded")
-        with mock.patch.dict(os.environ, NEBULA_NATIVE="", NEBULA_KERNEL=""):
+        with mock.patch.dict(os.environ, NEBULA_NATIVE=""):
             self.assertRegex(builder.pure_tag(), r"^cp3\d+-cp3\d+t?-(?!any)")
         with mock.patch.dict(os.environ, NEBULA_NATIVE="py"):
             self.assertEqual(builder.pure_tag(), "py3-none-any")

@@ -116,19 +116,20 @@ class KernelTests(SynchronousTestCase):
 class ChoiceTests(SynchronousTestCase):
     """Which kernel runs, and what is said of it."""
 
-    def said(self, forced: str, variable: str = "NEBULA_NATIVE") -> str:
+    def said(self, forced: str) -> str:
         """What a new process says of its kernel."""
         program = (
             "from nebula import native; print(native.LANGUAGE, native.REASON, native.follow(b'', 5, 3, 0), sep='; ')"
         )
-        done = run([sys.executable, "-c", program], capture_output=True, text=True, env=os.environ | {variable: forced})
+        done = run(
+            [sys.executable, "-c", program], capture_output=True, text=True, env=os.environ | {"NEBULA_NATIVE": forced}
+        )
         return done.stdout.strip() or done.stderr.strip().splitlines()[-1]
 
     @in_tier("gate")
     def test_forced(self) -> None:
         """If this failed, nobody could test without the kernel in C, or a misspelt choice would choose something."""
         self.assertEqual(self.said("py"), "Python; NEBULA_NATIVE=py; (0, 5, -1, -1, 0, 0, [])")
-        self.assertEqual(self.said("py", "NEBULA_KERNEL"), "Python; NEBULA_KERNEL=py; (0, 5, -1, -1, 0, 0, [])")
         self.assertEqual(self.said("C"), "nebula.model.StartRefused: NEBULA_NATIVE=C: the value must be c or py")
 
 

@@ -20,7 +20,7 @@ class LoadingTests(SynchronousTestCase):
         self.patch(builder, "source", lambda: "current")
         self.patch(builder, "unsupported", lambda: "")
         with (
-            mock.patch.dict(os.environ, NEBULA_NATIVE=variable, NEBULA_KERNEL=""),
+            mock.patch.dict(os.environ, NEBULA_NATIVE=variable),
             mock.patch("importlib.import_module", side_effect=[Mock(SOURCE=source) if source else ImportError()]),
         ):
             return runpy.run_path(native.__file__)["LANGUAGE"]

@@ -140,5 +140,5 @@ class FastPathTests(SynchronousTestCase):
 
     def test_switched_off(self) -> None:
         """If this failed, an operator who doubts the fast path could not do without it."""
-        with ProcessCluster(3, settings={"LANES": "false"}) as cluster:
+        with ProcessCluster(3, settings={"FAST_PATH": "false"}) as cluster:
             self.assertEqual(self.publish(cluster, 0), 0)

@@ -1,21 +1,17 @@
-"""The code offers exactly the public API that `docs/public-api.md` declares, and uses nothing deprecated itself."""
+"""The code offers exactly the public API that `docs/public-api.md` declares."""
 
 from __future__ import annotations
 
 import inspect
 import pickle
 import re
-from collections.abc import Iterator
-from pathlib import Path
 from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from generators.public_api import MISSING, PAGE, announced, exports, format_surface, offered
-from nebula.broker.settings import ALIASES
+from generators.public_api import MISSING, announced, exports, format_surface, offered
 from nebula.client import NebulaClient
-from nebula.compat.exports import DEFINING_MODULES
-from nebula.compat.modules import MOVED
+from nebula.exports import DEFINING_MODULES
 from nebula.testing import Broker
 from tests.support import ROOT
 
@@ -24,27 +20,12 @@ TIER = "full"  # CI runs it with the static checks
 APPEARED = """These names are public, but docs/public-api.txt does not list them:
 
 {}
-If users are meant to rely on them for good, run `.venv/bin/python -m generators.public_api`, and commit the list.
+If users are meant to rely on them, run `.venv/bin/python -m generators.public_api`, and commit the list.
 Otherwise make them internal: begin the name with an underscore, or remove it from `__all__`."""
 DISAPPEARED = """docs/public-api.txt lists these names, but the code no longer has them:
 
 {}
-If a release has had them, restore them; nebula/compat has helpers for renamed arguments and moved modules.
-Otherwise delete them from docs/public-api.txt by hand."""
-
-FORMER_MODULES = "|".join(map(re.escape, MOVED))
-DEPRECATED = re.compile(
-    rf"\b(?:from|import|-m) nebula\.(?:{FORMER_MODULES})\b|settings\.(?:patience|{'|'.join(ALIASES)})\b"
-    r"|(?:[Cc]lient|Settings)\([^()]*\b(?:patience|partitions_most|connections_each|lanes)="
-    r"|\.table(?:_batches)?\([^()]*\bodd="
-)
-"""Imports of moved modules, and uses of renamed arguments and fields."""
-
-
-def files(*patterns: str) -> Iterator[Path]:
-    """Yield the matching files, except those whose subject is compatibility."""
-    paths = (path for pattern in patterns for path in sorted(ROOT.glob(pattern)))
-    return (path for path in paths if path != PAGE and path.parent.name != "compat")
+If that is intended, delete them from the list by hand. If a release has had them, add the upgrade step to changes/."""
 
 
 class SurfaceTests(SynchronousTestCase):
@@ -76,7 +57,7 @@ class SurfaceTests(SynchronousTestCase):
         reported = {
             (export.value.__module__, export.value.__name__) for export in exports() if inspect.isclass(export.value)
         }
-        self.assertEqual(reported - declared, set(), "use `exported_from` of nebula/compat/exports.py")
+        self.assertEqual(reported - declared, set(), "use `exported_from` of nebula/exports.py")
 
 
 class IntrospectionTests(SynchronousTestCase):
@@ -99,23 +80,11 @@ class OwnUseTests(SynchronousTestCase):
         declared = {(export.module, export.name) for export in exports()}
         internal = [
             f"{path.relative_to(ROOT)}: {module}.{name}"
-            for path in files("README.md", "docs/*.md", "examples/**/*.py", "examples/**/*.tac")
+            for pattern in ("README.md", "docs/*.md", "examples/**/*.py", "examples/**/*.tac")
+            for path in sorted(ROOT.glob(pattern))
             if path.name != "learning.md"  # its subject is the internals
             for module, names in re.findall(r"from (nebula\S*) import (\w+(?:, \w+)*)", path.read_text())
             for name in names.split(", ")
             if (module, name) not in declared
         ]
         self.assertEqual(internal, [], "import a public name, or declare this one in docs/public-api.md")
-
-    def test_nothing_deprecated_is_used(self) -> None:
-        """If this failed, users would get warnings that they cannot avoid, or copy a deprecated call."""
-        # The benchmarks are exempt, because they also run under earlier releases.
-        paths = files("README.md", "docs/**/*.md", "nebula/**/*.py", "examples/**/*.py")
-        used = [f"{path.relative_to(ROOT)}: {name}" for path in paths for name in DEPRECATED.findall(path.read_text())]
-        self.assertEqual(used, [], "docs/public-api.md lists the replacements")
-
-    def test_one_helper_issues_the_warnings(self) -> None:
-        """If this failed, a warning could lack its version or its replacement."""
-        category = re.compile(r"^[^#\n]*(Deprecation|Future)Warning", re.M)
-        others = [str(path.relative_to(ROOT)) for path in files("nebula/**/*.py") if category.search(path.read_text())]
-        self.assertEqual(others, [], "call `warn_deprecated` of nebula/compat/deprecation.py")

@@ -131,7 +131,7 @@ class ReadingTests(SynchronousTestCase):
         )
         self.assertIn("offset 900 of rare-0", str(self.assertRaises(RecordSchemaMismatch, self.client.table, "rare")))
         with mock.patch("logging.Logger.warning") as warned:
-            self.assertEqual(sum(map(len, self.client.table_batches("rare", odd="skip"))), 1499)
+            self.assertEqual(sum(map(len, self.client.table_batches("rare", on_invalid="skip"))), 1499)
         warned.assert_called_once_with("1 invalid record of rare skipped")
         self.fill("late", [{"n": 0.5 if n == 700 else 0} for n in range(1500)])
         self.assertEqual(self.sql("select sum(n) as n from late", "-o", "json").out, '[{"n":0.5}]\n')
@@ -172,7 +172,7 @@ class ReadingTests(SynchronousTestCase):
         self.client.publish_many(
             "seen", [(bytes(8), each) for each in (header + b"\0\x08\x07\x12\x01a", header + b"\0", bytes(9))]
         )
-        actual = self.client.table("seen", odd="keep").select(["n", "tags", "_error"]).to_pydict()
+        actual = self.client.table("seen", on_invalid="keep").select(["n", "tags", "_error"]).to_pydict()
         self.assertEqual(
             actual, {"n": [7, 0, None], "tags": [["a"], [], None], "_error": [None, None, "schema 0 is unknown"]}
         )

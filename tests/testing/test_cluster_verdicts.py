@@ -78,7 +78,7 @@ class ClusterTests(SynchronousTestCase):
         cluster = ScriptedCluster(self.directory, password="word", secured=True)
         environ = cluster.environ("n1")
         modes = {Path(environ[f"NEBULA_{name}_FILE"]).stat().st_mode & 0o777 for name in ("ADMIN_PASSWORD", "SECRET")}
-        self.assertEqual((environ["NEBULA_LOGIN"], cluster.login, modes), ("on", ("admin", "word"), {0o600}))
+        self.assertEqual((environ["NEBULA_AUTH"], cluster.login, modes), ("on", ("admin", "word"), {0o600}))
 
     def test_a_watched_cluster_notices_unexpected_exits(self):
         """If this failed, a benchmark that has lost a node would print its figures."""

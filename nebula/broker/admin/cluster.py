@@ -23,7 +23,6 @@ from nebula.broker.health.monitoring.verdict import (
     NodeAssessment,
     missing_nodes_advice,
 )
-from nebula.broker.settings import ALIASES
 from nebula.cluster.topics import INTERNAL
 
 
@@ -100,12 +99,11 @@ class ClusterHandlers:
         return {"nodes": rows, "differ": self._differing_settings()}
 
     def _differing_settings(self) -> list[DifferentSetting]:
-        """Settings that should be the same on all nodes, and are not."""
+        """Settings that should be the same on all nodes, and are not. A node of another release may lack one."""
         by_node = {name: self._snapshot.nodes[name].facts["all"] for name in sorted(self._snapshot.reporting)}
-        names = sorted({setting for settings in by_node.values() for setting in settings})
         rows = (
-            (ALIASES.get(setting, setting), {name: settings.get(setting) for name, settings in by_node.items()})
-            for setting in names
+            (setting, {name: settings.get(setting) for name, settings in by_node.items() if setting in settings})
+            for setting in sorted({setting for settings in by_node.values() for setting in settings})
         )
         return [{"setting": setting, "values": values} for setting, values in rows if len({*values.values()}) > 1]
 

@@ -231,7 +231,3 @@ def _check_offset(name: str, value: Any) -> int | tuple[int, str]:
     if isinstance(value, tuple) and len(value) == 2:
         return check_integer(name, value[0], 0, LONG - 1), check_text(name, value[1])
     return check_integer(name, value, 0, LONG - 1, "an offset, or (offset, metadata)")
-
-
-flag, seconds, text, whole = check_flag, check_seconds, check_text, check_integer
-"""The names that the tests of released clients import."""

@@ -58,8 +58,8 @@ class ConnectionLimitTests(SynchronousTestCase):
 
     def test_the_setting_counts(self) -> None:
         """If this failed, a node would go by its own limits,
-        whatever `connections_each` and the quotas of addresses say."""
-        with ProcessCluster(1, settings={"CONNECTIONS_EACH": "3"}) as cluster, ExitStack() as stack:
+        whatever `max_connections_per_ip` and the quotas of addresses say."""
+        with ProcessCluster(1, settings={"MAX_CONNECTIONS_PER_IP": "3"}) as cluster, ExitStack() as stack:
 
             def connected() -> bool:
                 return bool(stack.enter_context(cluster.client("n1")).metadata([]))

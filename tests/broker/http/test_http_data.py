@@ -64,9 +64,9 @@ class HttpDataTests(SynchronousTestCase):
         refused = self.port("GET", f"{self.records}?format=ndjson")
         self.assertEqual((refused.status, "offset" in refused.json["error"]["text"]), (422, True))
         self.assertEqual(
-            len(self.port("GET", f"{self.records}?format=ndjson&odd=skip&limit=15&type=id%3Dtext").rows), 15
+            len(self.port("GET", f"{self.records}?format=ndjson&on_invalid=skip&limit=15&type=id%3Dtext").rows), 15
         )
-        self.assertEqual(self.port("GET", f"{self.records}?format=csv&odd=some").status, 400)
+        self.assertEqual(self.port("GET", f"{self.records}?format=csv&on_invalid=some").status, 400)
 
     def test_large_table(self) -> None:
         """If this failed, a field that only the last of many records has would be lost, or would end the response."""

@@ -87,7 +87,7 @@ class GuardedNode(ManualBroker):
     """A node that asks for rights, with the topics orders and secrets."""
 
     def __init__(self, **flags: Any) -> None:
-        super().__init__(login="on", **flags)
+        super().__init__(auth="on", **flags)
         self.create("orders")
         self.create("secrets")
         self.topic_id = bytes.fromhex(self.cluster.state.topics.topics["orders"].topic_id)

@@ -186,7 +186,7 @@ class AnswerTests(SynchronousTestCase):
         row = {"name": "alice", "mechanism": 1, "iterations": 4096, "salt": b"salt", "salted_password": secret}
         response = self.ask("AlterUserScramCredentials", 0, {"deletions": [], "upsertions": [row]})
         self.assertEqual(response["results"][0]["error_code"], 0)
-        guarded = ManualBroker(login="on")
+        guarded = ManualBroker(auth="on")
         guarded.submit(self.node.cluster.state.access.users.credentials["alice"]["SCRAM-SHA-256"])
         self.patch(scramp.core.Salt, "MIN_LENGTH", 1)  # the test's client
         first = LoginClient(guarded)

@@ -63,10 +63,7 @@ class LogTests(SynchronousTestCase):
     def test_name_of_the_audit_logger(self) -> None:
         """If this failed, a filter on a released name would lose the audit trail."""
         row = json.loads(self.event("json", log_namespace=Audit.log.namespace))
-        self.assertEqual(
-            (row["logger"], row["former_logger"]),
-            ("nebula.broker.kafka.auth.audit.Audit", "nebula.broker.process.audit.Audit"),
-        )
+        self.assertEqual(row["logger"], "nebula.broker.kafka.auth.audit.Audit")
 
     def test_a_quiet_start(self) -> None:
         """Broken: a node's log begins with the names of Python's classes and their addresses in memory."""

@@ -47,7 +47,7 @@ class MigrationTests(SynchronousTestCase):
         password.touch(0o600)
         password.write_text(PASSWORD)
         kafka = self.enterContext(closing(KafkaBroker(PASSWORD, {"log.retention.hours": 720})))
-        new = self.enterContext(Broker(login="on", admin_password_file=str(password)))
+        new = self.enterContext(Broker(auth="on", admin_password_file=str(password)))
         terminal = Terminal(folder)
         terminal.environ |= {
             "NEBULA_USER": "admin",

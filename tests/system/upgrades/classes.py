@@ -33,7 +33,7 @@ from pydantic import AliasChoices, AliasPath, BeforeValidator, ConfigDict, Field
 from typing_extensions import TypedDict
 
 from nebula.client import Message, NebulaClient
-from nebula.client.core.building import encoded
+from nebula.client.core.records.building import encoded
 
 T = TypeVar("T")
 Status = Enum("Status", {"NEW": "new", "PAID": "paid"})

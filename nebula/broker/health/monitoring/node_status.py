@@ -20,15 +20,14 @@ from nebula.broker.health.problem_kinds import ProblemKind
 from nebula.broker.network.gossip import GossipProtocol
 from nebula.broker.network.peers import Peers
 from nebula.broker.process.counters import Histogram, Stalls
-from nebula.broker.settings import ALIASES, DEPRECATED_NAMES, SETTABLE, NodeSettings
+from nebula.broker.settings import SETTABLE, NodeSettings
 from nebula.model import NodeName
 from nebula.platforms import own_resident_bytes
 
 
 def constant_facts(settings: NodeSettings, addresses: list[str], fast_path: str = "") -> NodeFacts:
     """The facts that are constant while the process runs. `addresses` are those for clients."""
-    shadowed = {ALIASES[name] for name in settings.given & ALIASES.keys()}  # shown as the operator spelled them
-    given = {name: _display_value(settings, ALIASES.get(name, name)) for name in settings.given - shadowed}
+    given = {name: _display_value(settings, name) for name in settings.given}
     shared = (each.name for each in SETTABLE if each.name not in PER_NODE_SETTINGS)
     return {
         "version": __version__,
@@ -41,8 +40,7 @@ def constant_facts(settings: NodeSettings, addresses: list[str], fast_path: str 
         "address": text_of((settings.host, settings.port)),
         "client_addresses": addresses,
         "settings": {name: text for name, text in sorted(given.items()) if name != "node"},
-        # The deprecated names are those that all releases know.
-        "all": {DEPRECATED_NAMES.get(name, name): _display_value(settings, name) for name in shared},
+        "all": {name: _display_value(settings, name) for name in shared},
     }
 
 

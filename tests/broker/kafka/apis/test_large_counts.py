@@ -38,7 +38,7 @@ def names(count):
 
 
 def node_with(command, count):
-    node = ManualBroker(login="on")
+    node = ManualBroker(auth="on")
     node.broker.tokens.secrets = lambda: (SECRET,)
     node.client.login = SimpleNamespace(may_have_tokens=True)
     for name in names(count):
@@ -84,7 +84,7 @@ class LargeCountTests(SynchronousTestCase):
         self.patch(Pace, "SLICE", 100)
 
         def listing(count, principal):
-            node = ManualBroker(login="on")
+            node = ManualBroker(auth="on")
             node.create(GROUPS)
             for name in names(count):
                 node.broker.groups.shard(name).share_group(name)

@@ -28,7 +28,7 @@ class LetterTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         use_fast_hashing(self)
-        self.node = ManualBroker(login="on")
+        self.node = ManualBroker(auth="on")
 
     def log_in(self, user: str, password: str) -> int:
         """Authenticate as the Python client does, and return the error code."""

@@ -37,7 +37,7 @@ class Base(SynchronousTestCase):
 
     def setUp(self) -> None:
         use_fast_hashing(self)
-        self.node = ManualBroker(login="on")
+        self.node = ManualBroker(auth="on")
         self.node.submit(credential("alice", "secret"), credential("bob", "secret"))
         self.client = LoginClient(self.node)
 
@@ -58,7 +58,7 @@ class OrderTests(Base):
         """If this fails, nobody can find out who logged in, or that somebody tried passwords;
         or a password is written down."""
         path = Path(self.mktemp())
-        node = ManualBroker(login="on", audit_log=str(path))
+        node = ManualBroker(auth="on", audit_log=str(path))
         node.submit(credential("alice", "secret"))
         for password in ("secret", "hunter2"):
             LoginClient(node).log_in("alice", password)

@@ -52,7 +52,7 @@ class PasswordTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         use_fast_hashing(self)
-        self.node = ManualBroker(login="on")
+        self.node = ManualBroker(auth="on")
         self.node.submit(credential("alice", "secret"), credential("bob", "secret", "SCRAM-SHA-512"))
 
     def code(self, token: bytes, address: str = "10.0.0.3") -> int:
@@ -241,7 +241,7 @@ class TokenTests(SynchronousTestCase):
 
     def test_nothing_by_default(self) -> None:
         """If this fails, a node that knows no identity provider takes any token."""
-        client = LoginClient(ManualBroker(login="on"), tls=True)
+        client = LoginClient(ManualBroker(auth="on"), tls=True)
         self.assertEqual(client.choose("OAUTHBEARER"), errors.UNSUPPORTED_SASL_MECHANISM)
 
     def test_half_a_configuration(self) -> None:
@@ -303,7 +303,7 @@ class CertificateTests(SynchronousTestCase):
 
     def test_served_without_a_login(self) -> None:
         """If this fails, a certificate is not enough, or one that names nobody is."""
-        node = ManualBroker(login="on")
+        node = ManualBroker(auth="on")
         certificate_shown: dict[str, Any] = {
             "alice": certificate((x509.NameOID.COMMON_NAME, "alice")),
             "": certificate(),
@@ -317,7 +317,7 @@ class CertificateTests(SynchronousTestCase):
     def test_another_user_on_the_same_connection(self) -> None:
         """If this fails, a client that showed alice's certificate, and then logs in as bob,
         publishes with alice's rights."""
-        node = ManualBroker(login="on")
+        node = ManualBroker(auth="on")
         node.create("orders")
         rule = Rule("User:alice", "*", Operation.WRITE, Resource.TOPIC, Pattern.LITERAL, "orders", True)
         node.submit(credential("bob", "secret"), AddRules((rule,)))

@@ -21,7 +21,7 @@ TIER = "quick"
 class QueueTests(SynchronousTestCase):
     def setUp(self):
         use_fast_hashing(self)
-        self.node = ManualBroker(login="on")
+        self.node = ManualBroker(auth="on")
         self.node.submit(*(credential(user, "secret") for user in ("alice", "bob", "carol")))
         self.jobs, self.hashes = [], 0
         self.node.broker.checks._jobs = SimpleNamespace(run=lambda *job: self.jobs.append(job))

@@ -46,7 +46,7 @@ class Deployment:
         self._keys = keys
         self.publish_key("k1", KEY)
         self.node = node = ManualBroker(
-            login="on", oauth_keys=str(keys), oauth_issuer=CLAIMS["iss"], oauth_audience=CLAIMS["aud"]
+            auth="on", oauth_keys=str(keys), oauth_issuer=CLAIMS["iss"], oauth_audience=CLAIMS["aud"]
         )
         start = time.time() - RENEWED_S + LIFETIME_S / 2
         node.clock.wall_ms = lambda: int((start + node.clock.seconds()) * 1000)  # type: ignore[method-assign]

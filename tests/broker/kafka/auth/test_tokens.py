@@ -39,7 +39,7 @@ class Base(SynchronousTestCase):
 
     def setUp(self) -> None:
         use_fast_hashing(self)
-        self.node = ManualBroker(login="on")
+        self.node = ManualBroker(auth="on")
         self.node.clock.wall_ms = lambda: int(self.node.clock.seconds() * 1000)  # type: ignore[method-assign]
         self.node.broker.tokens.secrets = lambda: (SECRET,)
         self.node.submit(credential("alice", "secret"), credential("bob", "secret"), credential("eve", "secret"))

@@ -107,7 +107,7 @@ class OpenToSecuredTests(SynchronousTestCase):
         self.addCleanup(new.end)
         self.assertEqual(set(old.end()), {None})
         eventually("nobody is missing", lambda: "Restart n1 with --auth on" in self.doctor_results())
-        self.restart_all(["--secret-file", self.secret, "--login", "on"], "")
+        self.restart_all(["--secret-file", self.secret, "--auth", "on"], "")
         self.assertEqual(set(new.end()), {None})
         self.assertEqual((len(old.errors), len(new.errors)), (old.sent, new.sent))
         for name in cluster.names:
