@@ -34,14 +34,18 @@ from nebula.text_files import UnclearText, decode_text
 
 OWN = "secret"
 """The file in the data directory with the secret that a node has made."""
-INTERFACE = re.compile(r"interface=((?:\\:|[^:\s])+)")
+INTERFACE = re.compile(r"interface=((?:\\:|[^:\s])*)")
 
 
 def beyond_loopback(settings: NodeSettings) -> str:
-    """An address on which other machines may reach this node; empty if there is none."""
-    named = " ".join((*settings.listen_clients, settings.listen_raft, settings.listen_gossip))
+    """An address on which other machines may reach this node's records; empty if its settings name none.
+
+    An endpoint can get its address in other ways, so `Listeners` also checks the addresses that are bound.
+    """
+    http = settings.listen_http if settings.insecure else ""
+    named = " ".join((*settings.listen_clients, settings.listen_raft, settings.listen_gossip, http))
     hosts = [settings.host, *(found.replace("\\:", ":") for found in INTERFACE.findall(named))]
-    return next((host for host in hosts if not is_loopback(host)), "")
+    return next((host or "0.0.0.0" for host in hosts if not is_loopback(host)), "")
 
 
 def open_to(settings: NodeSettings, identity: Identity) -> str:

@@ -60,7 +60,7 @@ class Page(Resource):
     isLeaf = True
     log = Logger()
 
-    def __init__(self, body: Callable[[], Any]) -> None:
+    def __init__(self, body: Callable[[Request], Any]) -> None:
         super().__init__()
         self._body = body
 
@@ -84,7 +84,7 @@ class Page(Resource):
             self.log.failure("{uri} failed", failure, uri=request.path)
             answer((500, TEXT, b"this page failed; the node's log says why\n"))
 
-        maybeDeferred(self._body).addCallback(answer).addErrback(failed)
+        maybeDeferred(self._body, request).addCallback(answer).addErrback(failed)
         return NOT_DONE_YET
 
 
@@ -197,6 +197,8 @@ class QuietSite(Site):
     if the third argument is true, the pages in CLUSTER_WIDE_PATHS."""
     prove: Callable[[str, str], Deferred[None] | None] = staticmethod(lambda _authorization, _host: None)
     """Verifies the password in an `Authorization` header, before `check` and the console look up the user."""
+    serves_others: Callable[[], bool] = staticmethod(lambda: True)
+    """Returns whether other machines may use more than MONITORING_PATHS."""
 
     origins: frozenset[str] = frozenset()
     """The setting `http_origins`."""
@@ -214,25 +216,30 @@ class QuietSite(Site):
         return request.path not in PUBLIC_PATHS and self.has_tls() and is_plaintext_in_transit(request)
 
     def admit(self, request: Request) -> None:
-        """Check the credentials of a request from another machine.
+        """Check a request's credentials. On loopback, the console's files and the metrics need none.
 
         :raises NebulaError: they are invalid, or lack an ACL.
         """
-        if request.path not in PUBLIC_PATHS and not is_loopback(getattr(request.getHost(), "host", "")):
-            self.check(
-                *credentials_of(request),
-                [*(request.prepath or ()), *(request.postpath or ()), b""][0] in CLUSTER_WIDE_PATHS,
-            )
+        if request.path in PUBLIC_PATHS:
+            return
+        authorization, host = credentials_of(request)
+        page = [*(request.prepath or ()), *(request.postpath or ()), b""][0]
+        is_cluster_wide = page in CLUSTER_WIDE_PATHS
+        is_local = is_loopback(getattr(request.getHost(), "host", ""))
+        if not is_local or is_cluster_wide or (page == b"metrics" and authorization):
+            self.check(authorization, host, is_cluster_wide)
 
     def getResourceFor(self, request: Request) -> Any:
         """Return the resource, or a refusal if the Host header is foreign or a remote client must authenticate."""
         if not (request.method + request.uri).isascii():  # Twisted fails while reporting such requests
-            return RefusalPage(lambda: NO_ASCII)
+            return RefusalPage(lambda _: NO_ASCII)
         if not has_own_host_name(request):
-            return RefusalPage(lambda: FOREIGN)
+            return RefusalPage(lambda _: FOREIGN)
+        if request.path not in MONITORING_PATHS and is_from_network(request) and not self.serves_others():
+            return RefusalPage(lambda _: ONLY_MONITORING)
         if self.requires_tls(request):
             sent, hint = plaintext_response(request)
-            return RefusalPage(lambda: (sent, TEXT, hint.encode()))
+            return RefusalPage(lambda _: (sent, TEXT, hint.encode()))
         if request.path.startswith(b"/topics/") and EVENTS.encode() in (request.getHeader(b"accept") or b""):
             # `RestService` authenticates it, and knows when to ask for a retry instead.
             return super().getResourceFor(request)
@@ -242,16 +249,29 @@ class QuietSite(Site):
             status, text = getattr(refused, "status", 401), f"{refused}\n".encode()
             if status == 401:
                 request.setHeader(b"www-authenticate", CHALLENGE)
-            return RefusalPage(lambda: (status, TEXT, text))
+            return RefusalPage(lambda _: (status, TEXT, text))
         return super().getResourceFor(request)
 
 
 PUBLIC_PATHS = (b"/healthz", b"/readyz")
 """The paths for load balancers and supervisors. They reveal no topic names."""
+MONITORING_PATHS = (*PUBLIC_PATHS, b"/metrics")
+"""The paths that an open cluster serves to other machines."""
 CLUSTER_WIDE_PATHS = (b"events",)
 """The paths that reveal all topics and groups, and so need an ACL. Scraping metrics needs only authentication."""
 NO_ASCII = 400, TEXT, b"an address has ASCII letters, and %XX for all others\n"
 FOREIGN = 421, TEXT, b"this node answers here to localhost, to addresses, and to this machine's name\n"
+ONLY_MONITORING = (
+    403,
+    TEXT,
+    b"This cluster has no authentication, so other machines get only /metrics, /healthz and /readyz.\n"
+    b"Secure the cluster (see docs/security.md), or start the node with --insecure if you trust this network.\n",
+)
+
+
+def is_from_network(request: Request) -> bool:
+    """Whether the request has arrived at an address that other machines can reach. A Unix socket has none."""
+    return not is_loopback(getattr(request.getHost(), "host", "localhost"))
 
 
 def has_own_host_name(request: Request) -> bool:
@@ -288,6 +308,8 @@ class HttpServer(NodeService):
         origins: frozenset[str] = frozenset(),
         request_memory: Callable[[], RequestMemory] | None = None,
         before_scrape: Callable[[], Deferred[None]] = lambda: succeed(None),
+        serves_others: Callable[[], bool] = lambda: True,
+        pseudonym_key: Callable[[], bytes] = lambda: b"",
     ) -> None:
         """:param listen: listens with a factory and returns the port, or raises StartRefused.
         :param console: returns the node's console once the node has started. Without it, there is no console.
@@ -296,7 +318,11 @@ class HttpServer(NodeService):
         :param rest: serves the schema registry and the records API.
         :param request_memory: returns the node's limit for the bodies of these requests.
         :param before_scrape: fires when the metrics that are measured on demand are current, or are late.
+        :param serves_others: returns whether other machines get more than metrics and health checks.
+        :param pseudonym_key: returns the key that hides the names in the metrics from a local reader without
+        credentials; empty if clients need no credentials either.
         """
+        self._pseudonym_key = pseudonym_key
         self._source = source
         self._metrics_by = metrics_by
         self._before_scrape = before_scrape
@@ -310,14 +336,14 @@ class HttpServer(NodeService):
             request_memory = request_memory or cache(lambda: RequestMemory(reactor, MemoryLimits().requests))
             RestLeaf(rest, reactor, request_memory).mount(site.resource)
         site.check, site.prove = check or site.check, prove or site.prove
-        site.has_tls = has_tls
+        site.has_tls, site.serves_others = has_tls, serves_others
         site.origins = origins
         site.requestFactory = SmallRequest
         self.connections = BoundedConnections(site, reactor, max_connections)
 
     def _root(self) -> Resource:
         root = Resource()
-        root.putChild(b"", Page(lambda: (200, b"text/html; charset=utf-8", INDEX)))
+        root.putChild(b"", Page(lambda _: (200, b"text/html; charset=utf-8", INDEX)))
         root.putChild(b"healthz", Page(self._health))
         root.putChild(b"readyz", Page(self._ready))
         root.putChild(b"metrics", Page(self._metrics))
@@ -327,17 +353,18 @@ class HttpServer(NodeService):
             mount(root)
         return root
 
-    async def _metrics(self) -> PageResource:
+    async def _metrics(self, request: Request) -> PageResource:
         await self._before_scrape()
-        snapshot, pace = MetricsSnapshot(self._metrics_by), TimedPace(Turns(self.connections.reactor))
+        key = b"" if request.getHeader(b"authorization") else self._pseudonym_key()  # `admit` has checked the header
+        snapshot, pace = MetricsSnapshot(self._metrics_by, key), TimedPace(Turns(self.connections.reactor))
         await snapshot.take(self._source, pace)
         return 200, CONTENT_TYPE_LATEST.encode(), await snapshot.render(pace)
 
-    def _health(self) -> PageResource:
+    def _health(self, _request: Request) -> PageResource:
         problem = self._source.alive()
         return (503, TEXT, f"{problem}\n".encode()) if problem else (200, TEXT, b"alive\n")
 
-    def _ready(self) -> Deferred[PageResource]:
+    def _ready(self, _request: Request) -> Deferred[PageResource]:
         def render_readiness(missing: list[str]) -> PageResource:
             text = "".join(f"{line}\n" for line in missing) or "ready\n"
             return (503 if missing else 200, TEXT, text.encode())
@@ -375,8 +402,7 @@ def host_of(request: Request) -> str:
 
 def is_plaintext_in_transit(request: Request) -> bool:
     """Whether the request could be read in transit."""
-    local_address = getattr(request.getHost(), "host", "")
-    return not request.isSecure() and is_address(local_address) and not is_loopback(local_address)
+    return not request.isSecure() and is_from_network(request)
 
 
 def plaintext_response(request: Request) -> tuple[int, str]:
@@ -476,7 +502,7 @@ class RestLeaf(Resource):
             root.putChild(name, self)
         # Not twisted.web.static: importing that emits a DeprecationWarning, which fails users' strict tests.
         document = files(__package__).joinpath("openapi.json").read_bytes()
-        root.putChild(b"openapi.json", Page(lambda: (200, b"application/json", document)))
+        root.putChild(b"openapi.json", Page(lambda _: (200, b"application/json", document)))
 
     def render(self, request: Request) -> int:
         path = [

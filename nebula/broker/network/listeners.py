@@ -82,6 +82,8 @@ class Listener:
         """The source of this listener's certificates; None without TLS."""
         self.takes_plain: Callable[[Any], bool] | None = None
         """Decides which connections may use plaintext although the listener has TLS."""
+        self.is_local_only = False
+        """Whether it refuses an address that other machines can reach."""
         kind = self.kind = text.partition(":")[0]
         if kinds and kind not in kinds:
             raise StartRefused(
@@ -117,6 +119,12 @@ class Listener:
 
         def bound(port: Any) -> Any:
             self.port = port
+            if self.is_local_only and self.public_host:
+                raise StartRefused(
+                    f"NEB-1209 the node has no secret, so anyone who reaches {self.text} ({self.flag}) on "
+                    f"{self.public_host} could read and delete all records.\n"
+                    "Secure the cluster (see docs/security.md), or add --insecure if you trust that network."
+                )
             return port
 
         def failed(failure: Any) -> Any:
@@ -151,6 +159,11 @@ class Listener:
         """Host and port; None before it listens, and for kinds that have none (unix)."""
         at: Any = self.port.getHost() if self.port is not None else None
         return (at.host, at.port) if hasattr(at, "port") else None
+
+    @property
+    def public_host(self) -> str:
+        """The address that is bound, if other machines can reach it; otherwise empty."""
+        return self.address[0] if self.address is not None and not is_loopback(self.address[0]) else ""
 
     def url(self, address: tuple[str, int]) -> str:
         """An address of this listener, as Kafka writes it."""
@@ -227,6 +240,16 @@ class Listeners:
         self.trust = ClientTrust(secrets, names, client_ca=client_ca, kept=kept)
         for each in self.clients:
             each.secure(self.trust, plain_too)
+
+    def stay_on_loopback(self) -> None:
+        """Refuse every address that other machines can reach, also that of a socket which systemd passes."""
+        for each in (*self.clients, self.raft):
+            each.is_local_only = True
+
+    @property
+    def public_host(self) -> str:
+        """A bound address on which other machines can reach the node; empty if there is none."""
+        return next(filter(None, (each.public_host for each in (*self.clients, self.raft))), "")
 
     def use(self, secrets: Sequence[Secret]) -> None:
         """Serve certificates derived from the first of these secrets from now on."""

@@ -63,7 +63,7 @@ class AdmissionTests(RestSiteCase):
         )
 
     def test_who_must_authenticate(self):
-        """If this failed, an Accept header would open pages without a password, or local tools would need one."""
+        """If this failed, an Accept header would open pages without a password, or a local user would see events."""
         for path, headers, status in (
             (RECORDS, "", 401),
             (RECORDS, STREAM, 200),
@@ -75,7 +75,9 @@ class AdmissionTests(RestSiteCase):
         ):
             self.assertEqual(self.status(path, WRONG + headers), status, path)
         for path, status in {
-            "/events": 200,
+            "/": 200,
+            "/metrics": 401,
+            "/events": 401,
             "/api/cluster": 401,
             "/api/events": 401,
             "/api/records?topic=a": 401,

@@ -5,8 +5,11 @@ from __future__ import annotations
 import os
 import socket
 import tempfile
+from types import SimpleNamespace
 from typing import Any
+from unittest.mock import patch
 
+from twisted.internet.address import IPv4Address
 from twisted.internet.defer import Deferred
 from twisted.internet.endpoints import quoteStringArgument
 from twisted.internet.protocol import Factory, Protocol
@@ -222,3 +225,28 @@ class ListeningTests(TestCase):
         self.assertIn("NEB-1202", str(refused))
         self.assertIn(str(taken), str(refused))
         self.assertEqual([each.port for each in (opened.raft, *opened.clients)], [None, None, None])
+
+
+class LoopbackOnlyTests(SynchronousTestCase):
+    def test_every_way_of_naming_an_address(self):
+        """If this failed, an open node would serve other machines through an address that its settings do not show."""
+
+        def bind(_reactor, interface, port, *_rest):
+            return SimpleNamespace(getHost=lambda: IPv4Address("TCP", interface or "0.0.0.0", port))
+
+        self.enterContext(patch("nebula.broker.network.listeners.listen_tcp", bind))
+        for text, is_refused in (
+            ("tcp:7001", False),
+            ("tcp6:7001", False),
+            ("tcp:7001:127.0.0.2", False),
+            ("tcp:7001:192.0.2.1", True),
+            ("tcp:7001:interface=", True),
+            ("haproxy:tcp:7001:0.0.0.0", True),
+        ):
+            ports = listeners(listen_clients=(text,))
+            ports.stay_on_loopback()
+            if is_refused:
+                self.assertRaisesRegex(StartRefused, "NEB-1209", ports.open_clients, None, self.fail)
+            else:
+                ports.open_clients(None, self.fail)
+            self.assertEqual(bool(ports.public_host), is_refused, text)

@@ -7,8 +7,9 @@ series at once; a test compares its text with this one.
 
 from __future__ import annotations
 
+import hmac
 from collections.abc import Callable
-from functools import cache
+from functools import cache, partial
 from operator import add
 
 from prometheus_client import CollectorRegistry, GCCollector, PlatformCollector, generate_latest
@@ -34,6 +35,10 @@ TOPIC_AGGREGATES: dict[str, Callable[[float, float], float] | None] = {
     "nebula_group_stalled_offset": None,
 }
 """The function that combines the values of a topic's partitions; None omits the metric."""
+NAMING_LABELS = frozenset({"topic", "group", "mirror", "about"})
+"""The labels whose values are names that users have chosen."""
+OF_RAFT_GROUPS = ("nebula_raft_", "nebula_log_")
+"""The prefixes of the metrics whose label `group` is a partition, as in orders-3, or the controller."""
 HELP_ESCAPES = str.maketrans({"\\": r"\\", "\n": r"\n"})
 LABEL_ESCAPES = HELP_ESCAPES | {ord('"'): r"\""}
 BUCKET = "_bucket"
@@ -44,8 +49,11 @@ _format_number: Callable[[float], str] = floatToGoString
 class MetricsSnapshot:
     """All metrics, at about one moment."""
 
-    def __init__(self, by: str = "partition") -> None:
-        """:param by: "partition", or "topic" for one value for each topic."""
+    def __init__(self, by: str = "partition", pseudonym_key: bytes = b"") -> None:
+        """:param by: "partition", or "topic" for one value for each topic.
+        :param pseudonym_key: if given, pseudonyms that are derived from it replace the names of topics and groups.
+        """
+        self._pseudonym = cache(partial(_pseudonym, pseudonym_key)) if pseudonym_key else None
         self._is_by_topic = by == "topic"
         self._series: dict[str, dict[tuple[str, Labels], float]] = {name: {} for name in METRICS}
         """The values of each metric, by the suffix of their name and their labels."""
@@ -53,6 +61,8 @@ class MetricsSnapshot:
     async def take(self, source: NodeSource, pace: Pace) -> None:
         """Collect the samples in slices."""
         for name, labels, value in source.samples():
+            if self._pseudonym is not None:
+                labels = _without_names(name, labels, self._pseudonym)
             if isinstance(value, int | float):
                 self._add_number(name, labels, value)
             else:
@@ -90,6 +100,23 @@ class MetricsSnapshot:
         PlatformCollector(registry=registry)
         GCCollector(registry=registry)
         return b"".join([*parts, generate_latest(registry)])
+
+
+def _pseudonym(key: bytes, name: str) -> str:
+    return "hidden_" + hmac.digest(key, b"metric " + name.encode("utf-8", "surrogatepass"), "sha256")[:6].hex()
+
+
+def _without_names(name: str, labels: Labels, pseudonym: Callable[[str], str]) -> Labels:
+    """The labels of a sample, with a pseudonym for each name. Partition numbers stay."""
+
+    def hide(value: str) -> str:
+        if not name.startswith(OF_RAFT_GROUPS):
+            return value and pseudonym(value)
+        topic, _, index = value.rpartition("-")
+        return f"{pseudonym(topic)}-{index}" if topic else value
+
+    pairs = zip(METRICS[name].labels, labels, strict=True)
+    return tuple(hide(value) if label in NAMING_LABELS else value for label, value in pairs)
 
 
 def _topic_labels(name: str, labels: Labels) -> Labels:

@@ -71,6 +71,8 @@ def secure_start(settings: NodeSettings, identity: Identity, listeners: Listener
     """
     secrets = find_secrets(settings, identity)
     start = _start_secured(settings, identity, listeners, secrets) if secrets else SecuredStart()
+    if not secrets and not settings.insecure:
+        listeners.stay_on_loopback()
     _warn_if_open(settings, identity, start.trust)
     return start
 
