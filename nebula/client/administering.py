@@ -104,24 +104,30 @@ class Administration:
         allow: Iterable[str] | None = None,
         to: str | None = None,
         group: str | None = None,
+        all_groups: bool = False,
         timeout: float | None = None,
     ) -> Resent:
-        """Republish the dead letters in `topic`, each to its original topic and partition.
+        """Send the dead letters in `topic` back, each to the group that has failed with it.
 
         The group `TOPIC-resent` tracks the progress, in transactions with the same ID. `timeout` applies to each step.
         Returns the number of records resent per topic or, with `dry_run`, the number that would be.
 
         :param allow: topics that get their letters even if a writer of `topic` could not have written to them.
-        :param to: publish to this existing topic instead, so that other groups do not get the records again.
-        :param group: resend only this group's letters. If it has a retry topic, no other group gets them.
-        :raises nebula.errors.NotAuthorised: a letter names another such topic. The letters before it were sent.
+        :param to: publish to this existing topic instead.
+        :param group: resend only this group's letters.
+        :param all_groups: publish to the original topics, even if other groups then get the records again.
+        :raises nebula.errors.ResendRefused: other groups would get a letter. The letters before it were sent.
+        :raises nebula.errors.NotAuthorised: a letter names a topic that needs `allow`. The letters before it were sent.
         :raises nebula.errors.ProducerFenced: a later resend of this topic has taken over.
         """
         if to == topic:
             raise invalid_argument("to", to, "another topic than that of the dead letters")
         seconds = self._core.settings.timeout if timeout is None else timeout
         return await self._ask(
-            lambda _deadline: Resend(self._core, topic, seconds, allow or (), to, group).run(dry_run), MAX_TIMEOUT_S
+            lambda _deadline: Resend(self._core, topic, seconds, allow or (), to, group, all_groups=all_groups).run(
+                dry_run
+            ),
+            MAX_TIMEOUT_S,
         )
 
     # The cluster.

@@ -102,12 +102,13 @@ class JobSteering(Administration):
         *,
         error: str | None = None,
         all: bool = False,
+        all_groups: bool = False,
         dry_run: bool = False,
         timeout: float | None = None,
     ) -> Resent:
-        """Resend a group's dead letters, as `resend_dead_letters` does. The arguments are those of `retry_jobs`."""
+        """Resend a group's dead letters, as `resend_dead_letters` does. They are selected as in `retry_jobs`."""
         selection = job_selection(jobs, error, all)
         seconds = self._core.settings.timeout if timeout is None else timeout
         return await self._ask(
-            lambda _deadline: resend_jobs(self._core, group, selection, seconds, dry_run), MAX_TIMEOUT_S
+            lambda _deadline: resend_jobs(self._core, group, selection, seconds, dry_run, all_groups), MAX_TIMEOUT_S
         )

@@ -202,6 +202,9 @@ NEB-1412 OffsetsUnstable kafka 88 again
 NEB-1413 InstanceInUse kafka 111
   what: Another active member of the group has this static member name (`instance` in Python, group.instance.id in Kafka's clients).
   do: Stop that member, or give this process a unique name.
+NEB-1420 ResendRefused
+  what: Dead letters cannot be sent back to only the group that has failed with them.
+  do: They stay dead letters. Add --to with a topic that only this group reads, or --all-groups to send them to every group of their topic. In Python, pass `to` or `all_groups=True`.
 NEB-2107 NotLeader kafka 5 6 74 75 78 13 9 again
   what: The node is not the partition's leader, or the partition currently has no leader.
   do: The client finds the new leader automatically. If the error persists, run `nebula explain TOPIC-PARTITION`.

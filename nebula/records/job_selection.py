@@ -51,7 +51,7 @@ def first_line(error: str) -> str:
 
 def error_pattern(error: str) -> str:
     """The first line of an error, with `#` for each number except status codes."""
-    line = first_line(error)
+    line = first_line(error).rstrip(" ")
     codes = {found.span(1) for found in _STATUS_CODE.finditer(line)}
     return _NUMBER.sub(lambda number: number[0] if number.span() in codes else "#", line)
 
@@ -62,15 +62,19 @@ def has_digits(text: str) -> bool:
 
 def matches_error(filter_text: str, error: str) -> bool:
     """Whether an error contains a filter's text. In a filter whose only digits are status codes, `#` stands for any
-    number.
+    number. After `EXACT`, the text is the error's whole first line, or its pattern.
 
     A filter may be copied from a terminal, which shows control characters as escapes, and no spaces at a line's end.
     """
-    text = first_line(error) if has_digits(filter_text) else _NUMBER.sub("#", first_line(error))
-    if _has_text(filter_text, text) or ("#" in filter_text and _has_text(filter_text, error_pattern(error))):
-        return True
-    # The digits of a filter may be only those of its escapes.
-    return "\\" in filter_text and any(_has_text(filter_text, printable(each)) for each in (text, error_pattern(error)))
+    line, is_exact = first_line(error), filter_text.startswith(EXACT)
+    forms = [line if is_exact or has_digits(filter_text) else _NUMBER.sub("#", line)]
+    if "#" in filter_text:
+        forms.append(error_pattern(error))
+    if "\\" in filter_text:  # its digits may be only those of its escapes
+        forms += [printable(each) for each in forms]
+    if is_exact:
+        return any(filter_text[1:].rstrip(" ") == each.rstrip(" ") for each in forms)
+    return any(filter_text in each for each in forms)
 
 
 def matches_pattern(filter_text: str, pattern: str) -> bool | None:
@@ -78,20 +82,16 @@ def matches_pattern(filter_text: str, pattern: str) -> bool | None:
     if matches_error(filter_text, pattern):
         return True
     if filter_text.startswith(EXACT) and "\\" not in filter_text:
-        return None if error_pattern(filter_text[1:]).rstrip(" ") == pattern.rstrip(" ") else False
-    return None if has_digits(filter_text) else False
-
-
-def _has_text(filter_text: str, text: str) -> bool:
-    return filter_text[1:] in (text, text.rstrip(" ")) if filter_text.startswith(EXACT) else filter_text in text
+        return None if error_pattern(filter_text[1:]) == pattern else False
+    return None if has_digits(filter_text) or filter_text.endswith(" ") else False
 
 
 def error_filter(pattern: str, example: str) -> str:
-    """The filter that selects the errors which were counted under `pattern`.
+    """The filter that selects exactly the errors which were counted under `pattern`; empty if there is none.
 
-    If there were too many distinct patterns, `pattern` is only an exception type, or empty.
+    If there were too many distinct patterns, `pattern` is only an exception type, which other rows have too.
     """
-    return EXACT + pattern if pattern and pattern == error_pattern(example) else pattern
+    return EXACT + pattern if pattern and pattern == error_pattern(example) else ""
 
 
 class JobRange(NamedTuple):

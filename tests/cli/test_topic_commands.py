@@ -287,13 +287,13 @@ class ResendTests(TopicCase):
         """If this failed, a dry run would republish records, or to a topic that was not allowed."""
         given = {}
         self.responses["resend_dead_letters"] = lambda _topic, **options: given.update(options) or Resent({"a": 2}, 0)
-        self.expect(0, "topic resend dead", "2 records would be sent", "nothing was changed", "every group")
-        self.assertEqual(given, {"dry_run": True, "allow": None, "to": None, "group": None})
+        self.expect(0, "topic resend dead", "2 records would be sent", "nothing was changed")
+        self.assertEqual(given, {"dry_run": True, "allow": None, "to": None, "group": None, "all_groups": False})
         sent = [("resend_dead_letters", "dead")]
         self.expect(
             0, "topic resend dead --allow a --to b -g c --yes", without=["nothing", "skipped", "left"], changes=sent
         )
-        self.assertEqual(given, {"dry_run": False, "allow": ("a",), "to": "b", "group": "c"})
+        self.assertEqual(given, {"dry_run": False, "allow": ("a",), "to": "b", "group": "c", "all_groups": False})
 
     def test_remaining_letters_are_named(self):
         """If this failed, a user would delete dead letters that were not resent."""

@@ -2,7 +2,7 @@
 
 from nebula.client.core.administration.acls import PATTERNS, Acl, acl_fields
 from nebula.client.core.connections import apis
-from nebula.errors import InvalidArgument, NoSuchTopic, NotAuthorised, NotLeader, RecordRefused, ServerError
+from nebula.errors import InvalidArgument, NoSuchTopic, NotAuthorised, NotLeader, ServerError
 from nebula.records.letters import BROKER_PREFIX, CLIENT_PREFIX, MAX_CLOCK_SKEW_MS
 from nebula.records.schedules import schedule_topic
 from nebula.wire import errors
@@ -37,7 +37,7 @@ class ResendCase(ScriptedCase):
         self.append(*values, topic="dead", key=key, headers=headers)
 
     def resend(self, **options):
-        return self.client.resend_dead_letters("dead", **options)
+        return self.client.resend_dead_letters("dead", **{"all_groups": "group" not in options, **options})
 
     def outcome(self):
         """The committed values, and the offset of the next letter."""
@@ -166,15 +166,12 @@ class ProgressTests(ResendCase):
         self.assertEqual(self.outcome(), ([b"a", b"b"], 2))
         self.assertEqual([self.result(self.resend()) for _ in range(2)], [({"stars": 1}, 0), ({}, 0)])
 
-    def test_without_transactions(self):
-        """If this failed, a user without the transactional ID would lose or repeat letters after a refusal."""
-        self.letters(b"a", b"b", b"c")
-        self.transactor.refuse[apis.INIT_PRODUCER_ID] = [errors.TRANSACTIONAL_ID_AUTHORIZATION_FAILED] * 2
-        self.respond(apis.PRODUCE, USUAL, produced(errors.INVALID_RECORD))
-        self.fails(RecordRefused, self.resend())
-        self.assertEqual(self.result(self.resend()), ({"stars": 2}, 0))
-        self.assertEqual((self.values()[1:], self.outcome()), ([b"a", b"b", b"c"], ([], 3)))
-        self.assertEqual(self.warnings("without transactions"), 2)
+    def test_without_the_transactional_id(self):
+        """If this failed, a resend would go on without transactions, and a second one could repeat its letters."""
+        self.letters(b"a")
+        self.transactor.refuse[apis.INIT_PRODUCER_ID] = [errors.TRANSACTIONAL_ID_AUTHORIZATION_FAILED]
+        self.fails(NotAuthorised, self.resend())
+        self.assertEqual((self.sent(apis.PRODUCE), self.outcome()), ([], ([], 0)))
 
     def test_unreadable_letters(self):
         """If this failed, a resend would report success although it has read nothing."""
@@ -206,14 +203,6 @@ class ProgressTests(ResendCase):
         self.groups.unstable = lambda _partition: False
         self.result(self.resend())
         self.assertTrue(self.sent(apis.OFFSET_FETCH)[-1]["require_stable"])
-
-    def test_untrusted_letter_without_transactions(self):
-        """If this failed, the letters behind an untrusted one would count as sent, or be sent without confirmation."""
-        self.begin("read", acks=0)
-        self.letters(b"real", b"changed", b"real")
-        self.transactor.refuse[apis.INIT_PRODUCER_ID] = [errors.TRANSACTIONAL_ID_AUTHORIZATION_FAILED]
-        self.fails(NotAuthorised, self.resend())
-        self.assertEqual(([body["acks"] for body in self.sent(apis.PRODUCE)], self.outcome()), ([-1], ([], 1)))
 
     def test_offset_that_retention_has_passed(self):
         """If this failed, the remaining letters would be skipped after the oldest ones have expired."""

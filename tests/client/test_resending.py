@@ -8,7 +8,15 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import Acl, Resent
 from nebula.client.core.jobs.resending import Resend
-from nebula.errors import ClientError, InvalidArgument, NoSuchTopic, NotAuthorised, ProducerFenced, TimedOut
+from nebula.errors import (
+    ClientError,
+    InvalidArgument,
+    NoSuchTopic,
+    NotAuthorised,
+    ProducerFenced,
+    ResendRefused,
+    TimedOut,
+)
 from nebula.records.letters import TopicRule, WriterAccess, access_of_writers
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
@@ -98,6 +106,49 @@ class RepetitionTests(ResendCase):
         self.assertEqual(self.client.resend_dead_letters("dead"), Resent({}, 0))
 
 
+class OtherGroupTests(SynchronousTestCase):
+    """`billing` has handled the only record of `orders`."""
+
+    def setUp(self):
+        self.client = self.enterContext(Broker()).client()
+        self.client.create_topic("orders", 1)
+        self.client.publish("orders", None, "order")
+        self.client.reset_group("billing", "orders", "latest")
+
+    def fail_in(self, group, topic="orders"):
+        headers = {"dead.topic": topic, "dead.partition": "0", "dead.offset": "0", "dead.group": group}
+        self.client.publish("orders-dead", None, "order", headers=headers)
+
+    def test_a_letter_reaches_no_other_group(self):
+        """If this failed, resending a failed mail would charge its order again."""
+        self.fail_in("mailers")
+        self.client.reset_group("mailers", "orders", "latest")
+        for dry_run in True, False:
+            with self.assertRaisesRegex(ResendRefused, "'billing'.*--all-groups"):
+                self.client.resend_dead_letters("orders-dead", dry_run=dry_run)
+            self.assertRaises(ResendRefused, self.client.resend_jobs, "mailers", all=True, dry_run=dry_run)
+        self.assertEqual(values(self.client, "orders"), ["order"])
+        self.assertEqual(self.client.resend_jobs("mailers", all=True, all_groups=True), Resent({"orders": 1}, 0))
+
+    def test_the_only_group_of_a_topic(self):
+        """If this failed, an ordinary resend would need a flag, or a group of another topic would prevent it."""
+        self.fail_in("billing")
+        self.client.reset_group("auditors", "orders-dead", "earliest")
+        self.assertEqual(self.client.resend_dead_letters("orders-dead"), Resent({"orders": 1}, 0))
+
+    def test_a_queue_gets_its_letters_through_its_retry_topic(self):
+        """If this failed, a queue's letters would be refused, or reach the other groups of their topic."""
+        self.client.run_jobs(lambda _job: None, "orders", group="mailers", timeout=0.5)
+        self.fail_in("mailers")
+        self.assertEqual(self.client.resend_dead_letters("orders-dead"), Resent({"retry.mailers": 1}, 0))
+
+    def test_the_letters_of_a_deleted_topic_stay(self):
+        """If this failed, a resend would take letters off the list that no group ever gets."""
+        self.fail_in("billing", "gone")
+        self.assertRaisesRegex(ResendRefused, "does not exist", self.client.resend_dead_letters, "orders-dead")
+        self.assertEqual(self.client.resend_dead_letters("orders-dead", to="orders"), Resent({"orders": 1}, 0))
+
+
 class PermissionTests(ResendCase):
     def setUp(self):
         password = Path(self.mktemp())
@@ -125,17 +176,15 @@ class PermissionTests(ResendCase):
         self.allow("write topic payments")
         self.assertEqual(self.admin.resend_dead_letters("dead"), Resent({"payments": 1}, 0))
 
-    def test_without_the_transactional_id(self):
-        """If this failed, a user with the ACLs that 0.4.0 required could not resend any more,
-        or would repeat letters."""
+    def test_groups_that_the_user_cannot_see(self):
+        """If this failed, a restricted user's resend would repeat the work of groups that ACLs hide."""
         self.admin.set_password("bob", "password of bob")
         self.allow("read topic dead", "read group dead-resent", "write topic orders")
-        self.check_refused_letter(
-            self.broker.client(user="bob", password="password of bob"),
-            self.admin,
-            user="admin",
-            password="password of admin",
-        )
+        self.allow("write transactional-id dead-resent")
+        add_letters(self.admin, ("orders", "a", 0))
+        resend = self.broker.client(user="bob", password="password of bob").resend_dead_letters
+        self.assertRaisesRegex(ResendRefused, "may not describe all groups", resend, "dead")
+        self.assertEqual(resend("dead", all_groups=True), Resent({"orders": 1}, 0))
 
 
 @in_tier("quick")

@@ -3,7 +3,7 @@
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cli.output import table
-from nebula.records.job_selection import error_pattern, first_line, matches_error, matches_pattern
+from nebula.records.job_selection import error_filter, error_pattern, first_line, matches_error, matches_pattern
 
 TIER = "quick"
 
@@ -46,7 +46,8 @@ class ErrorFilterTests(SynchronousTestCase):
         errors = [f"HTTP {code} for user {user}" for code in (404, 503) for user in (7, 503)]
         for filter_text, verdicts in (
             ("=HTTP 404 for user #", [True, False]),
-            ("=HTTP # for user #", [True, True]),
+            ("=HTTP # for user #", [False, False]),
+            ("HTTP # for user #", [True, True]),
             ("=HTTP 503 for user 7", [False, None]),
             ("503", [None, True]),
             ("=timeout", [False, False]),
@@ -56,3 +57,17 @@ class ErrorFilterTests(SynchronousTestCase):
                 self.assertIn(
                     matches_pattern(filter_text, error_pattern(error)), (None, matches_error(filter_text, error))
                 )
+
+    def test_the_filter_of_a_row_selects_exactly_that_row(self):
+        """If this failed, discarding one row of `nebula job list` would delete the jobs of other rows."""
+        errors = [*ERRORS, "TimeoutError:", *(f"error code {code}" for code in (1020, 1021, 404, 503))]
+        for error in errors:
+            wanted = error_filter(error_pattern(error), error)
+            self.assertEqual(
+                [each for each in errors if matches_error(wanted, each)],
+                [each for each in errors if error_pattern(each) == error_pattern(error)],
+            )
+
+    def test_errors_that_are_counted_by_their_type_have_no_filter(self):
+        """If this failed, the row for the rarer errors of a type would also discard its frequent ones."""
+        self.assertEqual(error_filter("ConnectionError", "ConnectionError: host qzx is down"), "")

@@ -15,7 +15,6 @@ from nebula.cli.doctor.restricted_queues import describe_restrictions
 from nebula.cli.output import note_if_slow, output_option, printable, show, show_one
 from nebula.errors.words import format_count
 from nebula.records.job_selection import LISTED_STATES, JobSelection, ListedState
-from nebula.records.retries import retry_topic
 
 if TYPE_CHECKING:
     from nebula.client import JobInfo, JobPage
@@ -36,6 +35,9 @@ SLOW = "still working; after an interruption, the command can be repeated"
 group_argument = click.argument("group", shell_complete=names.groups)
 error_option = click.option(
     "--error", metavar="TEXT", help="Only jobs whose last error contains TEXT. With a leading =, it is the whole error."
+)
+all_groups_option = click.option(
+    "--all-groups", is_flag=True, help="Publish to the original topics, even if other groups get the records again."
 )
 
 
@@ -220,16 +222,19 @@ def discard(group: str, ids: tuple[str, ...], error: str | None, is_all: bool, y
 
 @click.command()
 @selection_options
-def resend(group: str, ids: tuple[str, ...], error: str | None, is_all: bool, yes: bool, brokers: BrokerList) -> int:
-    """Send dead letters of GROUP back, from all dead letter topics. Fix the cause of the failures first.
+@all_groups_option
+def resend(
+    group: str, ids: tuple[str, ...], error: str | None, is_all: bool, all_groups: bool, yes: bool, brokers: BrokerList
+) -> int:
+    """Send dead letters back to GROUP, from all dead letter topics. Fix the cause of the failures first.
 
-    If GROUP has no retry topic, the jobs return to their own topics, where every group gets them.
+    A queue gets them through its retry topic, and any other group through their own topics.
+    If other groups read those, the command is refused without --all-groups.
     """
     selection = _selection(ids, error, is_all, yes)
     with connect(brokers) as client, note_if_slow(SLOW):
-        done = client.resend_jobs(group, **selection)
+        done = client.resend_jobs(group, all_groups=all_groups, **selection)
     for topic, count in sorted(done.topics.items()):
-        is_own = topic == retry_topic(group)
-        _announce(count, yes, f"sent back to {group}" if is_own else f"sent back to {topic}, for all its groups")
+        _announce(count, yes, f"sent back to {topic}, for all its groups" if all_groups else f"sent back to {group}")
     _announce(done.left, yes, "skipped, because the original record was deleted")
     return _conclude(sum(done.topics.values()) + done.left, ids, yes, "dead letter", "resend them")

@@ -18,7 +18,7 @@ COMMANDS = {
     "recreate": (AT + "recreate", "Recreate partitions that have lost all their replicas."),
     "produce": ("nebula.cli.commands.produce:produce", "Publish lines of text."),
     "consume": ("nebula.cli.commands.consume:consume", "Print records."),
-    "resend": (AT + "resend", "Republish dead letters to their original topics."),
+    "resend": (AT + "resend", "Send dead letters back to their groups."),
 }
 
 

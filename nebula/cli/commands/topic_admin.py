@@ -13,6 +13,7 @@ from nebula.cli import names
 from nebula.cli.arguments import parse_configs, parse_node
 from nebula.cli.celery_priorities import note_priority_topics
 from nebula.cli.cluster import BrokerList, brokers_option, connect, parse_partition
+from nebula.cli.commands.jobs import all_groups_option
 from nebula.cli.commands.schedules import pending_counts
 from nebula.cli.commands.tier import COLUMNS, tier_columns
 from nebula.cli.doctor.retention_holds import retention_hold
@@ -29,7 +30,6 @@ from nebula.operations import report_paths
 from nebula.operations.nodes import list_nodes
 from nebula.operations.reports import fetch_report_rows
 from nebula.operations.topics import cancel_moves, find_lost_partitions, move_topic, recreate_partitions
-from nebula.records.retries import retry_topic
 
 if TYPE_CHECKING:
     from nebula.broker.admin.responses.topics import TopicRow
@@ -457,20 +457,27 @@ def recreate(name: str, yes: bool, brokers: BrokerList) -> int:
     "--to",
     metavar="TOPIC",
     shell_complete=names.topics,
-    help="Publish to this existing topic instead, so that other groups do not get the records again.",
+    help="Publish to this existing topic instead.",
 )
 @click.option(
     "-g",
     "--group",
     metavar="GROUP",
     shell_complete=names.groups,
-    help="Resend only this group's letters. If it has a retry topic, no other group gets them.",
+    help="Resend only this group's letters.",
 )
+@all_groups_option
 @brokers_option
 def resend(
-    topic: str, yes: bool, allow: tuple[str, ...], to: str | None, group: str | None, brokers: BrokerList
+    topic: str,
+    yes: bool,
+    allow: tuple[str, ...],
+    to: str | None,
+    group: str | None,
+    all_groups: bool,
+    brokers: BrokerList,
 ) -> None:
-    """Republish the dead letters in TOPIC, each to its original topic and partition.
+    """Send the dead letters in TOPIC back, each to the group that has failed with it.
 
     A consumer that uses `dead_letters` moves failed records to a dead-letter topic, such as orders-dead for orders. Fix
     the cause of the failures first. The group TOPIC-resent tracks the progress, and `nebula doctor` shows how many
@@ -478,7 +485,9 @@ def resend(
     """
     with connect(brokers) as client:
         note_priority_topics(client, topic)
-        done = client.resend_dead_letters(topic, dry_run=not yes, allow=allow or None, to=to, group=group)
+        done = client.resend_dead_letters(
+            topic, dry_run=not yes, allow=allow or None, to=to, group=group, all_groups=all_groups
+        )
     for where, count in sorted(done.topics.items()):
         click.echo(
             f"{format_count(count, 'record')} {'sent' if yes else 'would be sent'} back to {printable(where)}", err=True
@@ -495,5 +504,3 @@ def resend(
         click.echo(f"{topic} has no dead letters{whose} left to resend", err=True)
     elif done.topics and not yes:
         click.echo("nothing was changed; add --yes to resend them", err=True)
-        if to is None and not (group and retry_topic(group) in done.topics):
-            click.echo("every group of a topic would get them; --to names a topic that only one group reads", err=True)

@@ -134,7 +134,7 @@ class ConsoleCase(SynchronousTestCase):
             schedules=schedules,
             failures=self.failures,
         )
-        if "login" not in self.settings:
+        if "auth" not in self.settings:
             self.me = self.console.reader("", "127.0.0.1")
         node.create("orders", 3)
         node.create("__consumer_offsets")
@@ -679,7 +679,7 @@ class ActionTests(ConsoleCase):
 class RightsTests(ConsoleCase):
     """A cluster whose clients log in. Alice may read orders, and nothing else."""
 
-    settings = {"login": "on", "super_users": "User:root", "console": "write"}
+    settings = {"auth": "on", "super_users": "User:root", "console": "write"}
 
     def setUp(self) -> None:
         super().setUp()

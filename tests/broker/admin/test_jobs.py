@@ -105,7 +105,7 @@ class QueueTests(JobCase):
         self.patch(steering, "SEARCHED_RETRIES", 1)
         self.assertEqual(self.listed(), "retrying 2, retrying 1, retrying 0, dead 3, dead 4, dead 5, ready 6, ready 7")
         self.assertEqual(self.listed(error="503"), "retrying 0, dead 3")
-        self.assertEqual(self.listed(error="=HTTP #", state="retrying"), "retrying 1, retrying 0")
+        self.assertEqual(self.listed(error="HTTP #", state="retrying"), "retrying 1, retrying 0")
         page = self.page()
         self.assertEqual(unlike("jobs/NAME", page), [])
         self.assertEqual(page["counts"], {"running": 0, "retrying": 3, "dead": 3, "ready": 2})

@@ -21,7 +21,7 @@ NEVER = Rule("User:alice", "*", Operation.WRITE, Resource.TOPIC, Pattern.PREFIXE
 class PermissionTests(ConsoleCase):
     """Alice may read orders and not write to what begins with ord. Root may do everything."""
 
-    settings = {"login": "on", "super_users": "User:root", "console": "write"}
+    settings = {"auth": "on", "super_users": "User:root", "console": "write"}
 
     def setUp(self) -> None:
         super().setUp()

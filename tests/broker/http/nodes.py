@@ -13,7 +13,7 @@ from nebula.records.batch import TRANSACTIONAL, read_header, walk
 from nebula.records.control import TransactionEnd, end_batch
 from nebula.records.record import build_batch, read_records
 
-SECURED = {"login": "on", "super_users": "User:root"}
+SECURED = {"auth": "on", "super_users": "User:root"}
 ALICE, ROOT = (http_caller(f"User:{name}", "127.0.0.1") for name in ("alice", "root"))
 EVERYTHING = "all topic *", "all group *", "all transactional_id *", "all cluster"
 

@@ -92,7 +92,7 @@ class ActionTests(SteeringCase):
     def test_selections(self):
         """If this failed, a preview would be wrong, or an action would change jobs that were not selected."""
         self.add(retries("HTTP 503", "HTTP 404", "HTTP 404 again", "refused", "refused"))
-        for error, count in {"HTTP": 3, "404": 2, "=HTTP #": 2, "=HTTP 404": 1, "http": 0}.items():
+        for error, count in {"HTTP": 3, "404": 2, "HTTP #": 3, "=HTTP #": 0, "=HTTP 404": 1, "http": 0}.items():
             self.assertEqual(self.steer("count", JobSelection(error=error)), count, error)
         self.assertEqual(self.steer("discard", JobSelection([])), 0)
         self.assertEqual(self.steer("discard", JobSelection.parse(["t-0@3", "t-1@4", "u-0@4", "t-0@65536"], None)), 1)

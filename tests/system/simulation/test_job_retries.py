@@ -95,7 +95,8 @@ class RetryTests(SceneCase):
         self.cluster.run_for(3.0)
         jobs = [job._replace(timestamp=0) for job in self.seen]
         self.assertEqual(jobs, jobs[:1] * 6)
-        self.assertEqual([resend(dry_run=True), resend(group="audit")], [{MAILS: 2}, {MAILS: 1}])
+        self.assertEqual(resend(dry_run=True, all_groups=True), {MAILS: 2})
+        self.assertEqual(resend(group="audit", all_groups=True), {MAILS: 1})
 
     def test_tries_beyond_the_delivery_limit(self):
         """If this failed, `tries` would be cut to five, or a worker with the defaults would create a retry topic."""

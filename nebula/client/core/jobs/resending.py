@@ -2,6 +2,7 @@
 
 The records and the progress of the group TOPIC-resent are committed in transactions with the ID TOPIC-resent.
 So a resend that fails or is interrupted repeats no record, and a second resend fences the first.
+`resend_routes` chooses the topic of each record.
 
 Consumers with read_uncommitted see aborted records too, so a letter that a topic refuses must not abort others again
 and again. The first letter for each topic therefore has a transaction of its own, and so has each letter
@@ -10,8 +11,9 @@ after a refusal.
 
 from __future__ import annotations
 
+import math
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
@@ -22,6 +24,7 @@ from nebula.client.core.consuming.consumer import Consumer
 from nebula.client.core.consuming.offsets import fetch_batches
 from nebula.client.core.consuming.positions import measure_whole_batches
 from nebula.client.core.field_texts import fields_in_help
+from nebula.client.core.jobs.resend_routes import LetterRoutes
 from nebula.client.core.membership.commits import NOBODY, CommittedOffset, NonMemberCoordinator, fetch_committed
 from nebula.client.core.producing.transactions import ABORT_S, ClientTransactions
 from nebula.client.core.records.building import Message, read
@@ -35,6 +38,7 @@ from nebula.errors.client import (
     NotAuthorised,
     OffsetOutOfRange,
     ProducerFenced,
+    ResendRefused,
     TimedOut,
     TransactionUnknown,
 )
@@ -47,6 +51,7 @@ from nebula.records.letters import (
     TopicRule,
     WriterAccess,
     access_of_writers,
+    failure_of,
     origin_of,
     resend_group,
     untrusted_text,
@@ -80,6 +85,8 @@ class ReturningLetter(NamedTuple):
     topic: str | None = None
     """The topic to send the record to; None if it is not a dead letter, or its job is gone."""
     row: tuple[Any, ...] = ()
+    queue: str | None = None
+    """The share group that gets the record through its retry topic, if any."""
 
 
 class NoMember(NamedTuple):
@@ -119,6 +126,8 @@ class Resend:
         to: str | None = None,
         group: str | None = None,
         jobs: JobSelection = ALL_JOBS,
+        all_groups: bool = False,
+        rules: Callable[[str], Awaitable[list[TopicRule]]] | None = None,
     ) -> None:
         """:param seconds: the timeout of each step.
 
@@ -126,11 +135,16 @@ class Resend:
         :param to: the topic that gets all records, instead of their origins.
         :param group: the only group whose letters are sent.
         :param jobs: the only jobs of that group whose letters are sent.
+        :param all_groups: send the records to their origins, whichever groups read those.
+        :param rules: returns a topic's ACLs, instead of a request for them.
         """
         self._core, self._topic, self._seconds, self._to = core, topic, seconds, to
-        self._group, self._jobs = group, jobs
-        self._queue: str | None = None
-        """The share group that gets the records through its retry topic, if any."""
+        self._group, self._jobs, self._rules = group, jobs, rules or self._request_rules
+        self._routes = LetterRoutes(core, lambda: self._deadline, to, group, all_groups)
+        self.ends: dict[int, int] = {}
+        """The offset in each partition before which `run` has handled the letters."""
+        self.has_more = False
+        """Whether `run` has stopped at its limit."""
         self._progress = defaultdict[TopicPartition, ResendProgress](lambda: ResendProgress(group=group, jobs=jobs))
         self._coordinator = NonMemberCoordinator(core.cluster, resend_group(topic))
         self._writer = core
@@ -146,15 +160,16 @@ class Resend:
     def _deadline(self) -> float:
         return self._core.loop.now + self._seconds
 
-    async def run(self, dry: bool) -> Resent:
-        """Send the letters from the group's offsets to the present end. :param dry: only count them."""
+    async def run(self, dry: bool, ends: Mapping[int, int] | None = None, limit: float = math.inf) -> Resent:
+        """Send the letters from the group's offsets to `ends`, or to the present end.
+
+        :param dry: only count them.
+        :param limit: the number of letters after which no more are read.
+        """
         if self._to is not None:  # a mistyped name must not create a topic that no group reads
             await self._core.cluster.topic(self._to, self._deadline)
-        elif self._group:
-            reads = await self._core.groups.offsets(self._group, self._deadline)
-            if TopicPartition(retry_topic(self._group), 0) in reads:
-                self._queue, self._to = self._group, retry_topic(self._group)
-        reader = await self._core.consumer([self._topic], self._deadline, Consume(end="latest", reset="earliest"))
+        end = ",".join(f"{partition}:{offset}" for partition, offset in ends.items()) if ends else "latest"
+        reader = await self._core.consumer([self._topic], self._deadline, Consume(end=end, reset="earliest"))
         try:
             reader.pause(())
             if not dry:
@@ -167,10 +182,12 @@ class Resend:
                         raise InvalidRequest(f"nothing was sent from {self._topic}: {TOO_MANY_SELECTIONS}")
                     reader.seek(tp, self._progress[tp].start)
             reader.pause((), paused=False)
-            while not reader.at_end:
+            while not reader.at_end and self._sent.total() < limit:
                 await self._next_letters(reader, dry)
-            if self._sent and not dry and (transactions := self._writer.producer.transactions) is not None:
-                await self._wait_until_readable(transactions)
+            self.ends = {tp.partition: max(0, each.handed) for tp, each in reader.positions.items()}
+            self.has_more = not reader.at_end
+            if self._sent and not dry:
+                await self._wait_until_readable()
         finally:
             reader.close()
             if self._writer is not self._core:
@@ -178,33 +195,22 @@ class Resend:
         left = self._sent.pop(None, 0)
         return Resent({str(topic): count for topic, count in self._sent.items()}, left)
 
-    async def _open_writer(self) -> None:
-        """Take the transactional ID over, before the group's offsets are read.
-        Without it, publish outside transactions."""
-        name = self._coordinator.group
-        settings = replace(self._core.settings, acks=-1, idempotence=True, transactional_id=name)
-        self._writer = self._core.sibling(settings)
-        transactions = self._writer.producer.transactions
-        assert transactions is not None
-        try:
-            await transactions.begin(self._deadline)
-            await transactions.commit(self._writer.publisher, None, self._deadline)
-        except (CancelledByCaller, ClientClosed):
-            raise
-        except ClientError as error:
-            self._core.cluster.environment.warn(
-                f"resending {self._topic} without transactions, so an interruption or a second resend can repeat "
-                f"records: {error}"
-            )
-            self._writer.close()
-            self._writer = self._core.sibling(
-                replace(settings, idempotence=self._core.settings.idempotence, transactional_id=None)
-            )
+    @property
+    def _transactions(self) -> ClientTransactions:
+        assert self._writer.producer.transactions is not None
+        return self._writer.producer.transactions
 
-    async def _wait_until_readable(self, transactions: ClientTransactions) -> None:
+    async def _open_writer(self) -> None:
+        """Take the transactional ID over, before the group's offsets are read."""
+        settings = replace(self._core.settings, acks=-1, idempotence=True, transactional_id=self._coordinator.group)
+        self._writer = self._core.sibling(settings)
+        await self._transactions.begin(self._deadline)
+        await self._transactions.commit(self._writer.publisher, None, self._deadline)
+
+    async def _wait_until_readable(self) -> None:
         """Wait for the last transaction's markers. Its records are committed, so an error is only a warning."""
         try:
-            await transactions.wait_for_markers(self._deadline)
+            await self._transactions.wait_for_markers(self._deadline)
         except (CancelledByCaller, ClientClosed):
             raise
         except ClientError as error:
@@ -222,15 +228,13 @@ class Resend:
         try:
             for letter in letters:
                 if self._progress[TopicPartition(letter.topic, letter.partition)].select(letter.offset, letter.headers):
-                    returning.append(self._redirected(await self._returning(letter)))
-        except NotAuthorised as error:
+                    returning.append(await self._routed(await self._returning(letter)))
+        except (NotAuthorised, ResendRefused) as error:
             refusal, ends = error, {}
         if dry:
             self._sent.update(each.topic for each in returning)
-        elif (transactions := self._writer.producer.transactions) is None:
-            await self._send_one_by_one(returning, ends)
         else:
-            await self._send_in_transactions(transactions, returning, ends)
+            await self._send(returning, ends)
         if refusal is not None:
             raise refusal
 
@@ -239,10 +243,9 @@ class Resend:
     def _commits(self, ends: Mapping[TopicPartition, int]) -> dict[TopicPartition, CommittedOffset]:
         return {tp: CommittedOffset(*self._progress[tp].to_commit(end)) for tp, end in ends.items()}
 
-    async def _send_in_transactions(
-        self, transactions: ClientTransactions, letters: list[ReturningLetter], ends: Mapping[TopicPartition, int]
-    ) -> None:
+    async def _send(self, letters: list[ReturningLetter], ends: Mapping[TopicPartition, int]) -> None:
         """:param ends: the offsets to commit with the last letter."""
+        transactions = self._transactions
         while letters or ends:
             new_topic_indexes = (at for at, each in enumerate(letters) if each.topic and each.topic not in self._sent)
             count = 1 if self._sends_singly else max(1, next(new_topic_indexes, len(letters)))
@@ -263,24 +266,12 @@ class Resend:
             self._sent.update(each.topic for each in part)
             letters, ends = rest, ends if rest else {}
 
-    async def _send_one_by_one(self, letters: list[ReturningLetter], ends: Mapping[TopicPartition, int]) -> None:
-        done: dict[TopicPartition, int] = {}
-        try:
-            for each in letters:
-                await self._publish([each])
-                self._sent[each.topic] += 1
-                done |= _offsets_after([each])
-            done |= ends
-        finally:
-            if done:
-                await self._core.groups.commit_offsets(self._coordinator.group, self._commits(done), self._deadline)
-
     async def _publish(self, letters: list[ReturningLetter]) -> None:
         """Publish the records. A refusal by a retry topic names the ACLs from which its permissions follow."""
         try:
             await self._publish_to_topics(letters)
         except NotAuthorised as error:
-            user, group = self._core.settings.user, self._queue
+            user, group = self._core.settings.user, letters[0].queue
             if not user or group is None or error.kafka_code != TOPIC_AUTHORIZATION_FAILED:
                 raise
             raise NotAuthorised(
@@ -293,10 +284,10 @@ class Resend:
     async def _publish_to_topics(self, letters: list[ReturningLetter]) -> None:
         """Publish the records, each to its topic and, if that still has it, to its partition."""
         writer, by_topic = self._writer, dict[str, list[tuple[Any, ...]]]()
-        for _letter, topic, row in letters:
+        for _letter, topic, row, _queue in letters:
             if topic is not None:
                 key, value, headers, partition = row
-                count = len((await writer.cluster.topic(topic, self._deadline, create=True)).leaders)
+                count = len((await writer.cluster.topic(topic, self._deadline)).leaders)
                 by_topic.setdefault(topic, []).append(
                     (key, value, headers, None, partition if (partition or 0) < count else None)
                 )
@@ -306,13 +297,18 @@ class Resend:
 
     # The original record of a letter.
 
-    def _redirected(self, found: ReturningLetter) -> ReturningLetter:
-        if self._to is None or found.topic is None:
+    async def _routed(self, found: ReturningLetter) -> ReturningLetter:
+        """:raises ResendRefused: other groups would get the record, or its topic is gone."""
+        letter = found.letter
+        origin, failure = origin_of(letter.key, letter.value, letter.headers), failure_of(letter.headers)
+        if found.topic is None or origin is None or failure is None:
             return found
-        letter, (key, value, headers, _partition) = found.letter, found.row
-        if self._queue and (origin := origin_of(letter.key, letter.value, letter.headers)):
-            headers = resent_job_headers(origin, self._queue, letter.timestamp, headers)
-        return found._replace(topic=self._to, row=(key, value, headers, None))
+        topic, queue = await self._routes.route(origin.topic, failure.group)
+        key, value, headers, partition = found.row
+        if queue is not None:
+            headers = resent_job_headers(origin, queue, letter.timestamp, headers)
+        is_origin = topic == origin.topic and queue is None
+        return ReturningLetter(letter, topic, (key, value, headers, partition if is_origin else None), queue)
 
     async def _returning(self, letter: Message) -> ReturningLetter:
         """:raises NotAuthorised: a writer of the dead letter topic may have forged the letter."""
@@ -342,7 +338,7 @@ class Resend:
                 self._access[target] = WriterAccess.WRITE
         return self._access[target]
 
-    async def _rules(self, topic: str) -> list[TopicRule]:
+    async def _request_rules(self, topic: str) -> list[TopicRule]:
         wanted = AclFilter(kind="topic", name=target_of(topic) or topic, pattern="match")
         acls = await self._core.acls.listed(wanted, self._deadline)
         return [TopicRule(each.principal, each.host, each.operation, each.allow) for each in acls]
@@ -372,15 +368,17 @@ class Resend:
         return batch.get(offset)
 
 
-async def resend_jobs(core: Core, group: str, jobs: JobSelection, seconds: float, is_dry: bool) -> Resent:
+async def resend_jobs(
+    core: Core, group: str, jobs: JobSelection, seconds: float, is_dry: bool, all_groups: bool
+) -> Resent:
     """Resend some of a group's dead letters, from all topics that have any."""
     sent, left = Counter[str](), 0
     for topic in await JobCalls(core.cluster, group, seconds).letter_topics():
-        done = await Resend(core, topic, seconds, (), group=group, jobs=jobs).run(is_dry)
+        done = await Resend(core, topic, seconds, (), group=group, jobs=jobs, all_groups=all_groups).run(is_dry)
         sent.update(done.topics)
         left += done.left
     return Resent(dict(sent), left)
 
 
 def _offsets_after(letters: list[ReturningLetter]) -> dict[TopicPartition, int]:
-    return {TopicPartition(letter.topic, letter.partition): letter.offset + 1 for letter, _topic, _row in letters}
+    return {TopicPartition(letter.topic, letter.partition): letter.offset + 1 for letter, *_rest in letters}

@@ -1,0 +1,103 @@
+"""Chooses the topic through which a dead letter returns, so that only the group that has failed gets it again."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, NamedTuple
+
+from nebula.client.core.administration.groups import GroupRow
+from nebula.client.core.client import Core
+from nebula.client.core.connections import apis
+from nebula.errors.client import InvalidGroup, NotAuthorised, ResendRefused
+from nebula.records.letters import resend_group
+from nebula.records.retries import retry_topic
+from nebula.wire.errors import GROUP_AUTHORIZATION_FAILED
+
+if TYPE_CHECKING:
+    from nebula.wire import bodies
+
+UNUSED_GROUP = "6f1d0c7e-nebula-resend-probe"
+"""A name that only an ACL for all groups covers."""
+GROUPS_AT_ONCE = 50
+MAX_NAMED_GROUPS = 3
+
+
+class LetterRoute(NamedTuple):
+    topic: str
+    queue: str | None = None
+    """The share group whose retry topic this is, if the record is to become a retry."""
+
+
+class LetterRoutes:
+    """The routes of one resend."""
+
+    def __init__(
+        self, core: Core, deadline: Callable[[], float], to: str | None, group: str | None, all_groups: bool
+    ) -> None:
+        """`to`, `group` and `all_groups` are the arguments of `resend_dead_letters`."""
+        self._core, self._deadline = core, deadline
+        self._to, self._is_for_one_group, self._all_groups = to, bool(group), all_groups
+        self._routes: dict[tuple[str, str], LetterRoute] = {}
+        self._topics: dict[str, set[str]] = {}
+        """The topics that each group reads, as far as they were needed."""
+
+    async def route(self, origin: str, group: str) -> LetterRoute:
+        """The route of a group's letters from the topic `origin`. :raises ResendRefused: there is none."""
+        if (origin, group) not in self._routes:
+            self._routes[origin, group] = await self._choose(origin, group)
+        return self._routes[origin, group]
+
+    async def _choose(self, origin: str, group: str) -> LetterRoute:
+        if self._to is not None:
+            return LetterRoute(self._to)
+        if await self._core.cluster.missing_topics([origin], self._deadline()):
+            raise ResendRefused(f"the letters are from the topic {origin!r}, which does not exist. Create it first")
+        if self._all_groups:
+            return LetterRoute(origin)
+        retries = LetterRoute(retry_topic(group), group)
+        if self._is_for_one_group and retries.topic in await self._topics_of(group):
+            return retries
+        if origin == retries.topic or not (problem := await self._other_readers(origin, group)):
+            return LetterRoute(origin)
+        # A letter can name any group, so it must not reach a queue that does not read its topic.
+        if group and {retries.topic, origin} <= await self._topics_of(group):
+            return retries
+        whose = f"of the group {group!r}" if group else "that name no group"
+        raise ResendRefused(f"the letters {whose} would return to {origin}, {problem}")
+
+    async def _other_readers(self, topic: str, group: str) -> str:
+        """Name the other groups that read a topic, as the end of a sentence; empty if there are none."""
+        try:
+            await self._require_all_groups()
+            rows = await self._core.groups.of_all_coordinators(self._deadline())
+            others = [row for row in rows if row.name not in (group, resend_group(topic))]
+            readers: list[str] = []
+            while others and len(readers) < MAX_NAMED_GROUPS:
+                some, others = others[:GROUPS_AT_ONCE], others[GROUPS_AT_ONCE:]
+                reads = await self._core.loop.gather(self._reads(row, topic) for row in some)
+                readers += [row.name for row, is_reader in zip(some, reads, strict=True) if is_reader]
+        except NotAuthorised:
+            return "which other groups may read: this user may not describe all groups"
+        names = ", ".join(map(repr, readers[:MAX_NAMED_GROUPS]))
+        return names and f"where other groups would get them again: {names}"
+
+    async def _require_all_groups(self) -> None:
+        """:raises NotAuthorised: ACLs may hide groups. A list leaves those out without an error."""
+        request: bodies.DescribeGroupsRequest = {"groups": [UNUSED_GROUP]}
+        response = await self._core.cluster.any_node(apis.DESCRIBE_GROUPS, request, self._deadline())
+        if response.body["groups"][0]["error_code"] == GROUP_AUTHORIZATION_FAILED:
+            raise NotAuthorised()
+
+    async def _reads(self, group: GroupRow, topic: str) -> bool:
+        try:
+            if topic in await self._topics_of(group.name):
+                return True
+            info = None if group.state == "Empty" else await self._core.groups.describe(group.name, self._deadline())
+        except InvalidGroup:  # it was deleted meanwhile
+            return False
+        return info is not None and any(tp.topic == topic for member in info.members for tp in member.assignment)
+
+    async def _topics_of(self, group: str) -> set[str]:
+        if group not in self._topics:
+            self._topics[group] = {tp.topic for tp in await self._core.groups.offsets(group, self._deadline())}
+        return self._topics[group]
