@@ -58,17 +58,19 @@ def parse_format(text: str, escape_controls: bool = False) -> RecordFormatter:
     :param escape_controls: escape a record's control characters, which a terminal would interpret.
     :raises click.UsageError: a field is unknown.
     """
-    parts: list[bytes | RecordFormatter] = []
+    template, fields = b"", list[RecordFormatter]()
     for letter, literal in re.findall(r"%(.?)|([^%]+)", unescape(text), re.S):
         if literal or letter == "%":
-            parts.append((literal or "%").encode())
+            template += (literal or "%%").encode()
         elif letter in FIELDS:
-            parts.append(FIELDS[letter])
+            template += b"%s"
+            fields.append(FIELDS[letter])
         else:
             valid = " ".join(f"%{each}" for each in FIELDS)
             raise click.UsageError(f"-f: %{letter} is unknown; the valid fields are {valid} and %%")
-    escape = _escape_controls if escape_controls else bytes
-    return lambda record: b"".join(part if isinstance(part, bytes) else escape(part(record)) for part in parts)
+    if escape_controls:
+        return lambda record: template % tuple(_escape_controls(field(record)) for field in fields)
+    return lambda record: template % tuple([field(record) for field in fields])
 
 
 def _escape_controls(data: bytes) -> bytes:

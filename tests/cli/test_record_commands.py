@@ -202,9 +202,14 @@ class ConsumeTests(FakeClusterCase):
         """If this failed, a group would commit records outside the range that was named."""
         for options in (
             "-g a -p 0", "-g a -e", "-g a -u 5", "-g a -s -5", "--protocol share", "-e -u 5", "-s -5 -u 5",
-            "--from-beginning -s 5", "--grep (", "-f %x",
+            "--from-beginning -s 5", "--grep (", "-f %x", "-s -100001",
         ):  # fmt: skip
             self.expect(2, f"consume orders {options}")
+
+    def test_a_group_takes_no_filter(self):
+        """If this failed, a group would commit or acknowledge records that nobody has seen."""
+        for options in ("--grep v3", "--key k1", "--protocol share --grep v3", "--key ''"):
+            self.expect(2, f"consume orders -g a -n 1 {options}", "records that are not printed")
 
     def test_a_benchmark_needs_records(self):
         """If this failed, the benchmark would report records that it has not read."""

@@ -8,7 +8,7 @@ import re
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack
-from itertools import chain, tee
+from itertools import chain, islice, tee
 from typing import TYPE_CHECKING
 
 import click
@@ -31,7 +31,14 @@ MAX_TAIL_RECORDS = 100_000
 
 @click.command()
 @click.argument("topics", nargs=-1, required=True, metavar="TOPIC...", shell_complete=names.topics)
-@click.option("-n", "--count", "--max-messages", "count", type=click.IntRange(1), help="Stop after this many records.")
+@click.option(
+    "-n",
+    "--count",
+    "--max-messages",
+    "count",
+    type=click.IntRange(1, (1 << 31) - 1),
+    help="Stop after this many records.",
+)
 @click.option("-e", "--exit-at-end", is_flag=True, help="Stop at the current end of the topic.")
 @click.option(
     "-s",
@@ -124,6 +131,11 @@ def consume(
         raise click.UsageError(
             "-g cannot be combined with -p, -u or -e: a group assigns its own partitions and has no end offset"
         )
+    if group and (key is not None or grep is not None):
+        raise click.UsageError(
+            "-g cannot be combined with --key or --grep: the group would also finish the records that are not printed. "
+            "Omit -g to search the topic"
+        )
     if protocol != "classic" and not group:
         raise click.UsageError(f"--protocol {protocol} applies only to groups: add -g")
     if until and exit_at_end:
@@ -137,7 +149,7 @@ def consume(
     if tail_count is not None and until:
         raise click.UsageError(f"-s {start} is relative to the current end: omit --until")
     end = "latest" if exit_at_end else until and parse_start(until, "--until")
-    matches = _record_filter(key, grep)
+    filters = [_record_filter(part, text) for part, text in (("key", key), ("value", grep)) if text is not None]
     topics = tuple(map(check_utf8, topics))
     with connect(brokers) as client:
         if not partitions and not group and len(topics) == 1:
@@ -159,7 +171,9 @@ def consume(
             if decode or (decode is None and not as_json and not raw):
                 selected = _decoded(client, selected, not decode and not is_terminal, as_declared)
             on_progress = stack.enter_context(progress("consuming", min(total, count or total)))
-            _print(_first_matching(selected, matches, count), formatter, on_progress)
+            for matches in filters:
+                selected = filter(matches, selected)
+            _print(islice(selected, count), formatter, on_progress, is_buffered=bool(end) and not is_terminal)
             if group:
                 records.commit()  # closing does not commit the last record
 
@@ -204,17 +218,28 @@ def _warn_of_missing_topics(client: NebulaClient, topics: Iterable[str]) -> None
             click.echo(f"there is no topic {topic!r} yet; waiting for it.{hint}", err=True)
 
 
-def _print(records: Iterable[Message], formatter: RecordFormatter, on_progress: Callable[[int], object]) -> None:
+def _print(
+    records: Iterable[Message], formatter: RecordFormatter, on_progress: Callable[[int], object], is_buffered: bool
+) -> None:
+    """:param is_buffered: no group commits the records, and nobody waits for each one."""
     out = sys.stdout.buffer
-    for record in records:
-        out.write(formatter(record))
+    try:
+        for record in records:
+            out.write(formatter(record))
+            if not is_buffered:
+                out.flush()
+            on_progress(1)
+    finally:
         out.flush()
-        on_progress(1)
 
 
 def _parse_tail_count(text: str) -> int | None:
     """The number in `-10`, which means the last ten records; None if it is something else."""
-    return -int(text) if re.fullmatch(r"-\d+", text) else None
+    if not re.fullmatch(r"-\d{1,40}", text):
+        return None
+    if -int(text) > MAX_TAIL_RECORDS:
+        raise click.UsageError(f"-s {text}: at most the last {MAX_TAIL_RECORDS:,} records; give a time or an offset")
+    return -int(text)
 
 
 def _read_tail(
@@ -222,7 +247,6 @@ def _read_tail(
 ) -> tuple[list[Message], dict[TopicPartition, int]]:
     """The last `count` records of all partitions together, in the order of their times;
     and where each partition continues."""
-    count = min(count, MAX_TAIL_RECORDS)
     with client.consume(topics, partitions, -count or "latest", until_end=True) as records:
         found = heapq.nlargest(count, records, key=_time_order)
         return sorted(found, key=_time_order), {tp: records.position(*tp) for tp in records.assignment()}
@@ -232,30 +256,13 @@ def _time_order(record: Message) -> tuple[int, int]:
     return record.timestamp, record.offset
 
 
-def _record_filter(key: str | None, value: str | None) -> Callable[[Message], bool]:
-    """Return a test of whether a record's key and value contain these patterns.
+def _record_filter(part: str, text: str) -> Callable[[Message], object]:
+    """Return a test of whether a record's key or value contains a pattern.
 
-    :raises click.UsageError: a pattern is not a regular expression.
+    :raises click.UsageError: the pattern is not a regular expression.
     """
     try:
-        patterns = [
-            (name, re.compile(argument_bytes(text)))
-            for name, text in (("key", key), ("value", value))
-            if text is not None
-        ]
+        search = re.compile(argument_bytes(text)).search
     except re.error as error:
-        raise click.UsageError(f"{error.pattern!r} is not a valid regular expression: {error}") from error
-    return lambda record: all(pattern.search(getattr(record, name) or b"") for name, pattern in patterns)
-
-
-def _first_matching(
-    records: Iterable[Message], matches: Callable[[Message], bool], count: int | None
-) -> Iterator[Message]:
-    """The matching records, up to `count` of them."""
-    shown = 0
-    for record in records:
-        if matches(record):
-            yield record
-            shown += 1
-            if shown == count:
-                return
+        raise click.UsageError(f"{text!r} is not a valid regular expression: {error}") from error
+    return lambda record: search(getattr(record, part) or b"")
