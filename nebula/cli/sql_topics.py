@@ -20,6 +20,8 @@ import duckdb
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from nebula.cli.sql_ordering import check_order, ordered_names
+from nebula.tables.column_types import MAX_DECIMAL_DIGITS
 from nebula.tables.shapes import OWN
 from nebula.tables.writing import unique_names
 
@@ -34,7 +36,6 @@ PLACEHOLDER = re.compile(r"nebula_placeholder_([0-9]+)_")
 UNKNOWN_TABLE = re.compile(r'Table with name "?(.+?)"? does not exist')
 SHOW_TABLES = re.compile(r"\s*show\s+tables\s*;?\s*", re.IGNORECASE)
 BARE_NAME = re.compile(r"[\w.-]+")
-MAX_DECIMAL_DIGITS = 38
 INFINITY = (1 << 63) - 1
 """DuckDB's infinite timestamp, in microseconds."""
 AS_TEXT = frozenset({"uhugeint", "bignum", "bit", "time with time zone", "interval"})
@@ -108,6 +109,16 @@ class TopicCatalog:
             )
             listing = f"select unnest(?::text[]) as name union {created} order by name"
             return self._database.sql(listing, params=[list(self._client.topics())])
+        relation = self._bound(statement)
+        if self.opened and (names := ordered_names(self._database, statement.query)):
+            self.report_unused_types()
+            names -= {name.lower() for name in self._options["types"] or ()}
+            literals = [token for quote, token in self._tokens if quote == "'"]
+            for batches in self.opened.values():
+                check_order(batches._sampled_rows(), names, literals)
+        return relation
+
+    def _bound(self, statement: Any) -> Any:
         while True:
             try:
                 return self._database.sql(statement)
@@ -120,8 +131,7 @@ class TopicCatalog:
             self._open(name)
 
     def report_unused_types(self) -> None:
-        """Warn about a stated field that no topic has.
-        If its name is mistyped, the real field would be compared as text."""
+        """Warn about a stated field that no topic has. Its name may be mistyped."""
         seen = {name.lower() for batches in self.opened.values() for name in batches._shape._found}
         for name in self._options["types"] or ():
             if seen and name.lower() not in seen:

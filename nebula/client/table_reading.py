@@ -49,6 +49,7 @@ class TableBatches:
         """Whether the caller has declared that the values reference schemas.
         Schemas of other topics then decode them too."""
         self._spans: Spans = {}
+        self._sample: list[pa.RecordBatch] = []
         self._reported: set[str] = set()
         self.failure: ClientError | None = None
         """The error that ended the last iteration. A library that reads the batches raises its own error instead."""
@@ -64,13 +65,18 @@ class TableBatches:
         self._reported.update(notices)
         return [f"{self._topic}: {each}" for each in notices]
 
+    def _sampled_rows(self) -> pa.Table:
+        """The records from which the types were inferred."""
+        tables = [table for raw in self._sample if (table := self._shape.widened(raw)) is not None]
+        return pa.concat_tables(tables) if tables else self.schema.empty_table()
+
     async def _open(self, since: Start, until: Start, partitions: Sequence[int] | None) -> None:
         """Fix the range, and find the types in a sample.
         An empty range has the columns of the topic's newest records."""
         self._spans = sample_spans = await self._range(self._topic, since, until, partitions)
         if not sample_spans:
             sample_spans = await self._range(self._topic, "earliest", "latest", partitions)
-        sample = []
+        sample = self._sample
         for tp, (first, end) in list(sample_spans.items())[:: max(1, len(sample_spans) // SAMPLED_PARTITIONS)]:
             for begin in {first: None, max(first, end - SAMPLED): None}:
                 async for raw in self._raw_batches({tp: (begin, end)}, SAMPLE_FETCH_BYTES):
@@ -182,6 +188,11 @@ class TableBatches:
 
         With `keep`, return the tables if no type had to change and no record was refused.
         """
+        before = self.schema
+        kept = await self._scan(keep)
+        return await self._scan(keep) if self.schema != before and self._shape.has_inferred_decimals else kept
+
+    async def _scan(self, keep: bool) -> list[pa.Table] | None:
         kept: list[pa.Table] | None = [] if keep else None
         self._shape.skipped = 0
         async for raw in self._raw_batches(self._spans):

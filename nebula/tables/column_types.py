@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -25,7 +26,7 @@ from nebula.schemas.values import (
     NanosecondTime,
     is_repeated,
 )
-from nebula.tables.conversion import MAX_EXACT_INT, TimeCount
+from nebula.tables.conversion import MAX_EXACT_INT, TimeCount, exact_decimal
 from nebula.tables.writing import NANOSECONDS
 
 TEXT = pa.string()
@@ -76,14 +77,15 @@ PROTOBUF = {
 """The Arrow type for each number of `FieldDescriptorProto.Type`. Others become text."""
 NANOSECOND_YEARS = range(1678, 2262)
 """The years that a timestamp in nanoseconds can hold."""
+MAX_DECIMAL_DIGITS = 38
+"""The digits of an inferred decimal. DuckDB and polars have no wider one."""
+WHOLE_DECIMAL = pa.decimal128(MAX_DECIMAL_DIGITS, 0)
 
 
 class NumberKind(Enum):
     """Kinds of numbers that a float64 would round."""
 
     LARGE_INT = INT64
-    LONG = TEXT
-    """No number type holds all their digits."""
 
 
 def stated_types(argument: str, given: Any) -> dict[str, pa.DataType]:
@@ -133,14 +135,23 @@ def merge_kind(kind: Any, value: Any, depth: int) -> Any:
         return [item]
     value_kind = FOUND.get(type(value), TEXT)
     if value_kind is INT64 and abs(value) > MAX_EXACT_INT:
-        value_kind = NumberKind.LARGE_INT if -(1 << 63) <= value < 1 << 63 else NumberKind.LONG
+        value_kind = NumberKind.LARGE_INT if -(1 << 63) <= value < 1 << 63 else WHOLE_DECIMAL
     elif isinstance(value, JsonNumber):
-        value_kind = FLOAT64 if fits_double(value.text) else NumberKind.LONG
-    if isinstance(value, Decimal) and value.is_finite():
-        scale = max(-int(value.as_tuple().exponent), getattr(kind, "scale", 0))
-        fits = (kind is None or hasattr(kind, "scale")) and scale + max(value.adjusted(), 0) < 38
-        return pa.decimal128(38, scale) if fits else TEXT
-    return value_kind if kind is None or kind is value_kind else wider_kind(kind, value_kind)
+        value_kind = FLOAT64 if fits_double(value.text) else WHOLE_DECIMAL
+    elif isinstance(value, Decimal):
+        value_kind = WHOLE_DECIMAL
+    merged = value_kind if kind is None or kind is value_kind else wider_kind(kind, value_kind)
+    return _with_scale_of(value, merged) if isinstance(merged, pa.Decimal128Type) else merged
+
+
+def _with_scale_of(number: Any, kind: pa.DataType) -> pa.DataType:
+    """A decimal type with enough places for a number. One that no such type holds changes nothing, and is invalid."""
+    with suppress(ArithmeticError, ValueError):  # NaN, infinity, or an absurd exponent
+        exact = exact_decimal(number)
+        scale = -int(exact.as_tuple().exponent)
+        if kind.scale < scale <= MAX_DECIMAL_DIGITS - max(exact.adjusted() + 1, 0):
+            return pa.decimal128(MAX_DECIMAL_DIGITS, scale)
+    return kind
 
 
 def wider_kind(one: Any, other: Any) -> Any:
@@ -154,7 +165,7 @@ def wider_kind(one: Any, other: Any) -> Any:
     if isinstance(one, tuple) and isinstance(other, tuple) and one[0] == other[0]:
         return one[0], wider_kind(one[1], other[1])
     if isinstance(one, NumberKind) or isinstance(other, NumberKind):
-        return _wider_number(one, other) if isinstance(one, NumberKind) else _wider_number(other, one)
+        return _with_large_int(other if isinstance(one, NumberKind) else one)
     if not (isinstance(one, pa.DataType) and isinstance(other, pa.DataType)):
         return TEXT
     if one == other:
@@ -166,21 +177,25 @@ def wider_kind(one: Any, other: Any) -> Any:
     if both(pa.types.is_integer):
         if both(pa.types.is_unsigned_integer):
             return pa.uint64()
-        return TEXT if pa.uint64() in (one, other) else INT64
+        return WHOLE_DECIMAL if pa.uint64() in (one, other) else INT64
     if both(pa.types.is_decimal):
         scale = max(one.scale, other.scale)
+        if one.precision == other.precision == MAX_DECIMAL_DIGITS:  # inferred ones use few of their digits
+            return _decimal(MAX_DECIMAL_DIGITS, scale)
         return _decimal(max(each.precision - each.scale for each in (one, other)) + scale, scale)
     if both(pa.types.is_time) or (both(pa.types.is_timestamp) and one.tz == other.tz):
         return max(one, other, key=lambda each: ("ms", "us", "ns").index(each.unit))
-    return FLOAT64 if both(pa.types.is_integer, pa.types.is_floating) else TEXT
+    if both(pa.types.is_integer, pa.types.is_floating):
+        return FLOAT64
+    if both(pa.types.is_integer, pa.types.is_floating, pa.types.is_decimal):
+        decimal = one if pa.types.is_decimal(one) else other
+        return _decimal(max(decimal.precision, MAX_DECIMAL_DIGITS), decimal.scale)
+    return TEXT
 
 
-def _wider_number(one: NumberKind, other: Any) -> Any:
-    if isinstance(other, NumberKind):
-        return one if one is other else NumberKind.LONG
-    if isinstance(other, pa.DataType) and pa.types.is_integer(other) and other != pa.uint64():
-        return one
-    return NumberKind.LONG if other in (FLOAT64, pa.float32(), pa.uint64()) else TEXT
+def _with_large_int(kind: Any) -> Any:
+    wider = INT64 if isinstance(kind, NumberKind) else wider_kind(kind, INT64)
+    return NumberKind.LARGE_INT if wider == INT64 else WHOLE_DECIMAL if wider == FLOAT64 else wider
 
 
 def with_large_ints(kind: Any, columns: Iterator[pa.ChunkedArray]) -> Any:
@@ -217,15 +232,15 @@ def with_units(kind: Any, value: Any) -> Any:
     return value
 
 
-def has_long_numbers(kind: Any) -> bool:
-    inner = kind.values() if isinstance(kind, dict) else kind if isinstance(kind, list) else ()
-    return kind is NumberKind.LONG or any(map(has_long_numbers, inner))
+def has_decimals(kind: pa.DataType) -> bool:
+    return pa.types.is_decimal(kind) or any(has_decimals(kind.field(at).type) for at in range(kind.num_fields))
 
 
 def _decimal(digits: Any, scale: Any) -> pa.DataType:
-    if not (type(digits) is type(scale) is int and 0 <= scale <= digits and 0 < digits <= 76):
+    """The decimal type with these digits, or Arrow's widest. Text if they describe no decimal."""
+    if not (type(digits) is type(scale) is int and 0 <= scale <= digits and digits > 0):
         return TEXT
-    return (pa.decimal128 if digits <= 38 else pa.decimal256)(digits, scale)
+    return pa.decimal128(digits, scale) if digits <= 38 else pa.decimal256(min(digits, 76), min(scale, 76))
 
 
 class DeclaredKinds:
@@ -319,5 +334,5 @@ def arrow_type_of(kind: Any, max_decimal_digits: int) -> pa.DataType:
     if isinstance(kind, NumberKind):
         return kind.value
     if kind is not None and pa.types.is_decimal(kind) and kind.precision > max_decimal_digits:
-        return _decimal(max_decimal_digits, kind.scale)
+        return _decimal(max_decimal_digits, min(kind.scale, max_decimal_digits))
     return TEXT if kind is None else kind

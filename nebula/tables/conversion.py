@@ -84,7 +84,7 @@ def _checking_converter(kind: pa.DataType, path: str, stated: bool) -> Converter
         if isinstance(value, str):
             if parses_text:
                 value = value.strip() or None
-            elif not stated and (pa.types.is_integer(kind) or pa.types.is_floating(kind) or kind == pa.bool_()):
+            elif not stated and (is_number(kind) or kind == pa.bool_()):
                 raise _mismatch(path, value, kind)
         try:
             return None if value is None else convert(value)
@@ -94,6 +94,10 @@ def _checking_converter(kind: pa.DataType, path: str, stated: bool) -> Converter
             raise _mismatch(path, value, kind) from None
 
     return checked
+
+
+def is_number(kind: pa.DataType) -> bool:
+    return bool(pa.types.is_integer(kind) or pa.types.is_floating(kind) or pa.types.is_decimal(kind))
 
 
 def _mismatch(path: str, value: Any, kind: pa.DataType) -> Mismatch:
@@ -140,7 +144,7 @@ def _unchanged(value: Any) -> Any:
     return value
 
 
-def _exact_decimal(value: Any) -> Decimal:
+def exact_decimal(value: Any) -> Decimal:
     """A number, or the text of one, with all its digits."""
     if isinstance(value, str) and not NUMBER.fullmatch(value):
         raise ValueError
@@ -154,7 +158,7 @@ def _integer(value: Any) -> int:
 
 
 def _decimal(precision: int, scale: int, value: Any) -> Decimal:
-    number = _exact_decimal(value).quantize(Decimal(f"1e{-scale}"), context=EXACTLY)
+    number = exact_decimal(value).quantize(Decimal(f"1e{-scale}"), context=EXACTLY)
     if not number.is_finite() or len(number.as_tuple().digits) > precision:
         raise ValueError
     return number
@@ -173,7 +177,7 @@ def _round_to_float(layout: str, value: Any) -> float:
     """A value in a column that is stated as float. It is rounded, but never to infinity."""
     if (type(value) is float and not math.isfinite(value)) or (isinstance(value, str) and NOT_FINITE.fullmatch(value)):
         return float(value)
-    number = float(value if isinstance(value, float) else _exact_decimal(value))
+    number = float(value if isinstance(value, float) else exact_decimal(value))
     if math.isinf(number):
         raise ValueError
     struct.pack(layout, number)  # raises OverflowError if the type is too narrow

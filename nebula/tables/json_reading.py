@@ -16,6 +16,7 @@ import pyarrow.json
 
 from nebula.records.json_text import JsonNumber, fits_double, loads
 from nebula.tables.batches import json_lines
+from nebula.tables.column_types import has_decimals
 from nebula.tables.conversion import MAX_EXACT_INT
 
 SMALLEST_NORMAL = 2.3e-308
@@ -58,6 +59,8 @@ def read_batch(
     """The fields of these values, or None if they must be read one by one."""
     lines, non_objects, longest = json_lines(values)
     if non_objects > values.null_count or not fields:
+        return None
+    if any(has_decimals(each.type) for each in fields if each.name not in stated):  # the parser would take text too
         return None
     parsed_as = pa.schema({each.name: _parsed_as(each.type) for each in fields})
     read_options = pyarrow.json.ReadOptions(use_threads=threads, block_size=(1 << 20) + 2 * longest)

@@ -39,7 +39,7 @@ from nebula.tables.column_types import (
     TIME,
     DeclaredKinds,
     arrow_type_of,
-    has_long_numbers,
+    has_decimals,
     has_times,
     merge_kind,
     stated_types,
@@ -164,6 +164,14 @@ class Shape:
         self._build_schema()
         for raw in batches:
             self.widened(raw)
+        for raw in batches if self.has_inferred_decimals else ():
+            self.widened(raw)
+
+    @property
+    def has_inferred_decimals(self) -> bool:
+        """Whether `widened` must see the records twice: numbers before the first long one have not set its scale."""
+        declared = set(self._stated).union(*self._declared.values())
+        return any(has_decimals(each.type) for each in self._fields if each.name not in declared)
 
     def _kind(self, data: bytes, part: str, headers: Sequence[tuple[str, bytes | None]]) -> str:
         try:
@@ -297,20 +305,9 @@ class Shape:
         ]
         if self._has_reshaped_schema and self._as_declared is None:
             notices.append(RESHAPED.format(option="the option as_declared (--as-declared)"))
-        for (name, kind), column in zip(self._found.items(), self.schema.names[5:], strict=False):
+        for name, column in zip(self._found, self.schema.names[5:], strict=False):
             if name != column:
                 notices.append(f"the field {name!r} is the column {column!r}, because its name is reserved")
-            if has_long_numbers(kind):
-                notices.append(
-                    f"numbers in the field {name!r} are text, because int64 and float64 would lose digits; "
-                    "to calculate with them, "
-                    "specify a type such as decimal(38,18) or float"
-                    + (
-                        ""
-                        if self._round_fractions
-                        else ". The option round_fractions (--round-fractions) rounds all long fractions"
-                    )
-                )
         return notices
 
     def widened(self, raw: pa.RecordBatch) -> pa.Table | None:
@@ -328,6 +325,8 @@ class Shape:
         invalid: dict[int, str] = {}
         parts = self._decode_parts(raw, 0, invalid, True) if self._has_fields else []
         if self.schema != before:
+            if self.has_inferred_decimals:
+                self._decode_parts(raw, 0, {}, True)
             return None
         try:
             return self._join_columns(raw, parts, invalid)

@@ -81,6 +81,14 @@ class TableRangeTests(ScriptedCase):
                 self.assertEqual(self.offsets(since, values="json", on_invalid="skip"), [*range(since, 7)])
             self.assertIn("1 invalid record of stars skipped", logs.output[-1])
 
+    def test_a_late_long_number(self):
+        """If this failed, the fractions before a long integer would not fit the decimal column that it causes."""
+        self.append(b'{"a": 0.5}')
+        for value in (b"0.125", b"%d" % (1 << 64), b"1"):
+            self.append(*[b'{"a": 1}'] * 300, b'{"a": %s}' % value, *[b'{"a": 1}'] * 300, partition=value != b"0.125")
+        found = self.result(self.client.table("stars"))["a"].to_pylist()
+        self.assertEqual(set(found), {0.125, 0.5, 1, 2, 1 << 64})
+
     def test_schema_of_another_topic_needs_consent(self):
         """If this failed, bytes that only look like a reference would be decoded, or real references would not."""
         schema = json.dumps({"type": "record", "name": "R", "fields": [{"name": "n", "type": "int"}]})

@@ -5,16 +5,18 @@ from __future__ import annotations
 import io
 from datetime import UTC, date, datetime
 from decimal import Decimal
+from itertools import permutations
 
 import fastavro
 import pyarrow as pa
 from google.protobuf.message_factory import GetMessageClass
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.cli.running import format_error
 from nebula.errors import InvalidArgument, RecordSchemaMismatch
 from nebula.records.branches import BRANCH_KEY
 from nebula.tables import column_types, conversion, shapes
-from nebula.tables.column_types import FLOAT64, INT64, TEXT, NumberKind, arrow_type_of, wider_kind
+from nebula.tables.column_types import FLOAT64, INT64, TEXT, WHOLE_DECIMAL, NumberKind, arrow_type_of, wider_kind
 from nebula.tables.shapes import Shape
 from nebula.tables.writing import TableWriter, unique_names
 from tests.schemas.test_kinds import ID, message, record, schema
@@ -30,16 +32,17 @@ class InferenceTests(SynchronousTestCase):
         for first, other, expected in (
             (pa.int32(), pa.uint32(), INT64),
             (pa.uint32(), pa.uint64(), pa.uint64()),
-            (INT64, pa.uint64(), TEXT),
+            (INT64, pa.uint64(), WHOLE_DECIMAL),
             (INT64, pa.float32(), FLOAT64),
             (INT64, pa.bool_(), TEXT),
             (NumberKind.LARGE_INT, INT64, INT64),
-            (NumberKind.LARGE_INT, FLOAT64, TEXT),
-            (NumberKind.LARGE_INT, pa.uint64(), TEXT),
-            (NumberKind.LARGE_INT, NumberKind.LONG, TEXT),
+            (NumberKind.LARGE_INT, FLOAT64, WHOLE_DECIMAL),
+            (NumberKind.LARGE_INT, pa.uint64(), WHOLE_DECIMAL),
+            (NumberKind.LARGE_INT, TEXT, TEXT),
+            (INT64, pa.decimal128(5, 2), pa.decimal128(38, 2)),
             (pa.decimal128(5, 4), pa.decimal128(35, 1), pa.decimal128(38, 4)),
             (pa.decimal128(38, 0), pa.decimal128(1, 1), pa.decimal256(39, 1)),
-            (pa.decimal256(76, 0), pa.decimal128(1, 1), TEXT),
+            (pa.decimal256(76, 0), pa.decimal128(1, 1), pa.decimal256(76, 1)),
             (pa.timestamp("ms"), pa.timestamp("ns"), pa.timestamp("ns")),
             (pa.timestamp("ms"), pa.timestamp("ms", "UTC"), TEXT),
             ([INT64], [FLOAT64], pa.list_(FLOAT64)),
@@ -60,8 +63,6 @@ class InferenceTests(SynchronousTestCase):
             "0.30000000000000004": True,
             "99999999999999.99": False,
             "1.123456789012345678": False,
-            "1e-400": False,
-            "1e400": False,
             "true": False,
             '"1"': False,
         }.items():
@@ -70,7 +71,25 @@ class InferenceTests(SynchronousTestCase):
             if not fits:
                 self.assertRaises(RecordSchemaMismatch, shape.rows, late)
             self.assertEqual(shape.widened(late) is not None, fits, text)
-            self.assertEqual(shape.rows(late)["a"][0].as_py(), [{"b": float(text) if fits else text.strip('"')}])
+            expected = float(text) if fits else Decimal(text) if text[-1].isdigit() else text.strip('"')
+            self.assertEqual(shape.rows(late)["a"][0].as_py(), [{"b": expected}])
+
+    def test_numbers_never_become_text(self):
+        """If this failed, 9.5 would be greater than 100.25 because a third number is long."""
+        for texts in ("9.5", "100.25", "3." + "3" * 28), ("1e-20", "0.125", str(1 << 53 | 1)), ("1", str(1 << 64)):
+            for ordered in permutations(texts):
+                raws = [raw_of([b'{"a": %s}' % text.encode()]) for text in ordered]
+                shape = Shape("t")
+                shape.find(raws)
+                self.assertEqual([shape.rows(raw)["a"][0].as_py() for raw in raws], list(map(Decimal, ordered)))
+
+    def test_a_number_that_no_type_holds(self):
+        """If this failed, such a number would be rounded, or would make the others text or invalid."""
+        for text in b"1e400", b"1e-400", b"1e9999999999999999999", b"1" * 39, b"0." + b"1" * 39:
+            values = [{"a": 12.5}, b'{"a": %s}' % text]
+            self.assertIn("--type", format_error(self.assertRaises(RecordSchemaMismatch, table_of, values)))
+            self.assertEqual(table_of(values, on_invalid="skip")["a"].to_pylist(), [Decimal("12.5")])
+            self.assertEqual(table_of(values, types={"a": "text"})["a"].to_pylist(), ["12.5", text.decode()])
 
     def test_the_bounds_of_inferred_types(self):
         """If this failed, a valid record would be refused, or names that are data would fill the memory."""
@@ -78,14 +97,14 @@ class InferenceTests(SynchronousTestCase):
         self.patch(shapes, "MAX_DEPTH", 2)
         for *values, expected in (
             (-(1 << 63), (1 << 63) - 1, INT64),
-            (1 << 63, TEXT),
+            (1 << 63, WHOLE_DECIMAL),
             (1, [1], TEXT),
             (1, None, INT64),
             ([[[1]]], pa.list_(pa.list_(TEXT))),
             ({"a": 1}, {"b": 1}, {"a": 1}, pa.struct({"a": INT64, "b": INT64})),
             ({"a": 1}, {"b": 1, "c": 1}, TEXT),
             (Decimal("0.125"), Decimal("1.5"), pa.decimal128(38, 3)),
-            (Decimal(10**38), TEXT),
+            (Decimal(10**37), 1, WHOLE_DECIMAL),
         ):
             table = table_of([*range(len(values))], values=lambda index: {"a": values[int(index)]})
             self.assertEqual(table["a"].type, expected, values)
@@ -95,10 +114,9 @@ class InferenceTests(SynchronousTestCase):
         )
 
     def test_notices(self):
-        """If this failed, a column would be empty, renamed or text without an explanation, or be rounded unasked."""
+        """If this failed, a column would be empty or renamed without an explanation, or be rounded unasked."""
         long = b'{"a": [0.12345678901234567891]}'
         for value, options, notice in (
-            (long, {}, "round_fractions"),
             ({"ID": 1}, {"types": {"id": int}}, "did you mean 'ID'"),
             ({"_key": 1}, {}, "'_key_'"),
         ):
@@ -115,7 +133,7 @@ class InferenceTests(SynchronousTestCase):
 
     def test_text_is_not_taken_for_a_number(self):
         """If this failed, the text "007" would become 7 because earlier records had numbers."""
-        for first, late in (1, "007"), (True, "true"):
+        for first, late in (1, "007"), (1 << 64, "007"), (True, "true"):
             shape = Shape("t")
             shape.find([raw_of([{"a": first}])])
             self.assertRaises(RecordSchemaMismatch, shape.rows, raw_of([{"a": late}]))
@@ -132,7 +150,6 @@ class InferenceTests(SynchronousTestCase):
         """If this failed, ordinary numbers in the same batch would cause a long one to be rounded."""
         for first, ordinary, long in (
             ("0.5", "0.10000000000000001", "1.123456789012345678"),
-            ("0.5", "0.5", "1e-400"),
             ("0.5", "0.5", "9007199254740993"),
             ("1", "1", "9007199254740993"),
             ("1", "1", "-9007199254740993"),
@@ -143,7 +160,7 @@ class InferenceTests(SynchronousTestCase):
             ]
             shape = Shape("t")
             shape.find(raws)
-            self.assertEqual(shape.rows(raws[1])["n"].to_pylist(), [ordinary, long])
+            self.assertEqual(shape.rows(raws[1])["n"].to_pylist(), [Decimal(ordinary), Decimal(long)])
 
 
 class InvalidRecordTests(SynchronousTestCase):
@@ -242,7 +259,7 @@ class SchemaTests(SynchronousTestCase):
                 (column_values.combine_chunks(), self.table(None)["id"].type), (pa.array([value], expected), expected)
             )
         large = self.avro(record(ID | {"type": ["long", "double"]}), {"id": (1 << 53) + 1})
-        self.assertEqual(self.table(large)["id"].to_pylist(), ["9007199254740993"])
+        self.assertEqual(self.table(large)["id"].to_pylist(), [9007199254740993])
 
     def test_old_records_follow_the_newest_avro_schema(self):
         """If this failed, a renamed field would be two columns, or a time would be read in a later schema's unit."""

@@ -76,9 +76,8 @@ class ReaderTests(SynchronousTestCase):
             raw = raw_of([b" " * rng.randrange(2) + b'{"a":' + b" " * rng.randrange(4) + source.encode() + b"}"])
             shape.widened(raw)
             finding = shape.rows(raw)["a"][0].as_py()
-            spellings = [finding] if isinstance(finding, str) else [repr(finding), f"{finding:.{len(digits) - 1}e}"]
+            spellings = [finding] if isinstance(finding, Decimal) else [repr(finding), f"{finding:.{len(digits) - 1}e}"]
             self.assertIn(Decimal(source), map(Decimal, spellings))
-            self.assertEqual(bool(shape.notices()), isinstance(finding, str))
 
     def test_ordinary_floats_take_the_shortcut(self) -> None:
         """If this failed, measurements with 17 digits would become text, or be read record by record."""
@@ -94,7 +93,7 @@ class ReaderTests(SynchronousTestCase):
         raws = [raw_of([{"o": {"n": [value]}}]) for value in (1, (1 << 53) + 1, 1.5)]
         shape = Shape("t")
         shape.find(raws)
-        self.assertEqual([shape.rows(raw)["o"][0].as_py()["n"] for raw in raws], [["1"], ["9007199254740993"], ["1.5"]])
+        self.assertEqual([shape.rows(raw)["o"][0].as_py()["n"] for raw in raws], [[1], [9007199254740993], [1.5]])
 
     def test_stated_types_parse_text(self) -> None:
         """If this failed, the cells of a CSV file could not be summed, or would be rounded."""

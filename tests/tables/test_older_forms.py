@@ -36,11 +36,10 @@ class OlderFormTests(SynchronousTestCase):
         self.client.publish_many(
             "t", [(None, f'{{"a": {{"b": [{THIRD}]}}, "d": {THIRD}, "id": 12345678901234567891}}'), (None, '{"d": 1}')]
         )
-        failed = self.run_command("sql", "select avg(d) from t")
-        self.assertEqual((failed.code, "--round-fractions" in failed.err), (1, True))
+        self.assertIn("0.666", self.run_command("sql", "select avg(d) from t").out)
         self.assertIn("0.666", self.run_command("sql", "select avg(d) from t", "--round-fractions").out)
         row = self.client.table("t", round_fractions=True, types={"d": "decimal(38,30)"}).to_pylist()[0]
-        self.assertEqual((row["a"], row["d"], row["id"]), ({"b": [1 / 3]}, Decimal(THIRD), "12345678901234567891"))
+        self.assertEqual((row["a"], row["d"], row["id"]), ({"b": [1 / 3]}, Decimal(THIRD), 12345678901234567891))
         body, _notice = self.get("t/records?format=ndjson&round_fractions=true&limit=1")
         self.assertEqual(json.loads(body)["d"], 1 / 3)
 

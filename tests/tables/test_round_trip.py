@@ -273,7 +273,7 @@ class RoundTripTests(SynchronousTestCase):
             json.loads(record.value or b"", parse_float=Decimal)["n"] for record in self.by_librdkafka(len(NUMBERS))
         ]
         for kind in (None, "decimal(38,18)"):
-            with self.assertNoLogs("nebula.client") if kind else self.assertLogs("nebula.client"):
+            with self.assertNoLogs("nebula.client"):
                 table = self.client.table(self.topic, types=kind and {"n": kind})
             response = self.port("GET", f"{self.path}?format=ndjson" + (f"&type=n={kind}" if kind else ""))
             printed = self.command(
@@ -281,7 +281,6 @@ class RoundTripTests(SynchronousTestCase):
             )
             for rows in (table.to_pylist(), response.rows, json.loads(printed)):
                 self.assertEqual([Decimal(row["n"]) for row in rows], expected)
-            self.assertEqual("would lose digits" in response.headers.get("nebula-notice", ""), kind is None)
         self.assertEqual(
             self.get("format=csv&from=latest").splitlines()[0][-4:], b',"n"', "an empty range has the fields"
         )

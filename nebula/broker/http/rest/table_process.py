@@ -93,6 +93,13 @@ class TableResponse:
                     self._kept = None
         return "", self._left
 
+    def must_look_again(self) -> bool:
+        """Whether the types need a second pass over a large range. If so, this prepares it."""
+        if self._kept is not None or not self._shape.has_inferred_decimals:
+            return False
+        self._left = self._limit
+        return True
+
     def is_empty(self) -> bool:
         """Whether the range has no records, so that `sample` must supply some."""
         return self._kept == []
@@ -106,6 +113,8 @@ class TableResponse:
     def _infer_types(self, raws: list[Any]) -> None:
         self._shape.find([raw.slice(0, SAMPLED_RECORDS) for raw in raws or self._samples])
         for raw in raws:
+            self._widen(raw)
+        for raw in raws if self._shape.has_inferred_decimals else ():
             self._widen(raw)
 
     def _widen(self, raw: Any) -> None:

@@ -254,6 +254,17 @@ class TableTests(ReadingCase):
             for query, expected in ("on_invalid=skip", [1, 1.5]), ("limit=2&type=n=text", ["1", "1.5"]):
                 self.assertEqual([row["n"] for row in self.rows(f"format=ndjson&{query}", "t")], expected)
 
+    def test_a_late_long_number(self):
+        """If this failed, a download would end at a fraction that precedes a long integer."""
+        self.patch(table_process, "SAMPLED_RECORDS", 1)
+        self.node.create("t")
+        for number in b"0.5", b"0.125", b"%d" % (1 << 64):
+            append(self.node, "t", b'{"n": 1.5}', b'{"n": %s}' % number)
+        for kept in table_process.MAX_KEPT_BYTES, 0:
+            self.patch(table_process, "MAX_KEPT_BYTES", kept)
+            numbers = [row["n"] for row in self.rows("format=ndjson", "t")]
+            self.assertEqual(numbers[1::2], ["0.500", "0.125", f"{1 << 64}.000"])
+
     def test_values_with_a_schema(self):
         """If this failed, records would be decoded without a request for that, or not at all."""
         append(self.node, "orders", framed(self.register("orders-value", record(ID)), b"\x0e"))
