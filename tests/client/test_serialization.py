@@ -12,12 +12,12 @@ from enum import Enum
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from importlib import import_module
 from threading import Thread
-from typing import Any, Literal, TypedDict
-from unittest import TestCase
+from typing import Any, Literal, NotRequired, Required, TypedDict
 from uuid import UUID
 
 from google.protobuf import message_factory
 from twisted.trial.unittest import SynchronousTestCase
+from typing_extensions import ReadOnly
 
 from nebula.client import Message, NebulaClient, Serializer
 from nebula.client.core.records.building import encoded
@@ -104,6 +104,16 @@ def event(name: str) -> Any:
 
 def record_of(value: bytes | None) -> Message:
     return Message("orders", 3, 9, 0, None, value, ())
+
+
+class Charge(TypedDict):
+    cents: ReadOnly[int]
+    count: ReadOnly[NotRequired[int]]
+
+
+class PartialCharge(TypedDict, total=False):
+    cents: Required[int]
+    count: int
 
 
 class Codec:
@@ -239,26 +249,22 @@ class ValueTests(SynchronousTestCase):
         """If this failed, a typed dict would keep JSON's types or be refused, or a set could not be published."""
         tagged = TypedDict("tagged", {"tags": set[UUID]})  # noqa: UP013
         self.assertEqual(record_of(encoded({"tags": {ORDER.id}}, "value")).json(tagged), {"tags": {ORDER.id}})
-        with TestCase().assertLogs("nebula.client"):
-            for plain in ({}, {"tags": None}, {"tags": ["no UUID"], "more": 0.5}):
-                self.assertEqual(record_of(encoded(plain, "value")).json(tagged), plain)
+        self.assertEqual(record_of(b'{"tags": [], "more": 0.5}').json(tagged), {"tags": set(), "more": 0.5})
         dated = TypedDict("dated", {"tags": list[date]})  # noqa: UP013
         self.assertEqual(record_of(b'{"tags": ["1969-12-31"]}').json(tagged | dated), {"tags": [ORDER.day]})
-        self.assertEqual(record_of(b'{"tags": 1}').json(tagged | dated), {"tags": 1})
+        self.assertRaises(ValueError, record_of(b'{"tags": 1}').json, tagged | dated)
         self.assertRaisesRegex(ValueError, "should be of type tagged", record_of(b"[]").json, tagged)
 
-    def test_one_warning_for_a_member_of_another_type(self) -> None:
-        """If this failed, a handler would get text for a number without a warning, or each record would cause one."""
-        priced = TypedDict("priced", {"cents": int, "count": int})  # noqa: UP013
-        typed_dict = TypedDict("named", {"cents": str, "count": int})  # noqa: UP013
-        with TestCase().assertNoLogs("nebula.client"):
-            record_of(b'{"cents": 19, "added": "x"}').json(priced)
-            record_of(b'{"cents": "19", "count": 3}').json(priced | typed_dict)
-        with TestCase().assertLogs("nebula.client") as logs:
-            for _ in range(3):
-                self.assertEqual(record_of(b'{"cents": "19", "count": 3}').json(priced), {"cents": "19", "count": 3})
-        (warning,) = logs.output
-        self.assertRegex(warning, "'cents' .* priced, .* pydantic")
+    def test_a_typed_dict_is_checked(self) -> None:
+        """If this failed, a handler would multiply the text "1990", or miss a required member."""
+        for cls in Charge, PartialCharge:
+            self.assertEqual(record_of(b'{"cents": 1990}').json(cls), {"cents": 1990})
+            for data, reason in (
+                (b'{"cents": "1990"}', "value.cents is '1990', and should be of type int"),
+                (b'{"cents": 1, "count": null}', "value.count is None"),
+                (b'{"count": 2}', "it lacks cents"),
+            ):
+                self.assertRaisesRegex(ValueError, reason, record_of(data).json, cls)
 
     def test_a_newer_protobuf_class(self) -> None:
         """If this failed, the serializer would write a field that its schema lacks,

@@ -28,7 +28,6 @@ from pydantic import (
     computed_field,
     create_model,
     dataclasses,
-    v1,
 )
 from pydantic.alias_generators import to_camel
 from twisted.internet.defer import Deferred
@@ -57,10 +56,6 @@ class Payment(BaseModel):
 
 class Envelope(BaseModel):
     payments: list[Payment]
-
-
-class Legacy(v1.BaseModel):
-    net_total: Decimal = v1.Field(alias="netTotal")
 
 
 class Lenient(BaseModel):
@@ -395,8 +390,6 @@ class SchemaCases:
         for model in (PAYMENT, Envelope(payments=[PAYMENT])):
             record = record_of(encoded(model, "value"))
             self.assertEqual((type(model).model_validate(record.json()), record.json(type(model))), (model, model))
-        legacy = Legacy(netTotal=Decimal("0.10000000000000000001"))
-        self.assertEqual(record_of(encoded(legacy, "value")).json(Legacy), legacy)
         self.assertEqual(encoded(Lenient(orderId=1), "value"), b'{"order_id":1}')
 
     def test_aliases_within_other_types(self) -> None:

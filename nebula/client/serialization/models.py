@@ -9,25 +9,22 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from dataclasses import fields, is_dataclass
-from decimal import Decimal
 from enum import Enum
 from functools import lru_cache, partial
-from importlib import import_module
 from typing import Any
 
-from nebula.client.serialization.pydantic_models import (
-    CACHED_CLASSES,
-    Slot,
-    is_pydantic_dataclass,
-    is_pydantic_v1,
-    reader_of,
+from nebula.client.serialization.dump_checks import (
+    check_dump,
+    check_keys,
+    check_names,
+    json_key,
+    layout_of,
 )
+from nebula.client.serialization.pydantic_models import CACHED_CLASSES, Slot, is_pydantic_dataclass, reader_of
 from nebula.client.serialization.text_forms import as_text
 
 ARRAYS = list, tuple
 NESTED = frozenset((dict, *ARRAYS))
-ROOT: dict[str, str] = {}
-"""The sentinel that `_stored_names` returns for a `RootModel`, which is stored as its root value."""
 
 
 class ModelFields(dict[str, Any]):
@@ -38,9 +35,7 @@ class ModelFields(dict[str, Any]):
 
 def has_fields(value: Any) -> bool:
     """Whether `value` is an instance of a dataclass or of a pydantic model."""
-    return not isinstance(value, type) and (
-        hasattr(value, "model_dump") or is_dataclass(value) or is_pydantic_v1(type(value))
-    )
+    return not isinstance(value, type) and (hasattr(value, "model_dump") or is_dataclass(value))
 
 
 def fields_of(value: Any) -> Mapping[Any, Any] | None:
@@ -52,10 +47,10 @@ def fields_of(value: Any) -> Mapping[Any, Any] | None:
         return value
     if (names := _dataclass_names(cls := value.__class__)) is not None:
         return _check_round_trip(cls, {name: getattr(value, name) for name in names}, by_alias=False)  # type: ignore[no-any-return]
-    dump = getattr(value, "model_dump", None) or (value.dict if is_pydantic_v1(cls) else None)
-    if dump is None or isinstance(value, type):
+    if not hasattr(value, "model_dump") or isinstance(value, type):
         return None
-    return _with_classes(value, _check_round_trip(cls, dump(by_alias=True), by_alias=True))  # type: ignore[no-any-return]
+    check_dump(value, dumped := value.model_dump(by_alias=True))
+    return _with_classes(value, _check_round_trip(cls, dumped, by_alias=True))  # type: ignore[no-any-return]
 
 
 @lru_cache(maxsize=CACHED_CLASSES)
@@ -79,19 +74,6 @@ def _ambiguous_root(cls: type) -> Slot | None:
     return schema.root if schema.can_misread else None
 
 
-@lru_cache(maxsize=CACHED_CLASSES)
-def _stored_names(cls: Any) -> dict[str, str] | None:
-    """The attribute behind each name under which a dataclass or model stores a field. None for other classes."""
-    if any(each.__name__ == "RootModel" and each.__module__.startswith("pydantic.") for each in cls.__mro__):
-        return ROOT
-    if hasattr(cls, "model_fields"):
-        known = cls.model_fields | cls.model_computed_fields
-        return {getattr(each, "serialization_alias", None) or each.alias or name: name for name, each in known.items()}
-    if is_dataclass(cls):
-        return {each.name: each.name for each in fields(cls)}
-    return {each.alias: name for name, each in cls.__fields__.items()} if is_pydantic_v1(cls) else None
-
-
 def _with_classes(value: Any, dumped: Any) -> Any:
     """Return pydantic's dump of `value`, with `ModelFields` in place of each dict that stands for an instance."""
     if (
@@ -101,15 +83,15 @@ def _with_classes(value: Any, dumped: Any) -> Any:
         and len(dumped) == len(value)
     ):
         return list(map(_with_classes, value, dumped))
-    names = _stored_names(value.__class__)
-    if names is ROOT:
+    layout = layout_of(value.__class__)
+    if layout is not None and layout.is_root:
         return _with_classes(value.root, dumped)
-    if isinstance(dumped, dict) and names is not None:
+    if isinstance(dumped, dict) and layout is not None:
         model_fields = ModelFields(dumped)
         model_fields.cls = value.__class__
         for key, each in dumped.items():
             if each.__class__ in NESTED:
-                model_fields[key] = _with_classes(getattr(value, names.get(key) or str(key), None), each)
+                model_fields[key] = _with_classes(getattr(value, layout.attributes.get(key) or str(key), None), each)
         return model_fields
     if isinstance(dumped, dict) and isinstance(value, Mapping):
         return {key: _with_classes(value.get(key), each) for key, each in dumped.items()}
@@ -123,18 +105,20 @@ def json_bytes(value: Any, by_alias: bool = False) -> bytes:
     :param by_alias: see `json_default`.
     """
     try:
-        return ENCODERS[by_alias].encode(value).encode()
+        text = ENCODERS[by_alias].encode(value)
     except TypeError:  # `default` is not called for keys
         encoder = _encoder(default=lambda each: _with_text_keys(json_default(each, by_alias)))
-        return encoder.encode(_with_text_keys(value)).encode()
+        text = encoder.encode(_with_text_keys(value))
+    check_names(text)
+    return text.encode()
 
 
 def _with_text_keys(value: Any) -> Any:
     if isinstance(value, dict):
-        return {
-            key.value if isinstance(key, Enum) else as_text(key) or key: _with_text_keys(each)
-            for key, each in value.items()
-        }
+        converted = {json_key(key): _with_text_keys(each) for key, each in value.items()}
+        if len(converted) < len(value):
+            check_keys(value)
+        return converted
     return [_with_text_keys(each) for each in value] if isinstance(value, list | tuple) else value
 
 
@@ -146,11 +130,10 @@ def json_default(value: Any, by_alias: bool = False) -> Any:
     if hasattr(value, "model_dump") and not isinstance(value, type):
         aliased = by_alias or _requires_aliases(value.__class__)
         dumped = value.model_dump(mode="json", by_alias=True) if aliased else value.model_dump(mode="json")
+        check_dump(value, dumped)
         if (root := _ambiguous_root(value.__class__)) is not None:
             root.check_written(dumped, aliased or value.model_config.get("serialize_by_alias", False))
         return dumped
-    if is_pydantic_v1(type(value)):
-        return json.loads(value.json(by_alias=True, encoder=_encoder_of_v1(value.__class__)))
     if (members := fields_of(value)) is not None:
         return dict(members)
     if isinstance(value, Enum):
@@ -166,16 +149,9 @@ def json_default(value: Any, by_alias: bool = False) -> Any:
     raise TypeError(f"Object of type {type(value).__name__} is not JSON serializable")
 
 
-_encoder = partial(json.JSONEncoder, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+_encoder = partial(json.JSONEncoder, ensure_ascii=False, allow_nan=False, check_circular=False, separators=(",", ":"))
+"""A circular value raises RecursionError."""
 ENCODERS = {by_alias: _encoder(default=partial(json_default, by_alias=by_alias)) for by_alias in (False, True)}
-
-
-@lru_cache(maxsize=CACHED_CLASSES)
-def _encoder_of_v1(cls: Any) -> Any:
-    """The encoder of a model of pydantic 1, except that it does not round decimals."""
-    package = next(each.__module__ for each in cls.__mro__[::-1] if is_pydantic_v1(each)).removesuffix(".main")
-    encode = partial(import_module(f"{package}.json").custom_pydantic_encoder, cls.__config__.json_encoders)
-    return lambda each: str(each) if isinstance(each, Decimal) else encode(each)
 
 
 @lru_cache(maxsize=CACHED_CLASSES)

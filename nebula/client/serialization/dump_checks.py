@@ -1,0 +1,160 @@
+"""Refuses a value whose dump lacks a part of it, which pydantic and `json` leave out without an error.
+
+pydantic masks secrets, writes an instance of a subclass with the fields of the declared class, and writes an untyped
+NaN as null. Both write the keys 1 and "1" as the same name. A serializer of the program's own may do as it likes.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import fields, is_dataclass
+from datetime import date, datetime
+from decimal import Decimal
+from enum import Enum
+from functools import lru_cache
+from types import NoneType, UnionType
+from typing import Any, Union, get_args, get_origin
+from uuid import UUID
+
+from nebula.client.serialization.pydantic_models import CACHED_CLASSES
+from nebula.client.serialization.text_forms import as_text
+
+MASK = "**********"
+ROOT_MODEL = "pydantic.root_model", "RootModel"
+NUMBERS = int, float, bool
+PLAIN_TYPES = *NUMBERS, str, NoneType, Decimal, UUID, date, datetime
+_find_converted_key = re.compile(r'":(?:(?<=[0-9]":)|(?<="true":)|(?<="false":)|(?<="null":))').search
+"""Finds a name in compact JSON that may have been a number, a bool or None."""
+
+
+def check_names(text: str) -> None:
+    """:raises ValueError: an object of this compact JSON has a name twice."""
+    if _find_converted_key(text):
+        _decode_names(text)
+
+
+def check_keys(keys: Iterable[Any], path: str = "a dict") -> None:
+    """:raises ValueError: two keys have the same name in JSON."""
+    names = Counter(name if isinstance(name := json_key(each), str) else json.dumps(name, default=str) for each in keys)
+    for name, count in names.items():
+        if count > 1:
+            raise ValueError(f"{path} has {count} keys that would become the name {name!r:.60}; use keys of one type")
+
+
+def json_key(key: Any) -> Any:
+    """A dict's key as `json` takes it."""
+    return key.value if isinstance(key, Enum) else as_text(key) or key
+
+
+def _check_pairs(pairs: list[tuple[str, Any]]) -> None:
+    if len(dict(pairs)) < len(pairs):
+        check_keys(name for name, _value in pairs)
+
+
+_decode_names = json.JSONDecoder(object_pairs_hook=_check_pairs, parse_float=len, parse_int=len).decode
+
+
+def check_dump(value: Any, dumped: Any, path: str = "value") -> None:
+    """:raises ValueError: pydantic's dump of a value lacks a part of it."""
+    if (layout := layout_of(value.__class__)) is not None:
+        layout.check(value, dumped, path)
+    elif isinstance(dumped, list | tuple):
+        for at, (item, each) in enumerate(zip(value, dumped, strict=False) if isinstance(value, Collection) else ()):
+            if each.__class__ not in NUMBERS:
+                check_dump(item, each, f"{path}[{at}]")
+    elif isinstance(dumped, dict) and isinstance(value, Mapping):
+        _check_entries(value, dumped, path)
+    elif dumped is None and isinstance(value, float) and not math.isfinite(value):
+        raise ValueError(f"{path} is {value}, which JSON does not have; use None")
+    elif hasattr(value, "get_secret_value") and dumped in (MASK, str(value)) and dumped != value.get_secret_value():
+        raise ValueError(
+            f"{path} is a secret, which pydantic writes as asterisks; "
+            "give the field a serializer that returns get_secret_value(), or exclude it"
+        )
+
+
+def _check_entries(value: Mapping[Any, Any], dumped: dict[Any, Any], path: str) -> None:
+    if len(dumped) != len(value):
+        return check_keys(value, path)
+    for (key, item), (name, each) in zip(value.items(), dumped.items(), strict=True):
+        if key.__class__ is not str:
+            check_dump(key, name, f"a key of {path}")
+        if item is not each:
+            check_dump(item, each, f"{path}[{key!r}]")
+
+
+class Layout:
+    """The fields that a dataclass or model writes."""
+
+    def __init__(self, cls: Any, written: dict[str, Any]) -> None:
+        self.is_root = any((each.__module__, each.__name__) == ROOT_MODEL for each in cls.__mro__)
+        """Whether the class is a `RootModel`, which is stored as its root value."""
+        self.attributes = {name: name for name in written} | {
+            getattr(each, "serialization_alias", None) or getattr(each, "alias", None) or name: name
+            for name, each in written.items()
+        }
+        """The attribute behind each name under which a field may be written."""
+        self._has_extras = getattr(cls, "model_config", {}).get("extra") == "allow"
+        self._to_check = [(key, name) for key, name in self.attributes.items() if not _is_plain(written[name])]
+        always = {name for name, each in written.items() if not getattr(each, "exclude_if", None)}
+        self._bases = [
+            (base.__name__, known.keys(), added)
+            for base in cls.__mro__[1:]
+            if (known := _written_fields(base)) is not None and (added := sorted(always - known.keys()))
+        ]
+        """The name and the fields of each base class, and the fields that this class adds."""
+        self._count, self._is_dataclass = len(written), is_dataclass(cls)
+
+    def check(self, value: Any, dumped: Any, path: str) -> None:
+        if self.is_root:
+            check_dump(value.root, dumped, path)
+        elif isinstance(dumped, dict):
+            if len(dumped) < self._count:
+                self._check_class(value, {self.attributes.get(key) for key in dumped}, path)
+            is_by_position = self._is_dataclass and len(dumped) == self._count  # only pydantic knows its aliases
+            for key, name in zip(dumped, self.attributes, strict=True) if is_by_position else self._to_check:
+                if key in dumped:
+                    check_dump(getattr(value, name, None), dumped[key], f"{path}.{key}")
+            if self._has_extras:
+                for key, item in value.model_extra.items():
+                    check_dump(item, dumped.get(key, ()), f"{path}.{key}")
+
+    def _check_class(self, value: Any, written: set[str | None], path: str) -> None:
+        for base, known, added in self._bases:
+            if written == known and (lost := [name for name in added if getattr(value, name, None) is not None]):
+                raise ValueError(
+                    f"{path} is a {type(value).__name__}, and would be written as a {base}, without its field "
+                    f"{lost[0]!r}; name the subclasses in a union"
+                )
+
+
+@lru_cache(maxsize=CACHED_CLASSES)
+def layout_of(cls: Any) -> Layout | None:
+    """None for a class that is neither a dataclass nor a model."""
+    written = _written_fields(cls)
+    return None if written is None else Layout(cls, written)
+
+
+def _written_fields(cls: Any) -> dict[str, Any] | None:
+    if hasattr(cls, "model_fields"):
+        known = cls.model_fields | cls.model_computed_fields
+    elif is_dataclass(cls):
+        known = {each.name: each for each in fields(cls)}
+    else:
+        return None
+    return {name: each for name, each in known.items() if not getattr(each, "exclude", False)}
+
+
+def _is_plain(field: Any) -> bool:
+    """Whether a field's annotation allows only values that pydantic writes whole."""
+
+    def is_plain(hint: Any) -> bool:
+        if get_origin(hint) in (list, set, Union, UnionType):
+            return bool(get_args(hint)) and all(map(is_plain, get_args(hint)))
+        return hint in PLAIN_TYPES
+
+    return is_plain(getattr(field, "annotation", Any))
