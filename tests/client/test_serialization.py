@@ -266,6 +266,13 @@ class ValueTests(SynchronousTestCase):
             ):
                 self.assertRaisesRegex(ValueError, reason, record_of(data).json, cls)
 
+    def test_protobuf_dicts_and_dataclasses_give_the_same_result(self) -> None:
+        """If this failed, a dict that goes to the constructor would get other bytes, or escape a check."""
+        codec = Codec("PROTOBUF", 'syntax = "proto3"; message Line { string sku = 1; int32 count = 2; }')
+        self.assertEqual(codec.encode({"sku": "é", "count": -2}), codec.encode(Line("é", -2)))
+        for count in 1 << 31, True, [1]:
+            self.assertRaisesRegex(InvalidRecord, "count", codec.encode, {"sku": "a", "count": count})
+
     def test_a_newer_protobuf_class(self) -> None:
         """If this failed, the serializer would write a field that its schema lacks,
         and `decode` would refuse the record."""
