@@ -172,6 +172,9 @@ RULE_LISTS: Level = NINTH
 """The peer call that lists only recurring schedules. Two nodes that support it use it at once."""
 QUEUE_LIMITS: Level = NINTH
 """The group configs that pause and limit a queue, and the peer calls that divide a limit among the nodes."""
+DEFAULT_LETTERS: Level = TENTH
+"""A dead letter topic lists the topics whose records it has copies of, and the peer calls that turn retries into
+letters. Below it, only the groups that ask for copies get them."""
 
 
 class FinalizedLevel:

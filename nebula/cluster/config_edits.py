@@ -51,10 +51,10 @@ PRODUCER_EXPIRATION = Definition(
 LETTER_TOPICS = Definition(
     name="errors.deadletterqueue.auto.create.topics.enable",
     type="boolean",
-    default="false",
+    default="true",
     choices=("true", "false"),
     since=THIRD,
-    doc="Whether a share group's dead-letter topic is created automatically.",
+    doc="Whether a share group's dead-letter topic is created for its first letter. Otherwise the letter waits.",
 )
 GRACE_PERIOD = Definition(
     name="nebula.tier.grace.ms",

@@ -241,6 +241,8 @@ nebula.retries.start.offsets string default= since=9 shortcuts=both
   Set by the nodes on a retry topic when its group is deleted: the offset in each partition at which a later group of that name begins.
 errors.deadletterqueue.group.enable boolean default=false choices=true,false since=3 shortcuts=both
   Whether share groups may write their dead letters to the topic.
+nebula.letters.topics list default= since=10 shortcuts=both
+  Set by the nodes on a dead letter topic: the topics whose records it has copies of. Only users who may read them all may read it.
 confluent.key.schema.validation boolean default=false choices=true,false since=4
   Whether each non-null key must refer to a schema of the subject TOPIC-key in the registry.
 confluent.value.schema.validation boolean default=false choices=true,false since=4
@@ -253,7 +255,7 @@ ORDINARY, RESTORING = "nebula.schedules.ordinary", "nebula.restoring"
 PROMOTION, FENCED, FENCED_BY = "nebula.mirror.promotion", "nebula.mirror.fenced", "nebula.mirror.fenced.by"
 SET_BY_NEBULA = frozenset(
     (UNRECONCILED, ORDINARY, RESTORING, PROMOTION, FENCED, FENCED_BY, "nebula.mirror", "nebula.mirror.promoted")
-) | {"nebula.retries.topics", "nebula.retries.start.offsets"}
+) | {"nebula.retries.topics", "nebula.retries.start.offsets", "nebula.letters.topics"}
 """The configs in which restores, mirrors and coordinators keep their state."""
 UNFINISHED = "unfinished:"
 """The beginning of `PROMOTION` while the nodes have work left. JSON follows it, and is the whole value afterwards."""

@@ -17,7 +17,7 @@ from nebula.cluster.shares.settings import (
 )
 from nebula.cluster.topics import validate_name
 from nebula.levels import CONSUMER_PROTOCOL, FOURTH, QUEUE_LIMITS, SHARE_GROUPS
-from nebula.records.letters import LETTER_PREFIX, LETTERS_ALLOWED
+from nebula.records.letters import LETTER_PREFIX, LETTERS_ALLOWED, letter_topic
 from nebula.records.schedules import DUE_MS
 from nebula.wire.queue_restrictions import MAX_RATE, MAX_RUNNING, PAUSED, PAUSED_UNTIL, QueueRestrictions
 
@@ -146,7 +146,7 @@ RESET = Definition(
 ISOLATION = Definition(
     name="share.isolation.level",
     type="string",
-    default="read_uncommitted",
+    default=READ_COMMITTED,
     choices=("read_uncommitted", READ_COMMITTED),
     since=SHARE_GROUPS,
     doc="Whether a share group receives the records of open and aborted transactions.",
@@ -176,16 +176,18 @@ LETTERS_TO = Definition(
     choices=("",),
     check=_takes_letters,
     since=SHARE_GROUPS,
-    doc="The dead-letter topic for records that the share group rejects or cannot deliver. "
+    doc="The dead-letter topic for records that the share group rejects or cannot deliver. Unless this is set, it is "
+    "`dlq.GROUP`. With the empty name, the group has no dead letters. "
     f"Its name must begin with `dlq.`, and its config `{LETTERS_ALLOWED}` must be `true`.",
 )
 LETTERS_COPY = Definition(
     name="errors.deadletterqueue.copy.record.enable",
     type="boolean",
-    default="false",
+    default="true",
     choices=("true", "false"),
     since=SHARE_GROUPS,
-    doc="Whether a dead letter includes the record's key, value and headers, in addition to its original position.",
+    doc="Whether a dead letter includes the record's key, value and headers, in addition to its original position. "
+    "Unless this is set, only users who may read the record's topic may read the dead-letter topic.",
 )
 RESTRICTIONS = (
     Definition(
@@ -308,7 +310,7 @@ def validate_defaults(cluster: Mapping[str, str]) -> None:
     validate_group(defaults, (each.name for each in BOUNDED), cluster, {})
 
 
-def share_settings(configs: Mapping[str, str], now_ms: int = 0) -> ShareSettings:
+def share_settings(group: str, configs: Mapping[str, str], now_ms: int = 0) -> ShareSettings:
     """A group's settings, by the configs that are in effect for it. Only its pause depends on `now_ms`."""
     restrictions = QueueRestrictions.of(configs, now_ms)
 
@@ -322,8 +324,8 @@ def share_settings(configs: Mapping[str, str], now_ms: int = 0) -> ShareSettings
         auto_offset_reset=text(RESET),
         isolation=text(ISOLATION),
         renew_enabled=text(RENEWS) == "true",
-        dead_letter_topic=text(LETTERS_TO),
-        dead_letter_copies_record=text(LETTERS_COPY) == "true",
+        dead_letter_topic=configs.get(LETTERS_TO.name, letter_topic(group)),
+        dead_letter_copies_record=text(LETTERS_COPY) == "true" if LETTERS_COPY.name in configs else None,
         extra_worker_locks=0 if RECORDS_OUT.name in configs else MAX_WORKER_LOCKS,
         long_lock_s=LONG_LOCK_S if LOCK.name not in configs and text(RENEWS) == "true" else 0.0,
         restrictions=restrictions,

@@ -12,6 +12,7 @@ from nebula.cluster.configs import DELETION_PROTECTION, restored
 from nebula.cluster.json_forms import from_json
 from nebula.levels import FIRST, ORDINARY_TOPICS, SCHEDULES, Level
 from nebula.model import MAX_TOPIC_NAME, RESERVED_TOPIC_NAMES, TOPIC_NAME, GroupID, NebulaError, NodeName, Term, Voter
+from nebula.records.letters import LETTER_SOURCES
 from nebula.records.retries import RetryOwner, retry_topic
 from nebula.records.schedules import schedule_topic, target_of
 
@@ -131,6 +132,11 @@ class Topic:
         """Whether its records keep the offsets that they have elsewhere, so that nothing else may take an offset."""
         return self.own.get("nebula.restoring") == "true" or "nebula.mirror" in self.own
 
+    @property
+    def is_closed(self) -> bool:
+        """Whether it must stay equal to a topic in another cluster or in a backup."""
+        return self.copies_offsets or self.own.get("nebula.mirror.fenced") == "true"
+
 
 _VERSIONS = count(1)
 """A counter shared by all managers, because a snapshot replaces one manager with another."""
@@ -155,7 +161,8 @@ class TopicManager:
         `ORDINARY_TOPICS`.
         """
         self.version = next(_VERSIONS)
-        """A number that changes whenever a topic is created, is deleted, gains partitions or changes its `retries`."""
+        """A number that changes whenever a topic is created, is deleted, gains partitions, or changes its `retries` or
+        its `LETTER_SOURCES`."""
         for topic in topics:
             self.add(topic)
 
@@ -178,7 +185,7 @@ class TopicManager:
     def _put(self, topic: Topic, partitions: tuple[PartitionPlacement, ...], own: Mapping[str, str]) -> None:
         """Replace `topic` by one with the same groups."""
         configs, owner = {**self.defaults, **own}, RetryOwner.of(topic.name, own)
-        if owner != topic.retries:
+        if owner != topic.retries or own.get(LETTER_SOURCES) != topic.own.get(LETTER_SOURCES):
             self.version = next(_VERSIONS)
         self.topics[topic.name] = self.by_id[topic.topic_id] = Topic(
             topic.name, topic.topic_id, partitions, configs, own, self._holds_schedules(topic, partitions, own), owner

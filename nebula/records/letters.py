@@ -26,6 +26,18 @@ LETTERS_ALLOWED = "errors.deadletterqueue.group.enable"
 """The config of a topic that takes dead letters."""
 LETTER_TOPIC_CONFIGS = {"retention.ms": "-1", LETTERS_ALLOWED: "true"}
 """The configs of every dead letter topic that Nebula creates."""
+LETTER_SOURCES = "nebula.letters.topics"
+"""The config in which a dead letter topic lists the topics that its readers must be allowed to read too."""
+
+
+def letter_topic(group: str) -> str:
+    """The name of a share group's dead letter topic, unless its configs name another."""
+    return LETTER_PREFIX + topic_name_part(group, 245)
+
+
+def letter_sources(configs: Mapping[str, str]) -> list[str]:
+    """The topics in `LETTER_SOURCES`."""
+    return [name.strip() for name in configs.get(LETTER_SOURCES, "").split(",") if name.strip()]
 
 
 def is_letter_topic(name: str, configs: Mapping[str, str]) -> bool:

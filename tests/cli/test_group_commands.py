@@ -49,7 +49,7 @@ class GroupTests(FakeClusterCase):
         """If this failed, a dry run would delete a group's offsets."""
         deletion = [("delete_group", "billing")]
         self.expect(0, "group delete billing", "would delete group billing with offsets of 2")
-        self.expect(0, "group delete billing", "would discard 3 jobs waiting for a retry")
+        self.expect(0, "group delete billing", "would give up 3 jobs waiting for a retry")
         self.expect(0, "group delete billing --yes", "deleted group", changes=deletion)
         self.responses["delete_group"] = GroupNotEmpty()
         self.expect(1, "group delete billing --yes", changes=deletion)

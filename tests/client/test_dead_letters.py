@@ -9,6 +9,7 @@ import sqlite3
 import threading
 from datetime import timedelta
 from itertools import islice
+from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -264,7 +265,8 @@ class LetterTests(SynchronousTestCase):
             "workers",
             {"errors.deadletterqueue.topic.name": "dlq.jobs", "errors.deadletterqueue.copy.record.enable": True},
         )
-        jobs = [(b"gone", b"x" * 3000, ()), (None, b"copied", (("h", b"1"),)), (b"k", b"y" * 3000, (("h", b"2"),))]
+        large = Random(0).randbytes(3000)
+        jobs = [(b"gone", large, ()), (None, b"copied", (("h", b"1"),)), (b"k", large, (("h", b"2"),))]
         client.publish_many("jobs", jobs)
         with client.consume("jobs", group="workers", protocol="share", timeout=60) as taken:
             for job in islice(taken, 3):

@@ -1,9 +1,13 @@
 """The dead letter topic that the client sets up before the broker can give up a job."""
 
+from unittest.mock import AsyncMock, patch
+
 from nebula.client.core.administration.admin import SET_FOR_GROUP
 from nebula.client.core.connections import apis
+from nebula.client.core.shares import dead_letter_topic
 from nebula.client.core.shares.dead_letter_topic import COPY_CONFIG, RECHECK_S, TOPIC_CONFIG
 from nebula.client.core.shares.session import REJECT
+from nebula.levels import DEFAULT_LETTERS
 from nebula.records.letters import LETTER_BYTES
 from nebula.wire import errors
 from tests.client.scripted import USUAL, config_response, one_row
@@ -59,6 +63,12 @@ class SetUpTests(QueueCase):
             self.work(UNSET)
             self.assertEqual((len(self.sent(apis.ALTER_CONFIGS)), self.warnings("is lost")), (is_set, not is_set))
             self.assertTrue(self.sent(apis.SHARE_FETCH))
+
+    def test_a_refusal_is_harmless_if_the_nodes_create_the_topic(self):
+        """If this failed, a worker without the ACLs for its dead letter topic would warn of a loss that is none."""
+        self.enterContext(patch.object(dead_letter_topic, "cluster_level", AsyncMock(return_value=DEFAULT_LETTERS)))
+        self.work(one_row(errors.GROUP_AUTHORIZATION_FAILED))
+        self.assertEqual((self.warnings("is lost"), bool(self.sent(apis.SHARE_FETCH))), (0, True))
 
     def test_check_precedes_the_first_fetch_and_is_retried(self):
         """If this failed, a job could be given up while its group has no dead letter topic."""

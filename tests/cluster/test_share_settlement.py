@@ -151,10 +151,10 @@ class SettlementTests(SynchronousTestCase):
             "group.share.min.delivery.count.limit": "3",
             "group.share.max.delivery.count.limit": "6",
         }
-        self.assertEqual(share_settings(in_effect({}, cluster)).delivery_count_limit, 4)
+        self.assertEqual(share_settings("g", in_effect({}, cluster)).delivery_count_limit, 4)
         for value, effective in ((2, 3), (3, 3), (6, 6), (7, 6)):
             own = {name: str(value)}
-            self.assertEqual(share_settings(in_effect(own, cluster)).delivery_count_limit, effective)
+            self.assertEqual(share_settings("g", in_effect(own, cluster)).delivery_count_limit, effective)
             if value == effective:
                 validate_group(own, own, cluster, {})
             else:

@@ -349,7 +349,7 @@ def _reset_effects(topic: str, plans: Collection[PartitionReset], execute: bool)
 
 def _discards(retries: int, execute: bool) -> str:
     jobs = format_count(retries, "job")
-    return f" This {'discards' if execute else 'would discard'} {jobs} waiting for a retry." if retries else ""
+    return f" This {'gives' if execute else 'would give'} up {jobs} waiting for a retry." if retries else ""
 
 
 def _out_of_range_warning(topic: str, to: object, after: Mapping[int, Offset]) -> str:

@@ -34,11 +34,12 @@ from nebula.broker.health.monitoring.group_reports import MAX_LAG_AGE_ROUNDS
 from nebula.broker.health.monitoring.report_types import DetailedGroupReport, GroupReport
 from nebula.broker.process.turns import Pace
 from nebula.broker.settings import NodeSettings
-from nebula.cluster.group_configs import GROUPS, in_effect
+from nebula.cluster.group_configs import GROUPS, LETTERS_TO, in_effect
 from nebula.cluster.groups.records import TOPIC
 from nebula.errors.words import format_count
 from nebula.levels import CURRENT_LAG
 from nebula.model import NebulaError, NodeName
+from nebula.records.letters import letter_topic
 from nebula.wire.queue_restrictions import QueueRestrictions
 
 DescribeGroup = Callable[
@@ -75,7 +76,7 @@ class GroupDetails:
         own = self._cluster.state.group_configs.get(group, {})
         prefixes = (f"{protocol}.", "errors.", "nebula.") if protocol == "share" else (f"{protocol}.",)
         definitions = {name: definition for name, definition in GROUPS.items() if name.startswith(prefixes)}
-        return config_rows(definitions, self.in_effect(own), own)
+        return config_rows(definitions, self.in_effect({LETTERS_TO.name: letter_topic(group), **own}), own)
 
 
 class GroupHandlers:

@@ -24,6 +24,7 @@ from nebula.cluster.shares.records import UNKNOWN, ShareKey
 from nebula.cluster.shares.spans import GIVEN_UP_STATES
 from nebula.levels import QUEUE_REPORTS
 from nebula.model import NebulaError, NodeName, TopicPartition
+from nebula.records.letters import letter_topic
 
 MAX_PARTITIONS = 500
 """Partitions of one group that are counted. A page that is open asks once a second."""
@@ -131,5 +132,6 @@ async def queue_report(
         "partitions": sorted(rows, key=lambda row: (row["topic"], row["partition"])),
         "limits": sorted(limits),
         "uncounted": len(partitions) - len(rows),
-        "dead_letter_topic": cluster.state.group_configs.get(group, {}).get(LETTERS_TO.name) or None,
+        "dead_letter_topic": cluster.state.group_configs.get(group, {}).get(LETTERS_TO.name, letter_topic(group))
+        or None,
     }

@@ -527,7 +527,7 @@ class LagWatch:
         jobs.trim(row.start)
         cluster_state = self._cluster.state
         settings = share_settings(
-            in_effect(cluster_state.group_configs.get(row.group, {}), cluster_state.cluster_configs)
+            row.group, in_effect(cluster_state.group_configs.get(row.group, {}), cluster_state.cluster_configs)
         )
         acquired = sum(span.size for span in jobs.spans if not span.delivery_count and not span.state.is_terminal)
         is_full = (

@@ -61,6 +61,7 @@ from nebula.broker.process.jobs import JobRunner
 from nebula.broker.process.memory import MemoryLimits
 from nebula.broker.process.turns import Turns
 from nebula.broker.queues.dead_letters import DeadLetters
+from nebula.broker.queues.letter_topics import LetterTopics
 from nebula.broker.queues.partition_manager import LedSharePartitions
 from nebula.broker.queues.sessions import MemberKey, ShareSessions
 from nebula.broker.queues.share_offsets import ShareOffsetApi
@@ -129,7 +130,7 @@ class ServiceHost:
         self.publisher = InProcessPublisher(
             cluster, replicas, self.topics, reactor, self.wall_ms, self.schemas, self.budget
         )
-        self.letters = DeadLetters(cluster, self.topics, self.publisher, reactor)
+        self.letters = DeadLetters(cluster, LetterTopics(cluster, self.topics, replicas), self.publisher, reactor)
         owners = self._produce_api(batches), *self._owners(listeners, awaited)
         self.calls = Calls(owners, cluster, replicas, self.authorizer, self.quotas, self.turns)
         self.server = NodeServer(

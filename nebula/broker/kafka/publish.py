@@ -59,6 +59,7 @@ class InProcessPublisher:
         value: str | bytes | None,
         headers: Sequence[HeaderPair] = (),
         partition: int | None = None,
+        codec: int = 0,
     ) -> Deferred[dict[str, int]]:
         """Fires with ``{"partition": p, "offset": o}`` once a majority has the record on disk. Stores str as UTF-8.
         Without a `partition` the key decides, as in other clients.
@@ -68,13 +69,9 @@ class InProcessPublisher:
         validate_name(topic)
         _refuse_internal(topic)
         record = _as_bytes(key, "key"), _as_bytes(value, "value"), headers, self._wall_ms()
-        return Deferred.fromCoroutine(self._publish(topic, record, partition))
+        return Deferred.fromCoroutine(self._publish(topic, record[0], build_batch([record], codec=codec), partition))
 
-    async def _publish(
-        self, topic: str, record: tuple[bytes | None, bytes | None, Sequence[HeaderPair], int], partition: int | None
-    ) -> dict[str, int]:
-        key = record[0]
-        batch = build_batch([record])
+    async def _publish(self, topic: str, key: bytes | None, batch: bytearray, partition: int | None) -> dict[str, int]:
         error: Exception | None = None
         for _ in range(ATTEMPTS):
             known = self._cluster.topic(topic)

@@ -18,7 +18,7 @@ them. This page is generated from the code
 (`python -m nebula.broker.kafka.reference docs`).
 
 READ, WRITE, DELETE and ALTER each imply DESCRIBE. ALTER_CONFIGS implies DESCRIBE_CONFIGS.
-A queue's worker also needs [ACLs for `dlq.GROUP`](permissions.md#details).
+A queue's worker needs no ACL for its retry topic or for `dlq.GROUP`.
 
 | API | Required permission |
 |---|---|

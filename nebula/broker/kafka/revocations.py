@@ -14,6 +14,7 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.cluster.access.acls import ANYBODY, Operation, Resource, Rule
 from nebula.cluster.access.quotas import CLIENT, IP, USER, Entity
+from nebula.records.letters import LETTER_SOURCES
 
 MAX_COMPARED_RULES = 32
 """If more ACLs of one principal change at once, all of its clients are concerned. That bounds the comparisons."""
@@ -46,7 +47,7 @@ class Revocation:
         concerns_all: bool,
     ) -> None:
         self._acl_name = cluster.state.topics.acl_name
-        self._retry_owner = cluster.state.topics.retry_owner
+        self._topic = cluster.topic
         self._topics = frozenset(topics)
         self._rules: dict[str, list[Rule]] = {}
         for rule in rules:
@@ -85,8 +86,10 @@ class Revocation:
         key = principal, operation, resource, name
         if key not in self._decided:
             rules, acl_name = self._rules[principal], self._acl_name(name) if resource is Resource.TOPIC else name
-            # The permissions for a retry topic also follow from those for other resources.
-            is_any_enough = len(rules) > MAX_COMPARED_RULES or self._retry_owner(acl_name) is not None
+            # The permissions for retry topics and dead letter topics also follow from those for other resources.
+            topic = self._topic(acl_name)
+            is_derived = topic is not None and (topic.retries is not None or LETTER_SOURCES in topic.own)
+            is_any_enough = len(rules) > MAX_COMPARED_RULES or is_derived
             self._decided[key] = is_any_enough or any(
                 rule.resource is resource and rule.is_about(operation) and rule.names(acl_name) for rule in rules
             )

@@ -41,6 +41,7 @@ from nebula.broker.mirrors.service import Mirrors
 from nebula.broker.network.gossip import GossipProtocol
 from nebula.broker.network.listeners import Listeners
 from nebula.broker.network.peers import Peers
+from nebula.broker.queues.retries.giving_up import RetryLetters
 from nebula.broker.queues.retries.service import RetryTopics
 from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.schedules.service import Schedules
@@ -164,6 +165,7 @@ def retries(node: NodeParts) -> RetryTopics:
         states=node.broker.shares.states,
         calls=node.calls,
         turns=node.broker.turns,
+        letters=RetryLetters(node.view, node.replicas, find_feature(node, schedules), node.broker.letters),
     )
 
 

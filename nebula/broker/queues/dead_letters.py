@@ -2,27 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from contextlib import suppress
+from functools import partial
 from itertools import islice
 from typing import NamedTuple
 
 from attrs import define
 from twisted.logger import Logger
 
-from nebula.broker.control.change_refusals import TopicNameTaken, UnknownTopic
-from nebula.broker.control.creation import TopicCreation
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.publish import InProcessPublisher
 from nebula.broker.process.clock import Clock, pause
 from nebula.broker.queues.led_partition import LedSharePartition
-from nebula.cluster.config_edits import LETTER_TOPICS, in_force
+from nebula.broker.queues.letter_topics import LetterTopics
+from nebula.broker.replicas.replica import Replica
 from nebula.cluster.configs import effective_config
 from nebula.cluster.shares import RecordSpan
 from nebula.cluster.topics import Topic
 from nebula.model import InvalidBatch, NebulaError, Offset
 from nebula.records.columns import records_between
-from nebula.records.letters import BROKER_PREFIX, LETTER_TOPIC_CONFIGS, LETTERS_ALLOWED
+from nebula.records.compression import ZSTD
+from nebula.records.letters import BROKER_PREFIX
 from nebula.records.record import HeaderPair, Record
 from nebula.storage import CorruptLog
 
@@ -37,20 +36,27 @@ MAX_REASON_LENGTH = 200
 """The maximum length of the header that explains why a dead letter has no copy of its record."""
 
 
-class Letter(NamedTuple):
-    """One form in which a dead letter can be published."""
+class GivenUpJob(NamedTuple):
+    """The facts that the headers of a dead letter state, in their order."""
 
-    key: bytes | None
-    value: bytes | None
-    headers: Sequence[HeaderPair]
+    topic: str
+    partition: int
+    offset: Offset
+    group: str
+    deliveries: int
+    message: str
+
+    def headers(self) -> list[HeaderPair]:
+        names = "topic", "partition", "offset", "group", "delivery.count", "message"
+        return [(PREFIX + name, str(value).encode()) for name, value in zip(names, self, strict=True)]
 
 
 @define(eq=False, repr=False, slots=False)
 class DeadLetters:
-    """Dead letters (KIP-1191): records that a share group gives up go to a topic that the group names.
+    """Dead letters (KIP-1191): records that a share group gives up go to the group's dead letter topic.
 
-    A letter's headers say where the record was, which group gave it up, and why. If the group asks for copies, the
-    letter also has the record's key, value and headers; if the topic refuses that copy, the letter goes without it.
+    A letter's headers say where the record was, which group gave it up, and why. The letter also has the record's key,
+    value and headers; if the topic refuses that copy, the letter goes without it.
     While the topic is missing or unavailable, or refuses even that, the letter waits and its record stays unsettled.
     Kafka drops such a letter.
     """
@@ -58,7 +64,7 @@ class DeadLetters:
     log = Logger()
 
     _cluster: ClusterView
-    _topics: TopicCreation
+    topics: LetterTopics
     _publisher: InProcessPublisher
     _clock: Clock
 
@@ -67,12 +73,19 @@ class DeadLetters:
         Returns early if leadership is lost; the next leader then writes them."""
         offset = given_up.first
         while offset < given_up.end and led.alive and (settings := led.settings).dead_letter_topic:
+            source = self._cluster.topic(None, bytes.fromhex(led.key.topic_id))
+            if source is None or source.name == settings.dead_letter_topic:  # a letter's letter would never end
+                break
+            count = given_up.delivery_count
+            is_at_limit = count >= settings.delivery_count_limit
+            why = f"delivered {count} times, which is the limit" if is_at_limit else "rejected by a member"
             try:
-                target = await self._target(settings.dead_letter_topic)
-                copies = await self._copies(led, offset, given_up.end) if settings.dead_letter_copies_record else {}
+                target, has_copies = await self.topics.prepare(led.key.group, settings, source)
+                copies = await read_copies(led.replica, offset, given_up.end) if has_copies else {}
                 last = max(copies, default=given_up.end - 1)
                 while offset <= last and led.alive:
-                    await self._write_one(led, target, offset, given_up.delivery_count, copies.get(offset))
+                    job = GivenUpJob(source.name, led.key.partition, offset, led.key.group, count, why)
+                    await self.publish(target, job, copies.get(offset))
                     offset += 1
                     led.dead_letter_error = ""
             except NebulaError as error:
@@ -93,62 +106,44 @@ class DeadLetters:
                 error=error,
             )
 
-    async def _target(self, name: str) -> Topic:
-        """The dead letter topic. :raises ClusterChangeRefused: it does not exist or does not accept dead letters."""
-        cluster = self._cluster
-        if cluster.topic(name) is None and in_force(LETTER_TOPICS, cluster.state.cluster_configs):
-            with suppress(TopicNameTaken):  # the leader of another partition was quicker
-                await self._topics.create(self._topics.plan(name, configs=LETTER_TOPIC_CONFIGS))
-        topic = cluster.topic(name)
-        if topic is None:
-            raise UnknownTopic(f"there is no topic {name!r}, and {LETTER_TOPICS.name} is not true")
-        if effective_config(topic.configs, LETTERS_ALLOWED) != "true":
-            raise UnknownTopic(f"the topic {name} does not accept dead letters: {LETTERS_ALLOWED} is not true")
-        return topic
-
-    async def _write_one(
-        self, led: LedSharePartition, target: Topic, offset: Offset, deliveries: int, copy: Record | None
+    async def publish(
+        self, target: Topic, job: GivenUpJob, copy: Record | None, without_copy: GivenUpJob | None = None
     ) -> None:
-        """:raises PublishFailed: the topic is unavailable.
+        """Write one letter to a topic that `LetterTopics.prepare` has returned.
 
+        :param without_copy: replaces `job` if the letter has no copy, so that a resend finds the record.
+        :raises PublishFailed: the topic is unavailable.
         :raises InvalidBatch: it refuses the letter even without the copy.
         """
-        tp = led.replica.tp
-        topic = tp.topic if tp is not None else led.key.topic_id
-        at_limit = deliveries >= led.settings.delivery_count_limit
-        origin = {
-            "topic": topic,
-            "partition": led.key.partition,
-            "offset": offset,
-            "group": led.key.group,
-            "delivery.count": deliveries,
-            "message": f"delivered {deliveries} times, which is the limit" if at_limit else "rejected by a member",
-        }
-        headers: list[HeaderPair] = [(PREFIX + name, str(value).encode()) for name, value in origin.items()]
-        bare = Letter(None, None, headers)
-        if "compact" in effective_config(target.configs, "cleanup.policy"):  # it needs a key, and deletes a null value
-            bare = Letter(f"{led.key.group}:{topic}:{led.key.partition}:{offset}".encode(), b"", headers)
-        partition = led.key.partition % len(target.partitions)
-        if copy is not None:
-            kept = [header for header in copy.headers if not header[0].startswith(PREFIX)]
-            key = bare.key if copy.key is None else bytes(copy.key)
-            try:
-                await self._publisher.publish(target.name, key, _plain(copy.value), [*kept, *headers], partition)
-                return
-            except InvalidBatch as refused:
-                headers.append((PREFIX + "copy.error", str(refused)[:MAX_REASON_LENGTH].encode()))
-        await self._publisher.publish(target.name, *bare, partition)
+        publish = partial(self._publisher.publish, target.name, partition=job.partition % len(target.partitions))
+        is_compacted = "compact" in effective_config(target.configs, "cleanup.policy")
 
-    async def _copies(self, led: LedSharePartition, first: Offset, end: Offset) -> dict[Offset, Record]:
-        """Some of the records, from the first on; none if the log cannot be read. :raises NotLocal: try again."""
-        replica = led.replica
-        try:
-            # Deleted records have no copy.
-            chunks = (await replica.await_batches(max(first, replica.log_start), READ, replica.high_watermark)).chunks
-        except (CorruptLog, OSError) as error:
-            replica.read_failed(error)
-            return {}
-        return {each.offset: each for each in islice(records_between(chunks, first, end), MAX_COPIES)}
+        def generated_key(of: GivenUpJob) -> bytes | None:
+            return f"{of.group}:{of.topic}:{of.partition}:{of.offset}".encode() if is_compacted else None
+
+        reason: list[HeaderPair] = []
+        if copy is not None:
+            headers = [*(header for header in copy.headers if not header[0].startswith(PREFIX)), *job.headers()]
+            key, value = generated_key(job) if copy.key is None else bytes(copy.key), _plain(copy.value)
+            for codec in (0, ZSTD):  # the job may have fitted its own topic only because it was compressed
+                try:
+                    await publish(key, value, headers, codec=codec)
+                    return
+                except InvalidBatch as refused:
+                    reason = reason or [(PREFIX + "copy.error", str(refused)[:MAX_REASON_LENGTH].encode())]
+        job = without_copy or job
+        await publish(generated_key(job), b"" if is_compacted else None, [*job.headers(), *reason])
+
+
+async def read_copies(replica: Replica, first: Offset, end: Offset) -> dict[Offset, Record]:
+    """Some of the records, from the first on; none if the log cannot be read. :raises NotLocal: try again."""
+    try:
+        # Deleted records have no copy.
+        chunks = (await replica.await_batches(max(first, replica.log_start), READ, replica.high_watermark)).chunks
+    except (CorruptLog, OSError) as error:
+        replica.read_failed(error)
+        return {}
+    return {each.offset: each for each in islice(records_between(chunks, first, end), MAX_COPIES)}
 
 
 def _plain(data: bytes | memoryview | None) -> bytes | None:

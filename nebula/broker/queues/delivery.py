@@ -9,7 +9,6 @@ from typing import NamedTuple
 from nebula.broker.queues.led_partition import LedSharePartition
 from nebula.broker.queues.reader import deliverable_end
 from nebula.cluster.shares import Acquired, SharePartition, ShareSettings
-from nebula.cluster.shares.settings import READ_COMMITTED
 from nebula.cluster.shares.spans import DeliveryRange
 from nebula.model import Buffer, Offset
 from nebula.records.batch import CONTROL, TRANSACTIONAL, walk
@@ -34,8 +33,6 @@ class FetchLimits(NamedTuple):
     """The preferred number of records per row of the response."""
     alone: bool = True
     """Whether the member holds no other records, and so may get a record on its last delivery attempt."""
-    read_committed: bool = False
-    """Whether the member's own isolation level hides the records of open and aborted transactions."""
     is_worker: bool = False
     """Whether only a record's own failures count against it (rule 6 of `cluster/shares/__init__.py`)."""
     accepts_late: bool = False
@@ -52,11 +49,6 @@ class FetchLimits(NamedTuple):
         A loop must be told of each last attempt, because only then does it set up its dead letter topic.
         """
         return self.is_worker and self.accepts_late
-
-    def applied_to(self, settings: ShareSettings) -> ShareSettings:
-        """The group's settings as they apply to this fetch."""
-        settings = settings.for_member(self.may_block)
-        return settings._replace(isolation=READ_COMMITTED) if self.read_committed else settings
 
 
 class AcquiredRecords(NamedTuple):
@@ -99,7 +91,7 @@ def acquire_new_records(
     if settings.is_restricted:
         return None
     first = machine.next_undelivered(count, settings)
-    committed_only = limits.read_committed or settings.committed_only
+    committed_only = settings.committed_only
     if (
         first is None
         or 0 < limits.batch < count
@@ -157,7 +149,7 @@ def _acquire_restricted(led: LedSharePartition, member: str, limits: FetchLimits
 
 def _acquire_from_log(led: LedSharePartition, member: str, limits: FetchLimits, now: float) -> AcquiredRecords:
     """Acquire new and redelivered records of any kind, with their whole batches."""
-    machine, replica, settings = led.machine, led.replica, limits.applied_to(led.settings)
+    machine, replica, settings = led.machine, led.replica, led.settings.for_member(limits.may_block)
     if machine is None or not replica.serving:
         return AcquiredRecords([], [])
     machine.trim(replica.log_start)
@@ -204,7 +196,7 @@ def waiting_bytes(led: LedSharePartition, limits: FetchLimits) -> int:
     """Estimate the bytes that a member could acquire now, up to `limits.nbytes`. If more is available than one response
     holds, return that limit. :raises CorruptLog, OSError: the log cannot be read.
     """
-    machine, replica, settings, found = led.machine, led.replica, limits.applied_to(led.settings), 0
+    machine, replica, settings, found = led.machine, led.replica, led.settings.for_member(limits.may_block), 0
     if machine is None or not replica.serving:
         return 0
     machine.trim(replica.log_start)

@@ -51,8 +51,11 @@ class GroupRetries:
         """The number of these jobs that have an unfinished retry. None stands for all jobs."""
         return 0
 
-    async def discard(self, group: ShareGroup, jobs: list[JobRange]) -> None:
-        """Discard the retries of these jobs. The group must be `changing`."""
+    async def discard(self, group: ShareGroup, jobs: list[JobRange], as_letters: bool) -> None:
+        """Drop the retries of these jobs. The group must be `changing`.
+
+        :param as_letters: they become dead letters, because the group will not run their jobs again.
+        """
 
     async def discard_all(self, group: ShareGroup) -> None:
-        """Discard the retries of a group that is about to be deleted. It must be `changing`."""
+        """Turn the retries of a group that is about to be deleted into dead letters. It must be `changing`."""

@@ -39,7 +39,7 @@ def offer_next_jobs(
         and not api.quotas.limits_fetches(caller)
         and api.authorizer.may(caller, Operation.READ, Resource.GROUP, session.key.group)  # the fetch may have waited
     ):
-        limits = fetch_limits(body, api.shares, session.key.group)._replace(strict=True, batch=0)
+        limits = fetch_limits(body)._replace(strict=True, batch=0)
         caller.connection.next_jobs = NextJobsHandler(api, session, caller, limits).handle
         response["next_jobs"] = True
     return response

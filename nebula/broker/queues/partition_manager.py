@@ -22,7 +22,7 @@ from nebula.broker.queues.limiter import ShareLimiter
 from nebula.broker.queues.states import DEAD_LETTERS, REPLACED, ShareStates
 from nebula.broker.queues.waiting import ShareQueue
 from nebula.broker.replicas.replica import Replica
-from nebula.cluster.group_configs import ISOLATION, LETTERS_TO, RESET, in_effect, share_settings
+from nebula.cluster.group_configs import RESET, in_effect, share_settings
 from nebula.cluster.shares import ShareSettings
 from nebula.cluster.shares.acknowledgements import ShareOutcome
 from nebula.cluster.shares.records import ShareKey
@@ -36,8 +36,6 @@ MAX_IDLE_COUNTS = 10_000
 """The pairs of an idle group and a topic whose counts of jobs given up are kept."""
 MAX_REPORTED_LIMITS = 10
 """The partitions of one group for which a reached limit is described."""
-LOST_REPORTED_S = 3600.0
-"""Seconds for which a group's jobs that were given up without a dead letter are reported, after the last one."""
 UNWRITABLE_AFTER_S = 15.0
 """Seconds for which all writes of a state must have failed before that is reported. An election takes less."""
 UNWRITABLE_REPORTED_S = 60.0
@@ -107,9 +105,6 @@ class LedSharePartitions:
         """Counts of record outcomes per group and topic, since this node began to lead their partitions."""
         self._given_up_earlier: dict[GroupTopic, int] = {}
         """The jobs given up by groups whose outcomes were dropped when they became idle, the oldest first."""
-        self._given_up_seen = Counter[GroupTopic]()
-        self._lost: dict[str, tuple[int, float]] = {}
-        """For each group, the jobs that it has given up without a dead letter, and when it lost the last one."""
         self._failed_writes: dict[ShareKey, FailedWrites] = {}
         """The failed writes of each partition's state. They outlast its `LedSharePartition`, which some errors end."""
         self.is_stopping = False
@@ -132,7 +127,7 @@ class LedSharePartitions:
         own = state.group_configs.get(group)
         if cached is None or cached.own is not own or cached.cluster is not state.cluster_configs:
             cached = CachedSettings(
-                own, state.cluster_configs, share_settings(self._configs(group), self._clock.wall_ms())
+                own, state.cluster_configs, share_settings(group, self._configs(group), self._clock.wall_ms())
             )
             if group in self._queues:
                 self._settings[group] = cached
@@ -178,10 +173,6 @@ class LedSharePartitions:
     def has_start(self, group: str) -> bool:
         """Whether the group's start offset is configured."""
         return RESET.name in self._configs(group)
-
-    def has_isolation(self, group: str) -> bool:
-        """Whether the group's isolation level is configured."""
-        return ISOLATION.name in self._configs(group)
 
     def _configs(self, group: str) -> Mapping[str, str]:
         return in_effect(self._cluster.state.group_configs.get(group, {}), self._cluster.state.cluster_configs)
@@ -270,7 +261,6 @@ class LedSharePartitions:
 
     def _finish_check(self) -> None:
         now = self._clock.seconds()
-        self._count_lost(now)
         self._failed_writes = {
             key: failed
             for key, failed in self._failed_writes.items()
@@ -303,25 +293,9 @@ class LedSharePartitions:
         for each in self._outcomes.keys() - in_use:
             if count := self.given_up(*each):
                 self._given_up_earlier[each] = count
-            del self._outcomes[each], self._given_up_seen[each]
+            del self._outcomes[each]
         while len(self._given_up_earlier) > MAX_IDLE_COUNTS:
             del self._given_up_earlier[next(iter(self._given_up_earlier))]
-
-    def _count_lost(self, now: float) -> None:
-        for each, counts in self._outcomes.items():
-            if new := counts[ShareOutcome.GIVEN_UP] - self._given_up_seen[each]:
-                self._given_up_seen[each] += new
-                earlier, _at = self._lost.get(each.group, (0, now))
-                self._lost[each.group] = earlier + new, now
-        self._lost = {
-            group: (count, last_at)
-            for group, (count, last_at) in self._lost.items()
-            if now - last_at < LOST_REPORTED_S and LETTERS_TO.name not in self._configs(group)
-        }
-
-    def lost_jobs(self) -> list[tuple[str, int]]:
-        """The groups without a dead letter topic that have recently given up jobs here, and how many."""
-        return [(group, count) for group, (count, _at) in self._lost.items()]
 
     def given_up(self, group: str, topic_id: str) -> int:
         """The jobs that a group has given up in partitions that this node has led since it started."""

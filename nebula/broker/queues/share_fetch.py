@@ -32,6 +32,7 @@ from nebula.broker.queues.sessions import FINAL_EPOCH, INITIAL_EPOCH, MemberKey,
 from nebula.broker.queues.states import MAX_DELAY_S
 from nebula.broker.queues.waiting import ShareQueue, TopicIdIndex
 from nebula.cluster.access.acls import Operation, Resource
+from nebula.cluster.config_edits import LETTER_TOPICS, in_force
 from nebula.cluster.shares import AcknowledgeType, ShareRefused
 from nebula.cluster.shares.acknowledgements import MAX_DELAY_MS, AcknowledgementBatch
 from nebula.cluster.shares.records import ShareKey
@@ -61,7 +62,7 @@ class AcknowledgementOutcome(NamedTuple):
 NO_ERROR = AcknowledgementOutcome()
 
 
-def fetch_limits(body: bodies.ShareFetchRequest, shares: LedSharePartitions, group: str) -> FetchLimits:
+def fetch_limits(body: bodies.ShareFetchRequest) -> FetchLimits:
     """The limits that a request sets."""
     last_tries = body.get("last_tries")
     return FetchLimits(
@@ -70,7 +71,6 @@ def fetch_limits(body: bodies.ShareFetchRequest, shares: LedSharePartitions, gro
         body.get("share_acquire_mode") == STRICT,
         body["batch_size"],
         last_tries not in (WITH_OTHERS, SKIPS),
-        bool(body.get("read_committed")) and not shares.has_isolation(group),
         bool(body.get("is_worker")),
         bool(body.get("accepts_late")),
         last_tries == SKIPS,
@@ -169,7 +169,7 @@ class ShareFetchAttempts:
         self._caller = caller
         self._session = session
         self._wait_ms = body["max_wait_ms"]
-        wanted = fetch_limits(body, api.shares, session.key.group)
+        wanted = fetch_limits(body)
         self._wanted = wanted._replace(nbytes=int(min(wanted.nbytes, api.quotas.fetch_bytes(caller))))
         self.last_try = False
         """Whether a record on its last delivery attempt is in the response or waiting."""
@@ -432,13 +432,18 @@ class ShareApi:
                 response["accepts_late"] = True
                 if not body["max_records"]:
                     response["probed"] = True
-            if settings.dead_letter_topic and not self.cluster.topic(settings.dead_letter_topic):
+            if self._lacks_letter_topic(settings.dead_letter_topic):
                 response["no_dead_letter_topic"] = True
             if settings.is_restricted:
                 response["restrictions"] = self.shares.restriction_flags(member.group)
             if settings.pause_end_ms:
                 response["pause_end_ms"] = settings.pause_end_ms
         return response
+
+    def _lacks_letter_topic(self, name: str) -> bool:
+        """Whether a dead letter topic is missing, and the nodes may not create it."""
+        cluster = self.cluster
+        return bool(name) and not cluster.topic(name) and not in_force(LETTER_TOPICS, cluster.state.cluster_configs)
 
     def member_of(self, body: Any) -> MemberKey:
         """Identify the member.

@@ -228,7 +228,7 @@ class ShareOffsetApi:
                         if (skips_before := row.get("skips_before", 0)) > 0:
                             skipped.append(JobRange(*tp, 0, min(skips_before, new[-1].start)))
         # First, because a rerun after the position is stored would not move the group forward, and so skip nothing.
-        await self.groups.retries.discard(group, skipped)
+        await self.groups.retries.discard(group, skipped, as_letters=True)
         outcomes, saved = await shard.states.initialize(group, new), 0
         group.mark_initialized([row for row, code in zip(new, outcomes, strict=True) if not code])
         try:
@@ -239,7 +239,8 @@ class ShareOffsetApi:
         codes |= {
             TopicPartition(row.topic, row.tp.partition): code or saved for row, code in zip(new, outcomes, strict=True)
         }
-        await self.groups.retries.discard(group, [each for tp in jobs if not codes[tp] for each in jobs[tp]])
+        repeated = [each for tp in jobs if not codes[tp] for each in jobs[tp]]
+        await self.groups.retries.discard(group, repeated, as_letters=False)
 
     async def _spans(
         self, body: bodies.AlterShareGroupOffsetsRequest
@@ -284,7 +285,7 @@ class ShareOffsetApi:
         self, body: bodies.DeleteShareGroupOffsetsRequest, version: int, caller: Caller
     ) -> bodies.DeleteShareGroupOffsetsResponse:
         """Handle DeleteShareGroupOffsets for an empty group.
-        If it reads these topics again, it starts as a new group would, without their retries."""
+        If it reads these topics again, it starts as a new group would, and their retries become dead letters."""
         name = body["group_id"]
         try:
             shard = self._shard(name)
@@ -295,7 +296,7 @@ class ShareOffsetApi:
                 rows = [await self._forgotten(shard, group, asked["topic_name"]) for asked in body["topics"]]
                 await deferred_reply(group.save)
                 jobs = [JobRange(*tp, 0, MAX_OFFSET) for tp in sorted(before - group.partitions)]
-                await self.groups.retries.discard(group, jobs)
+                await self.groups.retries.discard(group, jobs, as_letters=True)
         except GroupError as refused:
             return {"error_code": code_of(refused), "error_message": message_of(refused), "responses": []}
         return {"error_code": 0, "error_message": None, "responses": rows}

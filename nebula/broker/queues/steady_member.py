@@ -107,7 +107,7 @@ class SteadyMember:
         session.advance()
         done = self._done = Deferred()
         self._body, self._caller, self._outcomes, self._last_try = body, caller, {}, False
-        self._wanted = fetch_limits(body, api.shares, session.key.group)
+        self._wanted = fetch_limits(body)
         self._unstored, is_delayable = 1, may_delay(body)
         for topic in body["topics"]:
             for row in topic["partitions"]:

@@ -14,7 +14,7 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import NamedTuple, TypeVar
 
@@ -58,6 +58,10 @@ class WaitingRetry(NamedTuple):
     state: RetryState
 
 
+SaveRetries = Callable[[list[WaitingRetry]], Awaitable[None]]
+"""Stores copies of retries that are about to be discarded."""
+
+
 class RetrySteering:
     """Each coroutine raises NotLeading if it should be repeated, here or at the next leader."""
 
@@ -90,7 +94,9 @@ class RetrySteering:
         following = [*selected[count:], *entries[size:]]
         return [found[each] for each in selected[:count]], following[0] >> OFFSET_SHIFT if following else None
 
-    async def step(self, action: RetryAction, selection: JobSelection, start: Offset, end: Offset) -> SteeringStep:
+    async def step(
+        self, action: RetryAction, selection: JobSelection, start: Offset, end: Offset, save: SaveRetries | None = None
+    ) -> SteeringStep:
         """Apply an action to the first selected retries in the log from `start` to before `end`.
         With a negative `end`, only return the step from which a new action starts.
 
@@ -104,9 +110,11 @@ class RetrySteering:
         if action == "count":
             return await self._step(action, selection, start, end)
         async with self._writing:
-            return await self._step(action, selection, start, end)
+            return await self._step(action, selection, start, end, save)
 
-    async def _step(self, action: RetryAction, selection: JobSelection, start: Offset, end: Offset) -> SteeringStep:
+    async def _step(
+        self, action: RetryAction, selection: JobSelection, start: Offset, end: Offset, save: SaveRetries | None = None
+    ) -> SteeringStep:
         await self._wait_for_index(self._replica.end.offset)
         is_candidate = self._index.labels.filter(selection)
         entries = await self._in_log_order(start, end, is_candidate)
@@ -115,14 +123,14 @@ class RetrySteering:
         async for offset, retry in self._read(entries, selection):
             if retry is not None:
                 if len(batch) == BATCH_RETRIES or size + size_of(retry.record) > BATCH_BYTES:
-                    count += await self._apply(action, batch)
+                    count += await self._apply(action, batch, save)
                     size, batch = 0, []
                 batch.append(retry)
                 size += size_of(retry.record)
             if self._clock.seconds() >= until:
                 after = offset + 1
                 break
-        return SteeringStep(count + await self._apply(action, batch), after, end)
+        return SteeringStep(count + await self._apply(action, batch, save), after, end)
 
     async def _wait_for_index(self, offset: Offset) -> None:
         if not await self._scheduler.wait_for_index(offset, WAIT_S):
@@ -180,8 +188,10 @@ class RetrySteering:
 
     # Changing retries.
 
-    async def _apply(self, action: RetryAction, retries: list[WaitingRetry]) -> int:
+    async def _apply(self, action: RetryAction, retries: list[WaitingRetry], save: SaveRetries | None) -> int:
         """Return the number of retries that were still waiting. One that is due already needs no write to run."""
+        if save is not None:  # one that is delivered meanwhile may get a second copy, but none is lost
+            await save([each for each in retries if self._index.is_current(each.entry)])
         count, until = 0, self._clock.seconds() + WAIT_S
         while retries and action != "count":
             if not self._scheduler.alive or self._clock.seconds() > until:

@@ -22,7 +22,7 @@ from nebula.cluster.group_configs import validate_group
 from nebula.cluster.mirrors import MIRROR
 from nebula.errors.words import format_count
 from nebula.records.celery_topics import BINDINGS, celery_configs
-from nebula.records.letters import LETTER_TOPIC_CONFIGS, is_letter_topic, topic_name_part
+from nebula.records.letters import LETTER_TOPIC_CONFIGS, is_letter_topic, letter_topic
 from nebula.records.retries import GROUP_CONFIG
 from nebula.records.retries import PREFIX as RETRY_PREFIX
 from nebula.records.schedules import target_of
@@ -275,8 +275,8 @@ def edited(now: Mapping[str, V], edits: Mapping[str, V | None]) -> dict[str, V]:
 
 
 def _group_configs_of_workers(name: str, now: Configs) -> dict[str, str]:
-    """The group's configs that have the values which its workers set. Without them, failed jobs would be lost."""
-    values = {TOPIC_CONFIG: f"dlq.{topic_name_part(name, 245)}", COPY_CONFIG: "true"}
+    """The group's configs that have the values which its workers set."""
+    values = {TOPIC_CONFIG: letter_topic(name), COPY_CONFIG: "true"}
     return {key: value for key, value in values.items() if now.get(key) == value}
 
 

@@ -18,6 +18,7 @@ from nebula.client import NebulaClient
 from nebula.client.core.administration.acls import KINDS, OPERATIONS, THE_CLUSTER, Acl, AclFilter
 from nebula.errors.client import NotAuthorised
 from nebula.model import TOPIC_NAME
+from nebula.records.letters import LETTER_PREFIX, LETTER_SOURCES
 from nebula.records.retries import PREFIX as RETRY_PREFIX
 from nebula.records.retries import RetryOwner
 from nebula.records.schedules import target_of
@@ -283,6 +284,7 @@ def check(user: str, operation: str, kind: str, name: str | None, host: str, bro
     """Check whether USER is authorized to perform OPERATION on a resource, and show the deciding ACL.
     Exits with status 10 if not."""
     from nebula.cluster.access import acls as rules
+    from nebula.cluster.access.letter_topics import unreadable_topics
     from nebula.cluster.access.retry_topics import decide_by_owner
 
     kind, name = parse_resource(kind, name)
@@ -290,7 +292,8 @@ def check(user: str, operation: str, kind: str, name: str | None, host: str, bro
     (operation_name,) = parse_operations(operation)[:1]
     with connect(brokers) as client:
         owner = _retry_owner(client, name) if kind == "topic" else None
-        matching = client.acls(AclFilter() if owner else AclFilter(kind=kind, name=name, pattern="match"))
+        letters = _letter_configs(client, name) if (kind, operation_name) == ("topic", "read") else {}
+        matching = client.acls(AclFilter() if owner or letters else AclFilter(kind=kind, name=name, pattern="match"))
         configs = client.node_configs(client.nodes()[0].id)
     super_users = [
         each.strip() for each in ((configs["super.users"].value or "") if "super.users" in configs else "").split(";")
@@ -302,6 +305,7 @@ def check(user: str, operation: str, kind: str, name: str | None, host: str, bro
         partial(rules.decide_access, acls, super_users, requester),
         rules.Operation(OPERATIONS[operation_name]),
     )
+    name = next(unreadable_topics(name, letters, decide), name) if letters else name
     verdict = decide(requested, resource, name) if owner is None else decide_by_owner(owner, requested, decide)
     explanation = rules.explain_decision(user, requested, resource, name, verdict)
     click.echo(f"{'yes' if verdict.allowed else 'no'}: {printable(explanation)}")
@@ -322,6 +326,18 @@ def _retry_owner(client: NebulaClient, name: str) -> RetryOwner | None:
         click.echo(f"not verified: whether {name} is a retry topic, for which a group's ACLs count too", err=True)
         return None
     return owner and owner._replace(topics=tuple(each for each in owner.topics if each in topics))
+
+
+def _letter_configs(client: NebulaClient, name: str) -> dict[str, str]:
+    """The config that lists the topics whose records a dead letter topic has copies of, if this is one."""
+    if not name.startswith(LETTER_PREFIX) or name not in client.topics():
+        return {}
+    try:
+        config = client.topic_configs(name).get(LETTER_SOURCES)
+    except NotAuthorised:
+        click.echo(f"not verified: whether {name} has copies of topics whose ACLs count too", err=True)
+        return {}
+    return {LETTER_SOURCES: config.value} if config and config.value else {}
 
 
 def _as_broker_rule(rule: Acl) -> Any:

@@ -20,9 +20,11 @@ from nebula.cli.health import group_lag, total_lag
 from nebula.cli.output import format_count, output_option, printable, show
 from nebula.cli.running import UNHEALTHY
 from nebula.cli.terminal import TERMINAL
+from nebula.errors.client import InvalidRequest
 from nebula.operations import report_paths
 from nebula.operations.groups import list_groups
 from nebula.operations.reports import fetch_report_rows
+from nebula.wire.errors import POLICY_VIOLATION
 
 if TYPE_CHECKING:
     from nebula.client import GroupReset, NebulaClient
@@ -350,7 +352,7 @@ def reset(
     """Reset the committed offsets of the group NAME. Stop its members first.
 
     A reset to a later offset or time keeps the records that workers have finished. Any other reset repeats all records
-    from the target on. A queue's jobs before the target lose their waiting retries.
+    from the target on. The waiting retries of a queue's jobs before the target become dead letters.
     """
     from nebula.cli.arguments import parse_start
     from nebula.records.retries import retry_topic
@@ -393,7 +395,7 @@ def reset(
 
 
 def _discards(retries: int, is_done: bool) -> str:
-    return f"this {'discards' if is_done else 'would discard'} {format_count(retries, 'job')} waiting for a retry"
+    return f"this {'gives' if is_done else 'would give'} up {format_count(retries, 'job')} waiting for a retry"
 
 
 def _effects(name: str, reset: GroupReset, is_done: bool, has_retries: bool) -> Iterator[str]:
@@ -415,14 +417,23 @@ def _effects(name: str, reset: GroupReset, is_done: bool, has_retries: bool) -> 
 @click.option("--yes", is_flag=True, help="Delete the group. Without --yes, only show what would be deleted.")
 @brokers_option
 def delete(name: str, yes: bool, brokers: BrokerList) -> None:
-    """Delete the group NAME, its committed offsets and its waiting retries. Stop its members first."""
+    """Delete the group NAME and its committed offsets. Stop its members first.
+    A queue's waiting retries become dead letters."""
     from nebula.backup.cluster_access import ClusterAccess
 
     with connect(brokers) as client:
         offsets = client.group_offsets(name)
         retries = ClusterAccess(client).count_retries(name)
-        if yes:
-            client.delete_group(name)
+        try:
+            if yes:
+                client.delete_group(name)
+        except InvalidRequest as refused:
+            if not retries or refused.kafka_code != POLICY_VIOLATION:
+                raise
+            raise click.ClickException(  # the response has no message
+                f"{printable(name)} is not deleted, because its waiting retries cannot become dead letters. Check its "
+                "dead letter topic, finish any upgrade with `nebula upgrade`, or delete them with `nebula job discard`"
+            ) from None
     if retries:
         click.echo(_discards(retries, yes), err=True)
     what = f"group {printable(name)} with offsets of {format_count(len(offsets), 'partition')}"

@@ -5,6 +5,7 @@ combines the registers.
 
 - `users`: the stored credentials of users.
 - `acls`: ACLs and their evaluation. `retry_topics`: the permissions that a retry topic has from its group.
+- `letter_topics`: the permission to read the copies in a dead letter topic.
 - `quotas`: limits for users, client IDs and addresses.
 - `tokens`: delegation tokens, with which programs authenticate as a user.
 

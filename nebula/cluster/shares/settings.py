@@ -37,14 +37,15 @@ class ShareSettings(NamedTuple):
     auto_offset_reset: str = LATEST
     """share.auto.offset.reset: where a group without a state begins:
     `latest`, `earliest`, or `by_duration:` and an ISO 8601 duration."""
-    isolation: str = "read_uncommitted"
+    isolation: str = READ_COMMITTED
     """share.isolation.level"""
     renew_enabled: bool = True
     """share.renew.acknowledge.enable: whether members may renew their locks."""
     dead_letter_topic: str = ""
     """errors.deadletterqueue.topic.name: the dead letter topic; empty for none."""
-    dead_letter_copies_record: bool = False
-    """errors.deadletterqueue.copy.record.enable: whether a dead letter has the record's key, value and headers."""
+    dead_letter_copies_record: bool | None = None
+    """errors.deadletterqueue.copy.record.enable: whether a dead letter has the record's key, value and headers.
+    None if that is not set: it has them, for those who may read the record."""
     extra_worker_locks: int = MAX_WORKER_LOCKS
     """The records that workers may hold beyond `max_record_locks`; none if that is configured."""
     long_lock_s: float = 0.0

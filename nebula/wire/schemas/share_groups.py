@@ -5,12 +5,12 @@
   if it gets no others; 3 is like 1, but it wants the records behind such a one. The answer has `last_try` if such a
   record waits or is in it, and `delay_max_ms`.
 - `delay_ms`: for so long nobody gets the records that are released.
-- `read_committed`: where no config says otherwise, the member gets no records of open or aborted transactions.
+- `read_committed`: asks a node before 0.8.0 for the isolation level that is the default since then.
 - `not_started`: the member has not looked at the records that it releases, so this delivery does not count.
 - `delivery_limit`: the group's share.delivery.count.limit. A broker that reports it also knows `not_started`.
 - `is_worker`: the member's loss counts only against a record that it ran alone. The response then has the deliveries of
   its records that were `uncounted`, and `earlier_end`, the end of the records that an earlier leader may have
-  delivered. It has `no_dead_letter_topic` if the group's dead letter topic does not exist.
+  delivered. It has `no_dead_letter_topic` if the group's dead letter topic is missing, and no node may create it.
 - `may_block`: a job can keep the member from renewing its locks. They last longer, unless a config sets their duration,
   and the session ends soon after the member's machine has stopped answering TCP keepalive probes.
 - `interrupted`: with `not_started`, the records did start, and an orderly stop has interrupted them.

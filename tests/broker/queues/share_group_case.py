@@ -7,6 +7,8 @@ from typing import Any
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.cluster.commands import EditConfigs
+from nebula.cluster.config_edits import LETTER_TOPICS
 from nebula.cluster.groups.records import TOPIC as GROUPS
 from nebula.cluster.shares.records import TOPIC as STATES
 from nebula.records.batch import walk
@@ -28,6 +30,9 @@ class ShareGroupTestCase(SynchronousTestCase):
         self.config("share.auto.offset.reset", "earliest")
 
     # ── what a client does ──────────────────────────────────────────────────────────────────────────────────────────
+
+    def stop_creating_letter_topics(self) -> None:
+        self.node.submit(EditConfigs("cluster", "", ((LETTER_TOPICS.name, "set", "false"),)))
 
     def config(self, name: str, value: str) -> None:
         edit = {"name": name, "config_operation": 0, "value": value}

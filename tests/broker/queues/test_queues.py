@@ -276,9 +276,11 @@ class WorkerTests(QueueTestCase):
     def test_a_worker_learns_that_the_dead_letter_topic_is_missing(self) -> None:
         """If this failed, a worker would reject jobs whose dead letters cannot be written."""
         self.config("errors.deadletterqueue.topic.name", "dlq.t")
-        self.assertIn("no_dead_letter_topic", self.fetch("m", 1, last_tries=WITH_OTHERS))
+        self.assertNotIn("no_dead_letter_topic", self.fetch("m", 1, last_tries=WITH_OTHERS))
+        self.stop_creating_letter_topics()
+        self.assertIn("no_dead_letter_topic", self.fetch("m", 2, last_tries=WITH_OTHERS))
         self.node.create("dlq.t")
-        self.assertNotIn("no_dead_letter_topic", self.fetch("m", 2, last_tries=WITH_OTHERS))
+        self.assertNotIn("no_dead_letter_topic", self.fetch("m", 3, last_tries=WITH_OTHERS))
 
     def test_a_new_leader_waits_for_late_acknowledgements(self) -> None:
         """If this failed, each leader change would repeat the jobs that workers are just finishing."""

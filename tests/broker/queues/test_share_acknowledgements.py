@@ -2,11 +2,9 @@
 
 from twisted.internet.defer import fail, succeed
 
-from nebula.broker.queues import partition_manager as share_partition_manager
 from nebula.broker.queues import states as share_states
 from nebula.cluster.access.acls import Filter, Operation, RemoveRules, Resource
 from nebula.cluster.commands import DeleteTopic, EditConfigs
-from nebula.cluster.config_edits import LETTER_TOPICS
 from nebula.cluster.group_configs import LETTERS_TO, RESET
 from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.cluster.groups.records import OffsetWriter
@@ -306,13 +304,6 @@ class AcknowledgementTests(QueueTestCase):
             self.acquire()
         self.assertGreater(self.node.shares.states.shard_with(self.key).state_of(self.key).written_ms, 250_000)
 
-    def test_a_job_without_a_dead_letter_is_reported_as_lost(self):
-        """If this failed, jobs would be dropped without any health problem."""
-        self.wait(self.request("ShareAcknowledge", 0, AcknowledgeType.REJECT))
-        for seconds, lost in ((1, [("g", 1)]), (1, [("g", 1)]), (share_partition_manager.LOST_REPORTED_S, [])):
-            self.node.step_on(seconds)
-            self.assertEqual(self.node.shares.lost_jobs(), lost)
-
     def test_dead_letters_go_only_to_a_topic_that_accepts_them(self):
         """If this failed, a group could write into an ordinary topic, or its rejected job would vanish."""
         self.node.create("dlq.a")
@@ -321,7 +312,7 @@ class AcknowledgementTests(QueueTestCase):
         self.node.step_on(2)
         self.assertEqual((self.replica("dlq.a").high_watermark, self.positions()), (0, [0, 3]))
         self.assertEqual(len(self.node.shares.blocked_dead_letters()), 1)
-        self.node.submit(DeleteTopic("dlq.a"), EditConfigs("cluster", "", ((LETTER_TOPICS.name, "set", "true"),)))
+        self.node.submit(DeleteTopic("dlq.a"))
         for _ in range(4):
             self.node.step_on(1)
         self.assertEqual((self.replica("dlq.a").high_watermark, self.positions()), (1, [1, 2]))

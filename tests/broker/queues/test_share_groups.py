@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from random import Random
 from typing import Any
 
 from twisted.logger import capturedLogs, formatEvent
@@ -22,6 +23,8 @@ from tests.broker.queues.share_group_case import ShareGroupTestCase
 from tests.support.simulator.broker import ManualBroker
 
 TIER = "quick"
+
+INCOMPRESSIBLE = Random(0).randbytes(2500).hex()
 
 
 class CallsTests(ShareGroupTestCase):
@@ -219,6 +222,7 @@ class CallsTests(ShareGroupTestCase):
         or would stay because its dead letter cannot be written."""
         self.node.create("dlq.t", 1, errors_deadletterqueue_group_enable="true")
         self.config("errors.deadletterqueue.topic.name", "dlq.t")
+        self.config("errors.deadletterqueue.copy.record.enable", "false")
         self.beat("a", 0, ["t"])
         self.publish("one", "two", "three")
         self.fetch("a", 0)
@@ -258,7 +262,7 @@ class CallsTests(ShareGroupTestCase):
     def test_copy_too_large(self) -> None:
         """If this failed, a job that is too large for the dead letter topic, and the jobs after it,
         would leave no letter."""
-        self.reject_all("small", "x" * 5000, "small too", max_message_bytes="2000")
+        self.reject_all("small", INCOMPRESSIBLE, "small too", max_message_bytes="2000")
         letters = self.letters()
         self.assertEqual([letter.value and bytes(letter.value) for letter in letters], [b"small", None, b"small too"])
         self.assertEqual(bytes(dict(letters[1].headers)["__dlq.errors.offset"]), b"1")
@@ -267,7 +271,7 @@ class CallsTests(ShareGroupTestCase):
     def test_compacted_letter_topic(self) -> None:
         """If this failed, a compacted dead letter topic would refuse jobs without a key,
         or delete letters as tombstones."""
-        self.reject_all("small", "x" * 5000, cleanup_policy="compact", max_message_bytes="2000")
+        self.reject_all("small", INCOMPRESSIBLE, cleanup_policy="compact", max_message_bytes="2000")
         letters = [(bytes(letter.key), bytes(letter.value)) for letter in self.letters()]
         self.assertEqual(letters, [(b"g:t:0:0", b"small"), (b"g:t:0:1", b"")])
 
@@ -285,6 +289,7 @@ class CallsTests(ShareGroupTestCase):
 
     def test_missing_letter_topic(self) -> None:
         """If this failed, jobs that are given up before their dead letter topic is created would leave no letter."""
+        self.stop_creating_letter_topics()
         self.config("errors.deadletterqueue.topic.name", "dlq.t")
         self.beat("a", 0, ["t"])
         self.publish("one", "two")

@@ -86,11 +86,11 @@ class TransactionTests(ShareGroupTestCase):
         self.assertEqual(answers, [[], [], [("two", 1)]])
 
     def test_a_commit_after_the_same_producers_abort_is_delivered(self) -> None:
-        """If this failed, an abort would hide later transactions, or a member could not ask for committed jobs."""
+        """If this failed, an abort would hide later transactions, or aborted jobs would run by default."""
         self.node.submit(EditConfigs("group", "g", (("share.isolation.level", "delete", None),)))
         for value, committed in (("a", True), ("b", False), ("c", True), ("d", False)):
             self.end(self.transaction("x", value), committed)
-        self.assertEqual(self.got(self.fetch("a", 0, read_committed=True)), [("a", 1), ("c", 1)])
+        self.assertEqual(self.got(self.fetch("a", 0)), [("a", 1), ("c", 1)])
 
 
 class DeletionTests(ShareGroupTestCase):

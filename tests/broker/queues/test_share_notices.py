@@ -25,6 +25,7 @@ class NoticeTests(ShareGroupTestCase):
     def setUp(self) -> None:
         super().setUp()
         self.key = ShareKey("g", self.topic_id.hex(), 0)
+        self.stop_creating_letter_topics()
         self.config("errors.deadletterqueue.topic.name", "dlq.t")
         self.beat("a", 0, ["t"])
         self.publish("one", "two", "three")

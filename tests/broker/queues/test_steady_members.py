@@ -32,7 +32,6 @@ class Member:
             "max_records": rng.choice([1, 1, 3, 500]),
             "share_acquire_mode": rng.choice([0, 1]),
             "batch_size": rng.choice([2, 500, 500, 500]),
-            "read_committed": rng.random() < 0.3,
             **rng.choice([{}, {"last_tries": 1, "is_worker": True, "accepts_late": True}]),
             "may_block": name.endswith("1"),
         }
@@ -51,7 +50,7 @@ class History(ShareGroupTestCase):
         self.rng, self.trace, self._values, self._open = random.Random(seed), [], count(), None
         self.config("share.partition.max.record.locks", self.rng.choice(["100", "2000"]))
         self.config("share.record.lock.duration.ms", "15000")
-        self.config("share.isolation.level", "read_committed") if self.rng.random() < 0.2 else None
+        self.config("share.isolation.level", "read_uncommitted") if self.rng.random() < 0.5 else None
         self.beat("m0", 0, ["t"])
         self.members = [Member(f"m{number}", self.rng) for number in range(self.rng.choice([1, 3, 6]))]
         rare = [each for each in (self.transact, self.trim, self.leave, self.wait_long) if self.rng.random() < 0.4]

@@ -540,9 +540,9 @@ class Author:
         ]
         steps += self.mostly([], [_step("create", topic="b")], odds=0.25)
         if self.queueing in themes:
-            configs = self.mostly({"share.auto.offset.reset": "earliest"}, {}) | self.mostly(
-                {}, self.configs(QUEUE_CONFIGS, 0), odds=0.5
-            )
+            configs = {"share.isolation.level": "read_uncommitted"}  # Kafka's default, which differs from Nebula's
+            configs |= self.mostly({"share.auto.offset.reset": "earliest"}, {})
+            configs |= self.mostly({}, self.configs(QUEUE_CONFIGS, 0), odds=0.5)
             steps += [_step("configure", kind="group", name="q", configs=configs), self.publish(topic="a", partition=0)]
         if self.transacting in themes:
             steps.append(_step("init", old=self.one(False, True)))

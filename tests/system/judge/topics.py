@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from nebula.records.letters import letter_topic
 from tests.system.judge.stage import LITERAL, SHORT_TIMEOUT_MS, STEP_S, Body, Stage, codes, error_name, step
 
 RESOURCES = {"topic": 2, "cluster": 4, "group": 32}
@@ -40,6 +41,7 @@ async def await_topic(stage: Stage, topic: str, partitions: int | None = None) -
 async def _delete_all(stage: Stage) -> None:
     if stage.partitions:
         names = [stage.name(topic) for topic in stage.partitions]
+        names.append(letter_topic(stage.name("q")))  # Nebula creates it for the first record that the queue gives up
         await stage.call("DeleteTopics", 5, {"topic_names": names, "timeout_ms": 30_000})
 
 

@@ -292,12 +292,6 @@ class SceneTests(SynchronousTestCase):
         self.wait_for_runs(6, job_scheduler.DRAIN_S)
         self.assertEqual(self.started()[4:], ["long", "healthy"])
 
-    def check_recreated(self):
-        self.cluster.run_for(1.0)
-        self.cluster.do(self.cluster.admin.delete_topic(f"dlq.{MAILS}"))
-        self.cluster.run_for(6.0)
-        self.assertIn(f"dlq.{MAILS}", self.cluster.do(self.cluster.admin.topics()))
-
     def test_the_dead_letters_of_a_loop(self):
         """If this failed, a loop would lose a poison job, or create a topic although it gives up no job."""
         self.cluster.send(MAILS, ["healthy"])
@@ -307,26 +301,25 @@ class SceneTests(SynchronousTestCase):
         self.cluster.send(MAILS, ["poison"])
         self.cluster.drain((MAILS,))
         self.assertEqual(self.cluster.do(self.cluster.dead_letters()), {"poison-1": self.cluster.jobs["poison-1"]})
-        self.check_recreated()
 
     def test_a_deleted_dead_letter_topic(self):
         """If this failed, deleting the dead letters would stop the queue at its next poison job."""
         RunWorker(self.cluster, 1, (MAILS,))
-        self.check_recreated()
+        self.cluster.run_for(1.0)
+        self.cluster.do(self.cluster.admin.delete_topic(f"dlq.{MAILS}"))
         self.cluster.send(MAILS, ["poison"])
         self.cluster.drain((MAILS,))
         self.assertEqual((self.cluster.do(self.cluster.dead_letters()), len(self.cluster.runs)), (self.cluster.jobs, 5))
 
     def test_no_dead_letter_topic(self):
-        """If this failed, a job could be lost without a report, or a worker would override a group's wish for no dead
-        letters.
+        """If this failed, a job would be lost while its letter cannot be written, or a worker would override a group's
+        wish for no dead letters.
         """
         self.cluster.do(self.cluster.admin.create_topic("dlq_mails", 1))  # its name collides with dlq.mails
         self.cluster.send(MAILS, ["poison"])
         LoopWorker(self.cluster, 1)
-        self.cluster.drain((MAILS,))
-        self.cluster.run_for(1.0)
-        self.assertEqual(self.problems(), ["Share group mails has given up 1 job on n1 without a dead letter."])
+        self.cluster.wait("the letter is reported", self.problems)
+        self.assertIn("cannot write dead letters for mails-0: Topic 'dlq.mails' collides", self.problems()[0])
         self.cluster.do(self.cluster.admin.alter_group_configs(MAILS, {DEAD_LETTER_TOPIC: ""}))
         self.cluster.do(self.cluster.admin.delete_topic("dlq_mails"))
         RunWorker(self.cluster, 1, (MAILS,))
@@ -405,7 +398,7 @@ class SceneTests(SynchronousTestCase):
         self.cluster.do(stuck.close())
 
     def test_a_refused_set_up(self):
-        """If this failed, a worker that cannot set up its dead letter topic would not run, or not warn."""
+        """If this failed, a worker that cannot set up its dead letter topic would not run, or warn of a loss."""
         self.cluster.do(self.cluster.admin.create_topic("dlq_mails", 1))  # its name collides with dlq.mails
         warnings = []
         globalLogPublisher.addObserver(observer := lambda event: warnings.append(event.get("text", "")))
@@ -413,4 +406,4 @@ class SceneTests(SynchronousTestCase):
         self.cluster.send(MAILS, ["healthy"])
         RunWorker(self.cluster, 1, (MAILS,))
         self.wait_for_runs(1)
-        self.assertEqual(sum("could not be checked or set up" in str(warning) for warning in warnings), 1)
+        self.assertEqual(sum("could not be checked or set up" in str(warning) for warning in warnings), 0)

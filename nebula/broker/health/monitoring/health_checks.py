@@ -198,7 +198,6 @@ class HealthChecks:
             self._hanging_transactions,
             self._share_states,
             self._dead_letters,
-            self._lost_jobs,
             self._disk,
             self._corrupt_replicas,
             self._inactive_groups,
@@ -315,15 +314,10 @@ class HealthChecks:
             )
             advice = (
                 f"Create or reconfigure the topic {led.settings.dead_letter_topic}. "
-                "To discard the dead letters instead, remove errors.deadletterqueue.topic.name from the group."
+                "Or set the group's errors.deadletterqueue.topic.name to another topic, or to the empty name to "
+                "discard its dead letters."
             )
             yield health_problem(ProblemKind.DEAD_LETTER, group, text, advice)
-
-    def _lost_jobs(self) -> Iterator[HealthProblem]:
-        for group, count in self._shares.lost_jobs():
-            text = f"Share group {group} has given up {format_count(count, 'job')} on {self._me} without a dead letter."
-            advice = "Set the group's errors.deadletterqueue.topic.name: to the empty name if it needs no dead letters."
-            yield {**health_problem(ProblemKind.DEAD_LETTER, group, text, advice), "minor": True}
 
     def _disk(self) -> Iterator[HealthProblem]:
         (free, size), now = self._room(), self._clock.seconds()

@@ -38,7 +38,7 @@ export function DeadLetters({ group: { group, queue, failures }, resend }) {
     ${unlisted > 0 && html`<p class="soft">The errors of ${plural(unlisted, "letter")} are not listed${errors.length ? "" : ", because you may not read them here"}.</p>`}
     ${!total && html`<p class="soft">${uncounted ? "None was found so far." : "None is waiting to be sent back."}</p>`}
     ${queue && !queue.dead_letter_topic && html`<p class="soft" style="margin:8px 0">Jobs that the broker gives up are not recorded${queue.given_up ? `: ${count(queue.given_up)} under the current leaders` : ""}. To keep them in a topic:</p>
-      <${Command} text=${`nebula topic create dlq.jobs -c errors.deadletterqueue.group.enable=true -c retention.ms=-1\nnebula group alter ${quoted(group)} -c errors.deadletterqueue.topic.name=dlq.jobs -c errors.deadletterqueue.copy.record.enable=true`} />`}</${Sheet}>`;
+      <${Command} text=${`nebula group alter ${quoted(group)} --unset errors.deadletterqueue.topic.name`} />`}</${Sheet}>`;
 }
 
 /** @param {{group: any, resend?: (topic: string) => void}} props */

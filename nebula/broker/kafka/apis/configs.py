@@ -70,7 +70,8 @@ from nebula.cluster.mirrors import MIRROR, PROMOTED
 from nebula.cluster.schedules import following_edits, validate_schedule_configs
 from nebula.cluster.tiering import validate_tiering
 from nebula.cluster.topics import Topic, validate_name
-from nebula.levels import FIRST
+from nebula.levels import DEFAULT_LETTERS, FIRST
+from nebula.records.letters import letter_sources, letter_topic
 from nebula.records.retries import RetryOwner
 from nebula.wire import bodies, errors
 
@@ -173,6 +174,8 @@ class ConfigApi:
         """A group's configs, including defaults. The group need not exist."""
         cluster, own_configs = self.cluster.state.cluster_configs, self.cluster.state.group_configs.get(name, {})
         effective, node_defaults, rows = in_effect(own_configs, cluster), usual_configs(self.settings), []
+        if self.cluster.finalized(DEFAULT_LETTERS):  # until then, workers must set it for the nodes of 0.7.0
+            node_defaults[LETTERS_TO.name] = letter_topic(name)
         for key, definition in sorted(GROUPS.items()):
             chain = [_synonym(key, effective[key], SOURCE_GROUP)] if key in own_configs else []
             if key in (inherited := in_effect({}, cluster)):
@@ -261,6 +264,8 @@ class ConfigApi:
             if RetryOwner.of(edit.name, after) not in (None, state.topics.topics[edit.name].retries):
                 for operation in (Operation.READ, Operation.WRITE, Operation.DELETE):  # the group's users get these
                     self.authorizer.require(caller, operation, Resource.TOPIC, edit.name)
+            unlisted = sorted({*letter_sources(current)}.difference(letter_sources(after)))
+            self.authorizer.require(caller, Operation.READ, Resource.TOPIC, *unlisted)  # their copies become readable
             _check_mirror_compaction(state.topics.topics[edit.name], {**state.topics.defaults, **after})
             if state.topics.topics[edit.name].holds_schedules:
                 validate_schedule_configs(edit.name, after)

@@ -22,6 +22,7 @@ from nebula.cluster.access.acls import (
     Rule,
     decide_access,
 )
+from nebula.cluster.access.letter_topics import decide_for_topic, unreadable_topics
 from nebula.cluster.access.retry_topics import decide_by_owner
 from nebula.errors.permissions import denial_message
 from nebula.wire import errors
@@ -142,7 +143,11 @@ class Authorizer:
     def denied(self, caller: Caller, operation: Operation, resource: Resource, name: str) -> str:
         """Write a denial to the audit log, and return the error message for the client."""
         self.audit.denied(caller, operation.name, f"{resource.name}:{name}")
-        return denial_message(caller.principal, operation.name, resource.name, self._acl_name(resource, name))
+        name = self._acl_name(resource, name)
+        if operation is Operation.READ and resource is Resource.TOPIC and (topic := self.cluster.topic(name)):
+            decide = partial(decide_access, self.cluster.state.access.acls, self.super_users, requester(caller))
+            name = next(unreadable_topics(name, topic.own, decide), name)
+        return denial_message(caller.principal, operation.name, resource.name, name)
 
     def require(self, caller: Caller, operation: Operation, resource: Resource, *names: str) -> None:
         """Require the operation on all named resources.
@@ -169,4 +174,9 @@ class Authorizer:
         state = self.cluster.state
         decide = partial(decide_access, state.access.acls, self.super_users, client)
         owner = state.topics.retry_owner(name) if resource is Resource.TOPIC else None
-        return decide(operation, resource, name) if owner is None else decide_by_owner(owner, operation, decide)
+        if owner is not None:
+            return decide_by_owner(owner, operation, decide)
+        topic = state.topics.topics.get(name) if resource is Resource.TOPIC else None
+        return (
+            decide(operation, resource, name) if topic is None else decide_for_topic(name, topic.own, operation, decide)
+        )

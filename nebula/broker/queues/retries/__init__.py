@@ -8,11 +8,12 @@ Rules:
    begins with nothing but retries; or it has never had a record, and a worker that may read and write it needs it.
 3. A topic that a mirror or a restore is filling, or that is fenced, is not changed.
 4. The retries of jobs that a reset repeats are discarded after the group's new position is stored, so an interrupted
-   reset loses no job. Those of the jobs that it skips are discarded before, so a rerun completes it.
+   reset loses no job. Those of the jobs that it skips become dead letters before, so a rerun completes it.
 
 - `service`: the requests of the group APIs, and the timer. Begin here.
 - `ownership`: creates, adopts and grows retry topics.
 - `due_retries`: finds and archives the retries that have arrived in a retry topic.
 - `log_scans`: the leader's side of both.
+- `giving_up`: writes the dead letters of the retries that a reset or a deletion drops.
 - `calls`: the calls between nodes that this package serves.
 """

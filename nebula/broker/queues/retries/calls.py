@@ -1,11 +1,13 @@
-"""The calls with which a coordinator examines the records of a retry topic."""
+"""The calls with which a coordinator examines the records of a retry topic, and turns them into dead letters."""
 
 from __future__ import annotations
 
 from typing import NamedTuple
 
-from nebula.broker.calls.declaration import READ_ONLY, peer_call
-from nebula.levels import OWNED_RETRIES
+from nebula.broker.calls.declaration import LEADER_TERM, READ_ONLY, peer_call
+from nebula.broker.kafka.calls import APPEND_ERRORS
+from nebula.broker.schedules.types import SteeringStep
+from nebula.levels import DEFAULT_LETTERS, OWNED_RETRIES
 from nebula.model import GroupID, NotLeading, Offset
 from nebula.records.job_selection import JobRange
 
@@ -24,3 +26,13 @@ class RetryScan(NamedTuple):
 @peer_call("scan_retries", READ_ONLY, NotLeading, since=OWNED_RETRIES, timeout_s=5.0)
 def scan_retries(group: GroupID, first: Offset, jobs: list[JobRange] | None, /) -> RetryScan:
     """Read some batches of a retry topic or of its schedule topic. None selects the retries of all jobs."""
+
+
+@peer_call("give_up_scheduled", LEADER_TERM, *APPEND_ERRORS, since=DEFAULT_LETTERS)
+def give_up_scheduled(group: str, jobs: list[JobRange] | None, start: Offset, end: Offset, /) -> SteeringStep:
+    """Like `steer_retries` with the action "discard", but write the dead letter of each retry first."""
+
+
+@peer_call("give_up_due", LEADER_TERM, *APPEND_ERRORS, since=DEFAULT_LETTERS)
+def give_up_due(group: str, partition: int, offsets: list[Offset], /) -> int:
+    """Write the dead letters of the first of these records in a group's retry topic. Returns how many are done."""

@@ -22,7 +22,7 @@ UNDELIVERED = RecordState.AVAILABLE, 0, 0
 class DueRetries(NamedTuple):
     """The unfinished retries of some jobs in one partition, and the group's position without them."""
 
-    retries: int
+    offsets: list[Offset]
     start: Offset
     spans: list[StoredSpan]
 
@@ -34,7 +34,7 @@ async def find_due_retries(
 
     :raises NebulaError: the partition cannot be read.
     """
-    retries, spans, next_offset, end = 0, list[StoredSpan](), max(0, state.start), None
+    retries, spans, next_offset, end = list[Offset](), list[StoredSpan](), max(0, state.start), None
     start = next_offset
 
     def extend(span: StoredSpan) -> None:
@@ -50,7 +50,7 @@ async def find_due_retries(
         scan = await cluster.ask_leader(partition, scan_retries, partition, next_offset, jobs)
         selected, others, next_offset, log_end = scan
         end = log_end if end is None else end  # the retries of other jobs may keep arriving
-        retries += sum(_span_at(state.spans, each).state not in TERMINAL_STATES for each in selected)
+        retries += [each for each in selected if _span_at(state.spans, each).state not in TERMINAL_STATES]
         for offset in others:
             if (span := _span_at(state.spans, offset)).state not in TERMINAL_STATES:
                 archive_until(offset)

@@ -15,7 +15,7 @@ from nebula.broker.control.creation import TopicCreation, count_leaderships, pla
 from nebula.broker.control.view import ClusterView
 from nebula.broker.queues.retries.calls import scan_retries
 from nebula.cluster.commands import AddPartitions, EditConfigs
-from nebula.cluster.configs import FENCED, MAX_BATCH, effective_config
+from nebula.cluster.configs import MAX_BATCH, effective_config
 from nebula.cluster.groups.share import ShareGroup
 from nebula.cluster.topics import Topic
 from nebula.model import GroupID, Offset
@@ -28,11 +28,6 @@ EXAMINED_RETRIES = 1000
 """The records at the start of each partition that must all be retries, for a topic to be adopted."""
 MAX_RETRY_PARTITIONS = 32
 """The maximum number of partitions in a retry topic. If a group has more topics, they share partitions."""
-
-
-def is_closed(topic: Topic) -> bool:
-    """Whether a topic must stay equal to one in another cluster or in a backup (rule 3)."""
-    return topic.copies_offsets or topic.own.get(FENCED) == "true"
 
 
 class RetryOwnership:
@@ -68,7 +63,7 @@ class RetryOwnership:
         """Make the group the owner of its retry topic, if that was created in advance and is still empty (rule 2)."""
         name = retry_topic(group.name)
         topic, schedules = self._cluster.topic(name), self._cluster.state.topics.schedules_of(name)
-        if topic is None or topic.retries is not None or is_closed(topic):
+        if topic is None or topic.retries is not None or topic.is_closed:
             return
         if "compact" in effective_config(topic.configs, "cleanup.policy"):  # it would lose retries with equal keys
             return
@@ -93,7 +88,7 @@ class RetryOwnership:
         """
         name = retry_topic(group.name)
         topic, schedules = self._cluster.topic(name), self._cluster.state.topics.schedules_of(name)
-        if topic is None or is_closed(topic):
+        if topic is None or topic.is_closed:
             return
         job_topics = self._job_topics(group)
         owner = self._cluster.state.topics.retry_owner(name)
@@ -140,7 +135,7 @@ class RetryOwnership:
         If the members read different topics, give each topic a partition.
         """
         topic = self._cluster.state.topics.retries_of(group.name)
-        if topic is None or topic.retries is None or is_closed(topic):
+        if topic is None or topic.retries is None or topic.is_closed:
             return
         subscriptions = {member.topics for member in group.roster if topic.name in member.topics}
         subscriptions |= {frozenset((*joining, topic.name))} if joining else set()

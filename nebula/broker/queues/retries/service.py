@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 
@@ -18,15 +18,16 @@ from nebula.broker.kafka.refusals import code_of
 from nebula.broker.lifecycle.service import NodeService
 from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.queues.group_retries import GroupRetries
-from nebula.broker.queues.retries.calls import scan_retries
-from nebula.broker.queues.retries.due_retries import find_due_retries
+from nebula.broker.queues.retries.calls import give_up_due, give_up_scheduled, scan_retries
+from nebula.broker.queues.retries.due_retries import DueRetries, find_due_retries
+from nebula.broker.queues.retries.giving_up import RetryLetters
 from nebula.broker.queues.retries.log_scans import scan_partition
-from nebula.broker.queues.retries.ownership import RetryOwnership, is_closed
+from nebula.broker.queues.retries.ownership import RetryOwnership
 from nebula.broker.queues.states import ShareStates
 from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.schedules.calls import get_schedule_status
 from nebula.broker.schedules.steering import ask_for_step
-from nebula.broker.schedules.types import RetryAction
+from nebula.broker.schedules.types import RetryAction, SteeringStep
 from nebula.cluster.access.acls import Operation
 from nebula.cluster.configs import BadConfig
 from nebula.cluster.groups import GroupError
@@ -39,6 +40,11 @@ from nebula.model import NebulaError, NotLeading
 from nebula.records.job_selection import JobRange, JobSelection
 from nebula.records.retries import PREFIX, RetryTopicStatus, retry_topic
 from nebula.wire import errors
+
+MAX_OFFSETS_PER_CALL = 200
+"""The due retries whose dead letters one call asks for."""
+NextStep = Callable[[SteeringStep | None], Awaitable[SteeringStep]]
+"""Runs the step of an action on scheduled retries that follows the given one."""
 
 
 class RetryTopics(NodeService, GroupRetries):
@@ -56,10 +62,11 @@ class RetryTopics(NodeService, GroupRetries):
         states: ShareStates,
         calls: PeerCalls,
         turns: Turns,
+        letters: RetryLetters,
     ) -> None:
         GroupRetries.__init__(self)
         self._cluster, self._replicas, self._calls, self._turns = cluster, replicas, calls, turns
-        self._groups, self._states = groups, states
+        self._groups, self._states, self._letters = groups, states, letters
         self._ownership = RetryOwnership(cluster, topics)
         self._topics_version = -1
         self._has_topics = self._is_checking = False
@@ -67,6 +74,7 @@ class RetryTopics(NodeService, GroupRetries):
 
     def serve_peers(self) -> None:
         scan_retries.serve(self._calls, partial(scan_partition, self._replicas, self._turns))
+        self._letters.serve_peers(self._calls)
 
     def tick(self) -> None:
         """Check all retry topics, because workers of 0.6.0 request no set-up, and a stopped queue has no workers."""
@@ -127,60 +135,89 @@ class RetryTopics(NodeService, GroupRetries):
         with _as_group_error(group.name):
             if (topic := await self._writable_topic(group)) is None:
                 return 0
-            scheduled = await self._apply_to_scheduled(group, "count", jobs)
-            due, _positions = await self._find_due(group, topic, jobs)
-            return scheduled + due
+            scheduled = await self._apply_to_scheduled(group, self._step(group, "count", jobs))
+            return scheduled + sum(len(each.offsets) for each in await self._find_due(group, topic, jobs))
 
-    async def discard(self, group: ShareGroup, jobs: list[JobRange]) -> None:
+    async def discard(self, group: ShareGroup, jobs: list[JobRange], as_letters: bool) -> None:
         with _as_group_error(group.name):
             if not jobs or (topic := await self._writable_topic(group)) is None:
                 return
-            shard = self._groups.shard(group.name)
-            await self._apply_to_scheduled(group, "discard", jobs)  # first, because they may become due meanwhile
-            _due, positions = await self._find_due(group, topic, jobs)
+            shard, topic_id = self._groups.shard(group.name), bytes.fromhex(topic.topic_id)
+            positions = [
+                NewState(topic.name, TopicIdPartition(topic_id, partition), due.start, due.spans)
+                for partition, due in enumerate(await self._drop_scheduled(group, topic, jobs, as_letters))
+                if due.offsets
+            ]
             if positions:
                 if code := max(await shard.states.initialize(group, positions)):
                     raise GroupError(code)
                 group.mark_initialized(positions)
                 await deferred_reply(group.save)
 
+    async def discard_all(self, group: ShareGroup) -> None:
+        with _as_group_error(group.name):
+            if (topic := await self._writable_topic(group)) is not None:
+                await self._drop_scheduled(group, topic, None, as_letters=True)
+                await self._ownership.skip_records(self._cluster.topic(topic.name) or topic)
+
+    async def _drop_scheduled(
+        self, group: ShareGroup, topic: Topic, jobs: list[JobRange] | None, as_letters: bool
+    ) -> list[DueRetries]:
+        """Drop the scheduled retries of these jobs, and then return the due ones, which the caller must skip.
+        In this order, none is missed that becomes due meanwhile.
+
+        :param as_letters: write the dead letters of both.
+        """
+        name, ask = group.name, self._cluster.ask_leader
+        if not as_letters or not self._letters.are_wanted(name):
+            await self._apply_to_scheduled(group, self._step(group, "discard", jobs))
+            return await self._find_due(group, topic, jobs)
+        if not await self.count(group, jobs):
+            return []
+        await self._letters.check_writable(name, topic)
+        if (schedules := self._cluster.state.topics.schedules_of(topic.name)) is not None:
+
+            def give_up(last: SteeringStep | None) -> Awaitable[SteeringStep]:
+                start, end = (0, -1) if last is None else last[1:]
+                return ask(schedules.partitions[0].group, give_up_scheduled, name, jobs, start, end)
+
+            await self._apply_to_scheduled(group, give_up)
+        found = await self._find_due(group, topic, jobs)
+        for partition, due in enumerate(found):
+            done, log = 0, topic.partitions[partition].group
+            while offsets := due.offsets[done : done + MAX_OFFSETS_PER_CALL]:
+                done += await ask(log, give_up_due, name, partition, offsets)
+        return found
+
     async def _writable_topic(self, group: ShareGroup) -> Topic | None:
         """The retry topic, if its retries may be discarded."""
         if self._cluster.finalized(OWNED_RETRIES):
             await self._ownership.adopt(group, is_wanted=False)
         topic = self._cluster.state.topics.retries_of(group.name)
-        return None if topic is None or is_closed(topic) else topic
+        return None if topic is None or topic.is_closed else topic
 
-    async def _apply_to_scheduled(self, group: ShareGroup, action: RetryAction, jobs: list[JobRange] | None) -> int:
-        """Count or discard the scheduled retries of these jobs, for as long as this node coordinates the group."""
+    def _step(self, group: ShareGroup, action: RetryAction, jobs: list[JobRange] | None) -> NextStep:
+        return partial(ask_for_step, self._cluster, group.name, action, JobSelection(jobs))
+
+    async def _apply_to_scheduled(self, group: ShareGroup, next_step: NextStep) -> int:
+        """Run all steps of an action, for as long as this node coordinates the group. Return its number of retries."""
         shard, step, count = self._groups.shard(group.name), None, 0
         while step is None or step.start < step.end:
             if not shard.alive or shard.groups.get(group.name) is not group:
                 raise GroupError(errors.NOT_COORDINATOR)
-            step = await ask_for_step(self._cluster, group.name, action, JobSelection(jobs), step)
+            step = await next_step(step)
             count += step.retries
         return count
 
-    async def _find_due(
-        self, group: ShareGroup, topic: Topic, jobs: list[JobRange] | None
-    ) -> tuple[int, list[NewState]]:
-        """The number of these jobs' unfinished retries in the retry topic, and the positions that skip them."""
+    async def _find_due(self, group: ShareGroup, topic: Topic, jobs: list[JobRange] | None) -> list[DueRetries]:
+        """These jobs' unfinished retries in each partition of the retry topic."""
         keys = [(ShareKey(group.name, topic.topic_id, partition), 0) for partition in range(len(topic.partitions))]
-        count, positions = 0, []
+        found = []
         for partition, state in enumerate(await self._states.describe(keys, with_spans=True, strict=True)):
             initial_state = ShareState(0, start=topic.retries.start_of(partition) if topic.retries else 0)
-            due = await find_due_retries(self._cluster, topic.partitions[partition].group, state or initial_state, jobs)
-            if due.retries:
-                count += due.retries
-                tp = TopicIdPartition(bytes.fromhex(topic.topic_id), partition)
-                positions.append(NewState(topic.name, tp, due.start, due.spans))
-        return count, positions
-
-    async def discard_all(self, group: ShareGroup) -> None:
-        with _as_group_error(group.name):
-            if (topic := await self._writable_topic(group)) is not None:
-                await self._apply_to_scheduled(group, "discard", None)
-                await self._ownership.skip_records(self._cluster.topic(topic.name) or topic)
+            log = topic.partitions[partition].group
+            found.append(await find_due_retries(self._cluster, log, state or initial_state, jobs))
+        return found
 
 
 @contextmanager

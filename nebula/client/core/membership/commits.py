@@ -12,7 +12,7 @@ from nebula.client.core.connections.connection import Connection
 from nebula.client.core.connections.network import Address
 from nebula.errors.client import ClientError, from_kafka
 from nebula.model import TopicPartition
-from nebula.wire.errors import TOPIC_AUTHORIZATION_FAILED
+from nebula.wire.errors import POLICY_VIOLATION, TOPIC_AUTHORIZATION_FAILED
 
 if TYPE_CHECKING:
     from nebula.wire import bodies
@@ -99,8 +99,9 @@ class Coordinator:
         try:
             connection = await self.connection(purpose, self.cluster.loop.now + timeout)
             response = (await connection.call(api_key, body, timeout, highest)).body
-            if response.get("error_code"):
-                self.refused(response["error_code"])
+            if code := response.get("error_code"):
+                reason = response.get("error_message") if code == POLICY_VIOLATION else None
+                self.refused(code, f": {reason}" if reason else "")
             return response
         except ClientError as error:
             if error.kafka_code is None and error.retriable:

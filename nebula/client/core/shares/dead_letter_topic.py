@@ -1,4 +1,4 @@
-"""Sets up a share group's dead letter topic. Without one, a job is lost when the broker stops delivering it.
+"""Sets up a share group's dead letter topic. Without one, Kafka and nodes before 0.8.0 lose the jobs that they give up.
 
 A worker checks when it starts. A loop checks only before a last attempt or a rejection, so that a program without
 failing jobs creates no topic. Both check again if a leader reports that the topic is missing.
@@ -14,10 +14,12 @@ from nebula.client.core.administration.letter_topics import create_letter_topic
 from nebula.client.core.connections.cluster import Cluster
 from nebula.client.core.loop import Promise
 from nebula.client.core.membership.coordinated_group import CoordinatedMembership
+from nebula.client.core.producing.schedules import cluster_level
 from nebula.errors.client import CancelledByCaller, ClientClosed, ClientError, NotAuthorised
 from nebula.errors.permissions import TO_ALLOW, command
+from nebula.levels import DEFAULT_LETTERS
 from nebula.model import TopicPartition
-from nebula.records.letters import topic_name_part
+from nebula.records.letters import letter_topic
 
 TOPIC_CONFIG, COPY_CONFIG = "errors.deadletterqueue.topic.name", "errors.deadletterqueue.copy.record.enable"
 RECHECK_S = 5.0
@@ -43,7 +45,7 @@ class QueueDeadLetters:
         self._member = member
         self._group = member.coordinator.group
         self._fetcher = fetcher
-        self._topic = self._default_topic = f"dlq.{topic_name_part(self._group, 245)}"
+        self._topic = self._default_topic = letter_topic(self._group)
         self.is_checked = False
         """Whether the first attempt is over. The worker then fetches jobs, even if it has failed."""
         self._checking = self._warned = False
@@ -70,7 +72,7 @@ class QueueDeadLetters:
         while should_retry and not self._fetcher.closed:
             should_retry = False
             try:
-                await self._set_up(self._cluster.loop.now + self._cluster.settings.request_timeout)
+                await self._set_up_if_needed(self._cluster.loop.now + self._cluster.settings.request_timeout)
             except (CancelledByCaller, ClientClosed):
                 raise
             except NotAuthorised as denial:
@@ -83,6 +85,15 @@ class QueueDeadLetters:
             self._attempt.resolve(None)
             self._fetcher.pump_soon()
             await self._cluster.loop.sleep(RECHECK_S)
+
+    async def _set_up_if_needed(self, deadline: float) -> None:
+        """A refusal loses no job if the nodes create the topic themselves."""
+        try:
+            await self._set_up(deadline)
+        except ClientError as error:
+            is_refusal = not error.retriable and not isinstance(error, CancelledByCaller | ClientClosed)
+            if not is_refusal or await cluster_level(self._cluster, deadline) < DEFAULT_LETTERS:
+                raise
 
     async def _set_up(self, deadline: float) -> None:
         """Create the topic and set the group's config, unless the config is explicitly empty, which disables dead

@@ -45,7 +45,7 @@ def lags_of(lag):
 class ProblemKindTests(SynchronousTestCase):
     def problems_of(self, **changes):
         """The kind, subject and status of each problem. One namespace plays all parts of the node."""
-        empty = "damaged problems shards recent blocked_dead_letters lost_jobs unwritable_states certificates others"
+        empty = "damaged problems shards recent blocked_dead_letters unwritable_states certificates others"
         node = SimpleNamespace(
             **dict.fromkeys(empty.split(), list), seconds=float, doubt_ms=int, by_name={}, topics={}, node="n1"
         )
@@ -103,7 +103,6 @@ class ProblemKindTests(SynchronousTestCase):
         )
         blocked = Mock(key=Mock(group="jobs"), settings=Mock(max_record_locks=1))
         self.assertEqual(self.problems_of(blocked_dead_letters=listing(blocked)), ["dead_letter jobs warn"])
-        self.assertEqual(self.problems_of(lost_jobs=listing(("jobs", 1))), ["dead_letter jobs minor"])
 
     def test_stalls(self):
         """If this failed, a stalled event loop or group would go unreported, or a short pause would be reported."""

@@ -7,6 +7,8 @@ from unittest.mock import patch
 from nebula.client import Retry
 from nebula.client.core.connections.apis import HIGHEST
 from nebula.client.core.jobs.queue.retry_topic import RetryTopic
+from nebula.records.letters import LETTERS_ALLOWED
+from nebula.records.resends import job_of_letter
 from nebula.records.retries import GROUP_CONFIG, TOPICS_CONFIG, RetryTopicStatus
 from tests.support.apis import Api
 from tests.system.simulation.test_job_retries import MAILS, REPORTS, RETRIES, Program, SceneCase
@@ -137,6 +139,53 @@ class ResetTests(RetryCase):
         self.do(self.admin.delete_group(MAILS))
         self.assertEqual((self.cluster.waiting(MAILS), len(self.do(self.read(RETRIES)))), (0, 1))
         self.assertEqual(self.remaining(), [0, 1])
+
+
+class LetterTests(RetryCase):
+    def letters(self):
+        return sorted(job_of_letter(each.headers, MAILS).offset for each in self.do(self.read(f"dlq.{MAILS}")))
+
+    def postpone_two(self):
+        """One retry is due afterwards, and one is still scheduled."""
+        self.postpone(2, 60)
+        self.cluster.run_for(1.5)
+
+    def test_skipped_retries_become_letters(self):
+        """If this failed, a reset to the end would drop failed jobs without a trace, or they could not be resent."""
+        self.postpone_two()
+        for _ in range(2):
+            self.do(self.admin.reset_group(MAILS, MAILS, "latest"))
+        self.assertEqual((self.letters(), self.lag()), ([0, 1], 0))
+        self.do(self.admin.resend_jobs(MAILS, all=True))
+        self.assertEqual((self.remaining(), sorted(job.value for job in self.seen)), ([0, 1], [b"2", b"60"]))
+
+    def test_the_retries_of_a_deleted_group_become_letters(self):
+        """If this failed, deleting a group would drop failed jobs without a trace."""
+        self.postpone_two()
+        self.do(self.admin.delete_group(MAILS))
+        self.assertEqual(self.letters(), [0, 1])
+
+    def test_repeated_jobs_get_no_letters(self):
+        """If this failed, a job would run after a replay, and again when its letter is resent."""
+        self.postpone_two()
+        self.do(self.admin.reset_group(MAILS, MAILS, "earliest"))
+        self.assertEqual(self.letters(), [])
+
+    def test_retries_stay_if_their_letters_cannot_be_written(self):
+        """If this failed, a reset would drop the retries although they have no letters."""
+        self.postpone_two()
+        self.do(self.admin.alter_topic_configs(f"dlq.{MAILS}", {LETTERS_ALLOWED: "false"}))
+        lag = self.lag()
+        refusal = self.do(self.admin.reset_group(MAILS, MAILS, "latest").addErrback(lambda failure: failure.value))
+        self.assertIn("cannot become dead letters", str(refusal))
+        self.assertEqual((self.lag(), self.cluster.waiting(MAILS)), (lag, 1))
+
+    def test_a_group_without_letters(self):
+        """If this failed, a group that has switched its letters off could not be reset."""
+        self.postpone_two()
+        self.do(self.admin.alter_group_configs(MAILS, {"errors.deadletterqueue.topic.name": ""}))
+        self.do(self.admin.reset_group(MAILS, MAILS, "latest"))
+        self.assertEqual((self.letters(), self.lag()), ([], 0))
 
 
 class OwnershipTests(RetryCase):
