@@ -282,43 +282,6 @@ def rebalance() -> Picture:
     return picture
 
 
-def plot(title: str, unit: str, rows: tuple[tuple[str, float, float], ...], names: tuple[str, str]) -> Picture:
-    """Two bars for each row, with their values."""
-    height = 62 + 40 * len(rows)
-    picture = Picture(760, height)
-    picture.text(20, 30, title, "left title")
-    for x, name, kind in ((430, names[0], "bar"), (590, names[1], "other")):
-        picture.bar(x, 20, 12, 12, kind)
-        picture.text(x + 18, 31, name, "left small")
-    longest = max(max(first, second) for _name, first, second in rows)
-    for number, (name, *values) in enumerate(rows):
-        y = 50 + 40 * number
-        picture.text(20, y + 20, name, "left")
-        for place, value in enumerate(values):
-            width = max(2.0, 420 * value / longest)
-            picture.bar(240, y + 15 * place, round(width), 12, ("bar", "other")[place])
-            picture.text(246 + round(width), y + 11 + 15 * place, f"{value:g} {unit}", "left small")
-    return picture
-
-
-def silences() -> Picture:
-    """The pause that a producer sees when a leader is killed, by `benchmarks/failover.py`."""
-    rows = (
-        ("confluent-kafka", 97, 116),
-        ("Java", 110, 112),
-        ("kafka-python", 89, 131),
-        ("aiokafka", 92, 94),
-        ("Nebula", 89, 96),
-    )
-    return plot("Producer pause after kill -9 of the leader", "ms", rows, ("median", "maximum"))
-
-
-def clients() -> Picture:
-    """Records of 100 bytes that Python clients publish and read, by `benchmarks/clients.py`."""
-    rows = (("confluent-kafka", 332, 484), ("nebula", 308, 613), ("aiokafka", 55, 288), ("kafka-python", 27, 80))
-    return plot("Throughput (thousand records/s)", "k/s", rows, ("produce", "consume"))
-
-
 def job() -> Picture:
     """The states of a job, as its program sees them."""
     picture = Picture(760, 290)
@@ -352,8 +315,6 @@ PICTURES: dict[str, Callable[[], Picture]] = {
     "ports": ports,
     "stop": stop,
     "rebalance": rebalance,
-    "silences": silences,
-    "clients": clients,
     "job": job,
 }
 

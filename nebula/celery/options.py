@@ -1,4 +1,4 @@
-"""The transport options, and warnings about settings that have no effect. docs/celery-settings.md lists both."""
+"""The transport options, and warnings about settings that have no effect. docs/celery.md lists both."""
 
 from __future__ import annotations
 

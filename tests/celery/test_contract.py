@@ -1,4 +1,4 @@
-"""The contract of docs/jobs.md and the settings of docs/celery-settings.md, with real Celery workers."""
+"""The contract of docs/jobs.md and the settings of docs/celery.md, with real Celery workers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The broker URL, TLS, the transport options and their warnings, as docs/celery-settings.md lists them."""
+"""The broker URL, TLS, the transport options and their warnings, as docs/celery.md lists them."""
 
 import ssl
 from types import SimpleNamespace

@@ -30,8 +30,8 @@ FOR_CONTRIBUTORS = {
 }
 CODE = re.compile(r"^ *```.*?^ *```$|(?<=\n\n)(?: {4}[^\n]*\n)+|`[^`]+`", re.M | re.S)
 NAME = re.compile(r"(?<![\w/])(?:/\w+(?:[.-]\w+)*)+|(?<![\w-])-{0,2}\w+(?:[.-]\w+)*")
-OURS = re.compile(r"--[a-z]|NEBULA_|Nebula[A-Z]|nebula[._]")
-"""Flags, variables, alerts, headers and markers, not all of which are in the list of public names."""
+OURS = re.compile(r"NEBULA_|Nebula[A-Z]|nebula[._]")
+"""Variables, alerts, headers and markers, not all of which are in the list of public names."""
 
 
 def names(text: str) -> set[str]:

@@ -58,7 +58,7 @@ class GitHostTests(SynchronousTestCase):
         self.assertEqual(with_directives, ["index.md"])
 
     def test_the_sidebar_has_the_groups_of_the_readme(self) -> None:
-        """If this failed, the README and the site would list a page under different tasks."""
+        """If this failed, the README and the site would list a page under different chapters."""
         table = (ROOT / "README.md").read_text(encoding="utf-8").partition("<!-- pages -->")[2]
         rows = re.findall(r"^\| (.+?) \| (\[.*) \|$", table, re.M)
         names = re.findall(r"^sections/.+", (DOCS / "index.md").read_text(encoding="utf-8"), re.M)
@@ -67,6 +67,12 @@ class GitHostTests(SynchronousTestCase):
         for (_task, links), name, lines in zip(rows, names, sections, strict=True):
             linked = {f"../{page}" for page in re.findall(r"\(docs/([\w-]+)\.md\)", links)}
             self.assertEqual(linked - set(lines), set(), f"list these pages in docs/{name}.md")
+
+    def test_each_page_is_in_one_chapter(self) -> None:
+        """If this failed, the site's navigation would lack a page, or list one twice or in vain."""
+        chapters = "".join(page.read_text(encoding="utf-8") for page in DOCS.glob("sections/*.md"))
+        listed = re.findall(r"^\.\./([\w-]+)$", chapters, re.M)
+        self.assertEqual(sorted([*listed, "index"]), sorted(page.stem for page in DOCS.glob("*.md")))
 
     def test_client_reference(self) -> None:
         """If this failed, the reference would lack a method of the client: list it under its task in `docs/api`."""

@@ -85,6 +85,12 @@ IN_A_HEADING = {
     "event sourcing": "patterns.md",
     "hot partitions": "patterns.md",
     "request and reply": "patterns.md",
+    "debouncing": "patterns.md",
+    "rate limits": "patterns.md",
+    "autoscaling workers": "patterns.md",
+    "reconnection storms": "patterns.md",
+    "blue-green deployments": "patterns.md",
+    "back-pressure": "reliability.md",
 }
 """Terms that name the subject of a page or a section. The manual's search ranks a match in a heading first."""
 

@@ -158,7 +158,7 @@ class FailureTests(SynchronousTestCase):
 
     def test_the_manual(self):
         """If this failed, a reader of the page would not find the bug, or its correction would not work."""
-        program, output, correction, _command = re.findall(
+        program, output, correction, *_others = re.findall(
             r"```\w+\n(.*?)```", (ROOT / "docs/failure-tests.md").read_text(), re.S
         )
         folder = self.folder_with("test_billing.py", program)
