@@ -38,6 +38,7 @@ FOREIGN = re.compile(
     r"|max\.partition\.fetch\.bytes|partition\.assignment\.strategy|replica\.selector\.class"
     r"|exactly\.once\.source\.support|exactly_once_v2|shop\.public\.orders|wal_level"  # Connect, Streams and Debezium
     r"|airflow_local_settings"  # Airflow
+    r"|field_serializer"  # pydantic
     r"|fresh_connections|on_commit|patch_all"  # the tutorial's Django application, and gevent
     r"|socket\.(connection\.setup\.)?timeout\.ms|retry\.backoff\.ms"  # librdkafka and Java
     r"|test_(released_tests|rolling|values)|NEBULA_KAFKA_TESTS|NEBULA_RECURRING_RULES"  # Nebula's own tests
