@@ -46,6 +46,9 @@ NINTH: Level = 9
 """Version 0.7.0."""
 TENTH: Level = 10
 """Version 0.8.0."""
+OLDEST: Level = 9
+"""The lowest level at which this release serves, and the oldest release that it runs beside."""
+OLDEST_VERSION = "0.7.0"
 NEWEST: Level = TENTH
 """The highest level that this release supports."""
 CONSUMER_PROTOCOL: Level = THIRD
@@ -193,6 +196,11 @@ def level_of(hello: Mapping[str, Any]) -> Level:
     if isinstance(level, int) and level > 0:
         return level
     return SECOND if "run" in hello else FIRST
+
+
+def is_too_old(hello: Mapping[str, Any]) -> bool:
+    """Whether the node that sent `hello` runs a release before `OLDEST`, or could still be rolled back to one."""
+    return level_of(hello) < OLDEST or (bool(hello["cluster"]) and hello.get("finalized", 0) < OLDEST)
 
 
 def supports_level(hello: Mapping[str, Any], other: Mapping[str, Any]) -> bool:

@@ -11,11 +11,11 @@ from glob import escape, glob
 from nebula.backup.catalog import Catalog
 from nebula.backup.cluster_access import ShareProgress, StoredOffset
 from nebula.broker.disk.offline import (
-    CONTROLLER,
     NotALog,
     PartitionFiles,
     classified_records,
     find_partitions,
+    read_cluster_state,
 )
 from nebula.client.core.administration.acls import KINDS, OPERATIONS, Acl
 from nebula.client.core.administration.groups import GROUP_TOPICS
@@ -24,7 +24,7 @@ from nebula.cluster.groups import records as group_records
 from nebula.cluster.shares import records as share_records
 from nebula.cluster.state import ClusterState
 from nebula.cluster.topics import INTERNAL
-from nebula.model import DecodeError, InvalidBatch, TopicPartition
+from nebula.model import DecodeError, TopicPartition
 
 
 def _topic_partition(files: PartitionFiles) -> TopicPartition | None:
@@ -42,12 +42,9 @@ class Survivor:
         self.is_data_directory = all_files[0].directory != os.path.abspath(directory)
         """Whether the directory is a whole data directory, and not that of one partition."""
         self.partitions = [(tp, files) for files in all_files if (tp := _topic_partition(files)) is not None]
-        self.state: ClusterState | None = None
+        self.state = read_cluster_state(os.path.dirname(all_files[0].directory))
         """The cluster's state as far as this node had it; None if it cannot be read."""
         root = escape(os.path.dirname(all_files[0].directory))
-        for path in glob(os.path.join(root, CONTROLLER + "*")):
-            with suppress(NotALog, DecodeError, InvalidBatch):
-                self.state = _replay_controller_log(PartitionFiles.open(path))
         self.internal = [(tp, files) for tp, files in self.partitions if tp.topic in INTERNAL]
         """The node's replicas of the internal topics."""
         for path in () if self.is_data_directory else glob(os.path.join(root, "*-__*")):
@@ -105,14 +102,6 @@ class Survivor:
     def _topic_name(self, topic_id: str) -> str | None:
         topic = self.state.topics.by_id.get(topic_id) if self.state is not None else None
         return topic.name if topic is not None else None
-
-
-def _replay_controller_log(files: PartitionFiles) -> ClusterState | None:
-    """Apply the controller's log, and return the resulting state. Return None if the log lacks a command."""
-    state = ClusterState.decode(files.start.snapshot) if files.start.snapshot else ClusterState()
-    for record, _state in classified_records(files, files.start.position.offset):
-        state.apply(bytes(record.value or b""))
-    return None if files.corruptions or files.quarantined else state
 
 
 def catalog_of_state(state: ClusterState) -> Catalog:

@@ -38,6 +38,7 @@ from nebula.broker.lifecycle.components.replicas import ReplicaService
 from nebula.broker.lifecycle.components.reports import ReportService
 from nebula.broker.lifecycle.components.storage import StorageService
 from nebula.broker.lifecycle.components.upkeep import UpkeepService
+from nebula.broker.lifecycle.older_peers import refuse_older_peers
 from nebula.broker.lifecycle.service import NodeService
 from nebula.broker.lifecycle.start_checks import tier_bucket
 from nebula.broker.network.duplicate_names import DuplicateNames
@@ -50,6 +51,7 @@ from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.security.cluster_secret.node_security import secure_start
 from nebula.broker.settings import NodeSettings
+from nebula.levels import OLDEST
 from nebula.model import NebulaError, StartRefused
 from nebula.ports import Ports
 from nebula.records.compression import import_codecs
@@ -142,10 +144,13 @@ class NebulaNode(MultiService):
         admin_password = read_password(s.admin_password_file) if s.admin_password_file else ""
         self.tier_bucket = tier_bucket(s, self.system)
 
+        refuse_older_peers(s, self.listeners, self.system)
         self._storage = tree.add("storage", self._create_storage())
         self.data, self.disk, self.space = self._storage.data, self._storage.data.disk, self._storage.data.space
         self.identity = Identity.load(self.disk, s.data_dir, s.node, self.rng, self.space)
         self.trust, derived_password = secure_start(s, self.identity, self.listeners)
+        if self.identity.cluster:
+            self.identity.reach(OLDEST)  # older releases must refuse the directory before any file has a newer format
         self.peers = self._create_peer_links()
         self.calls = self.peers.peer_calls
 

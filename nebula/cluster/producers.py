@@ -10,14 +10,13 @@ With the producers goes what a replica knows of their transactions (`PartitionTr
 behind them, in rows of producers with the id -2. So versions that know no transactions can read it: for them it is a
 producer that never writes again.
 
-At level 1 a snapshot is JSON. Later it is a format byte and a row for each producer: int64 ID, int16 epoch, int64
+A snapshot is a format byte and a row for each producer: int64 ID, int16 epoch, int64
 timestamp, int8 number of batches, and for each of the last five batches the int32 first and last sequence number, int64
 end offset and int32 term.
 """
 
 from __future__ import annotations
 
-import json
 import sys
 from array import array
 from bisect import bisect_left
@@ -26,7 +25,6 @@ from collections.abc import Collection, Iterator
 from itertools import islice
 from typing import NamedTuple
 
-from nebula.levels import FIRST, NEWEST, Level
 from nebula.model import Buffer, DecodeError, NebulaError, Offset, Position
 from nebula.native import remember
 from nebula.native.boundary import NEVER, UnstableTransaction
@@ -44,6 +42,7 @@ from nebula.native.reference import (
     note_batch,
     note_marker,
 )
+from nebula.old_formats.logs import current_producers
 from nebula.records.batch import Header
 from nebula.records.control import TransactionEnd
 
@@ -372,11 +371,8 @@ class ProducerState:
             end - (last - first) % SEQUENCES - 1 for row in self.rows.values() for first, last, end, _ in _batches(row)
         )
 
-    def encode(self, level: Level = NEWEST) -> bytes:
-        """The state as a snapshot, for a cluster in which this level is finalized.
-        At the first one there are no transactions."""
-        if level == FIRST:
-            return _to_json(self.rows)
+    def encode(self) -> bytes:
+        """The state as a snapshot."""
         if not self.transactions:
             return b"".join((FORMAT, *self.rows.values()))
         rows = {
@@ -393,8 +389,7 @@ class ProducerState:
         :raises DecodeError: it has another format.
         """
         state, transactions = cls(), b""
-        if data[:1] == b"[":
-            data = _from_json(data)
+        data = current_producers(data)
         if data[:1] != FORMAT and data:
             raise DecodeError(f"producer state has format {data[0]}, but this release supports only format {FORMAT[0]}")
         at = 1
@@ -428,30 +423,6 @@ def _transaction_rows(data: bytes) -> Iterator[bytes]:
         part = data[at : at + width]
         count = -(-len(part) // BATCH.size)
         yield PRODUCER.pack(TRANSACTIONS, 0, 0, count + 1) + part.ljust((count + 1) * BATCH.size, b"\0")
-
-
-def _to_json(rows: Producers) -> bytes:
-    """The snapshot as the first release reads it.
-    It wants a time for each batch, and only that of the last one is known."""
-    producers = []
-    for row in rows.values():
-        number, epoch, time_ms, _count = PRODUCER.unpack_from(row)
-        batches = [
-            (first, last, end - (last - first) % SEQUENCES - 1, (term, end), time_ms)
-            for first, last, end, term in _batches(row)
-        ]
-        producers.append((number, epoch, batches))
-    return json.dumps(producers).encode()
-
-
-def _from_json(data: bytes) -> bytes:
-    """Convert a snapshot of the first release's format. The start records of some logs still have it."""
-    rows = [FORMAT]
-    for number, epoch, batches in json.loads(data):
-        if batches:
-            rows.append(PRODUCER.pack(number, epoch, batches[-1][4], len(batches)))
-            rows += [BATCH.pack(first, last, offset, term) for first, last, _base, (term, offset), _time in batches]
-    return b"".join(rows)
 
 
 def _batches(row: bytes) -> Iterator[tuple[int, int, int, int]]:

@@ -10,8 +10,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from nebula.cluster.configs import ORDINARY, BadConfig, effective_config
 from nebula.cluster.topics import INTERNAL, BadTopicName, Topic
-from nebula.errors.client import LEVEL_TOO_LOW as LEVEL_ERROR_CODE
-from nebula.levels import RECURRING_SCHEDULES, SCHEDULES, Level
 from nebula.records.batch import Header, RefusedBatch, read_header
 from nebula.records.columns import decompress_batch
 from nebula.records.record import Record, read_records
@@ -21,7 +19,6 @@ from nebula.records.schedules import (
     CANCELLED,
     FROM,
     INVALID,
-    LEVEL_TOO_LOW,
     MAX_ID_BYTES,
     NO_DUE_TIME,
     PROGRESS,
@@ -68,16 +65,11 @@ def is_created_ordinary(name: str, configs: Mapping[str, str]) -> bool:
     return bool(target_of(name)) and configs.get(ORDINARY) == "true"
 
 
-def validate_new(name: str, level: Level) -> None:
+def validate_new(name: str) -> None:
     """Check that the schedule topic `name` may be created. :raises BadTopicName: it may not."""
     target = target_of(name)
     if target in INTERNAL or target_of(target):
         raise BadTopicName(f"Records cannot be scheduled for {target}.")
-    if level < SCHEDULES:
-        raise BadTopicName(
-            "NEB-1111 The cluster's level is too low for scheduled records. "
-            "When all nodes run the new release, run `nebula upgrade`."
-        )
 
 
 def validate_schedule_configs(name: str, configs: Mapping[str, str]) -> None:
@@ -87,9 +79,7 @@ def validate_schedule_configs(name: str, configs: Mapping[str, str]) -> None:
         raise BadConfig(f"{name} needs cleanup.policy=compact, because retention would delete pending schedules.")
 
 
-def invalid_schedules(
-    batch: memoryview, header: Header, level: Level, admit: AdmitSchedules
-) -> Iterator[tuple[int, str]]:
+def invalid_schedules(batch: memoryview, header: Header, admit: AdmitSchedules) -> Iterator[tuple[int, str]]:
     """The index of each record of a produced batch that a schedule topic refuses, and the reason.
 
     :raises InvalidBatch: the batch cannot be decoded, or has too many recurring schedules.
@@ -101,7 +91,7 @@ def invalid_schedules(
     for number, (offset, key, timing) in enumerate(decoded if records else due_times(plain, read_header(plain))):
         if offset != header.base_offset + number:
             reason = "the record's offset delta is not its position in the batch"
-        elif records and (reason := _rule_refusal(records[number], level)):
+        elif records and (reason := _rule_refusal(records[number])):
             yield number, reason
             return  # the search for an occurrence that does not exist takes milliseconds, so name only one
         else:
@@ -125,15 +115,13 @@ def _records_with_rules(plain: memoryview, header: Header) -> list[Record]:
     return read_records(plain)
 
 
-def _rule_refusal(record: Record, level: Level) -> str:
+def _rule_refusal(record: Record) -> str:
     """Why the headers of a recurring schedule are refused; empty if they are valid, or the record has none."""
     headers = dict(record.headers)
     if record.value is None or RULE_HEADERS.isdisjoint(headers):
         return ""
     if AT in headers:
         return f"a recurring schedule has the header {FROM} in the place of {AT}"
-    if level < RECURRING_SCHEDULES:
-        return f"{LEVEL_ERROR_CODE} {LEVEL_TOO_LOW}"
     try:
         if (record.key or b"").startswith(PROGRESS):
             ScheduleProgress.of(headers)

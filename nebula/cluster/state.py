@@ -65,26 +65,18 @@ from nebula.cluster.topics import (
     validate_name,
 )
 from nebula.levels import (
-    FIRST,
-    GROUP_CONFIG_RESET,
-    MEMBERS_IN_MARKERS,
-    MOVES_WITHOUT_OFFSETS,
     NEWEST,
-    SECOND,
-    SHARE_STATES_BY_GROUP,
-    STORED_LEVEL,
-    TIER_GRACE,
-    TIER_METADATA,
+    OLDEST,
     Level,
 )
 from nebula.model import DecodeError, GroupID, NodeName, Voter
+from nebula.old_formats import replay
+from nebula.old_formats.controller import current_snapshot
 from nebula.ports import Ports
 
 PARTITIONS_PER_PART, ACLS_PER_PART = 500, 2000
 ACLS_START = b'{"acls":['
-SNAPSHOT_VERSIONS = range(1, 3)
-"""Version 2 names the finalized level, which is the third at least.
-Releases that do not know it refuse the snapshot."""
+SNAPSHOT_VERSION = 2
 MAX_ID_BLOCK = 1_000_000
 """How many producer ids one command may take.
 There are 2**63, which is enough unless one command could take them all."""
@@ -149,8 +141,7 @@ def _acl_parts(rules: list[Rule]) -> Iterator[bytes]:
 
 
 def _node_row(info: NodeInfo) -> list[Any]:
-    """A node's row of a snapshot.
-    Releases before the third level can read none with a rack, and their clusters have none."""
+    """A node's row of a snapshot."""
     row = list(astuple(info))
     return row if info.rack else row[:-1]
 
@@ -175,7 +166,7 @@ class ClusterState:
         """The tiered topics that are compacted since tiered storage was switched off.
         Their objects are outdated (tier rule 11)."""
         self.tier_store: RecordTierStore | None = None
-        """The store of these topics. It is recorded from level 6 on."""
+        """The store of these topics."""
         self.last_backup_ms = 0
         """When the last complete backup ended; 0 if none is recorded."""
         self.cluster_configs: dict[str, str] = {}
@@ -187,10 +178,10 @@ class ClusterState:
         self.access = Access()
         """Users, ACLs, quotas and tokens."""
         self.mirrors = MirrorRegistry()
-        self.level: Level = FIRST
-        """The finalized level: what every node knows, and may use."""
+        self.level: Level = 1
+        """The finalized level: what every node knows, and may use. The first registration sets it."""
         self.spread_topics: frozenset[str] = frozenset()
-        """The IDs of the topics that may have had share states when `SHARE_STATES_BY_GROUP` was finalized,
+        """The IDs of the topics that may have had share states while all of those were spread,
         even if they are deleted."""
         self.next_group: GroupID = 1
         """Group 0 is the controller itself."""
@@ -213,7 +204,12 @@ class ClusterState:
     @property
     def tier_grace_ms(self) -> int:
         """How long the objects of deleted records stay in the bucket."""
-        return int(in_force(GRACE_PERIOD, self.cluster_configs)) if self.finalized(TIER_GRACE) else 0
+        return int(in_force(GRACE_PERIOD, self.cluster_configs))
+
+    @property
+    def is_migrated(self) -> bool:
+        """False below level `OLDEST`: early in the replay of the log, or until an old cluster is migrated."""
+        return self.level >= OLDEST
 
     def finalized(self, level: Level) -> bool:
         """Whether the cluster has finalized this level (`nebula.levels`), so that all nodes support and use it."""
@@ -226,7 +222,7 @@ class ClusterState:
         One write can store all of a group's states if they are in one partition.
         Those of older topics stay spread, as in Kafka.
         """
-        is_spread = self.level < SHARE_STATES_BY_GROUP or key.topic_id in self.spread_topics
+        is_spread = replay.spreads_share_states(self.level) or key.topic_id in self.spread_topics
         return f"{key.group}:{key.topic_id}:{key.partition}" if is_spread else key.group
 
     def changes_members_in_markers(self, group: GroupID) -> bool:
@@ -236,11 +232,7 @@ class ClusterState:
         Those of internal topics do not: their coordinators would load their state again in each term.
         """
         tp = self.topics.by_group.get(group)
-        if tp is None:
-            return False
-        if self.topics.topics[tp[0]].copies_offsets:
-            return self.finalized(MEMBERS_IN_MARKERS)
-        return self.finalized(MOVES_WITHOUT_OFFSETS) and tp[0] not in INTERNAL
+        return tp is not None and (tp[0] not in INTERNAL or self.topics.topics[tp[0]].copies_offsets)
 
     def apply(self, command: bytes) -> Result:
         """Apply one committed command and return its result.
@@ -272,14 +264,7 @@ class ClusterState:
             case RecreatePartition() as recreate:
                 return self._recreate(recreate)
             case FinalizeLevel(level):
-                if self.level < SHARE_STATES_BY_GROUP <= level and SHARE_STATES in self.topics.topics:
-                    self.spread_topics = frozenset(self.topics.by_id)
-                if self.level < TIER_GRACE <= level:  # the cluster has deleted objects at once so far
-                    self.cluster_configs = {**self.cluster_configs, GRACE_PERIOD.name: "0"}
-                self.level = max(self.level, level)
-                self.topics.set_level(self.level)
-                self._note_purges(self.tiered)
-                return {"level": self.level}
+                return self._finalize(max(self.level, level))
             case AllocateProducerIdsFrom(node, count, floor):
                 self.next_producer_id = max(self.next_producer_id, floor)
                 return self._allocate(AllocateProducerIds(node, count))
@@ -306,8 +291,17 @@ class ClusterState:
             ):
                 return self.mirrors.apply(command, self.topics, self.access)
             case access:
-                self.level = max(self.level, SECOND)  # the first release cannot read the log any more
+                self.level = replay.level_after_access_command(self.level)
                 return self.access.apply(access)
+
+    def _finalize(self, level: Level) -> Result:
+        if replay.keeps_spread_states(self.level, level) and SHARE_STATES in self.topics.topics:
+            self.spread_topics = frozenset(self.topics.by_id)
+        self.cluster_configs = self.cluster_configs | replay.kept_configs(self.level, level)
+        self.level = level
+        self.topics.set_level(level)
+        self._note_purges(self.tiered)
+        return {"level": level}
 
     def _create(self, command: CreateTopic) -> Result:
         refusal = self._refuse_create(command)
@@ -327,7 +321,7 @@ class ClusterState:
         self._note_purges({topic.topic_id})
 
     def _note_purges(self, topic_ids: set[str]) -> None:
-        for topic_id in topic_ids & self.tiered if self.finalized(TIER_METADATA) else ():
+        for topic_id in topic_ids & self.tiered if replay.notes_purges(self.level) else ():
             topic = self.topics.by_id.get(topic_id)
             if (
                 topic
@@ -433,7 +427,7 @@ class ClusterState:
 
     def _register(self, command: RegisterNode) -> Result:
         if not self.nodes and not self.former:
-            self.level = command.founded or (FIRST if command.raft is None else SECOND)
+            self.level = replay.founding_level(command.founded, command.raft is not None)
             self.topics.set_level(self.level)
         known = self.nodes.get(command.name)
         former = self.former.pop(command.name, None)
@@ -538,7 +532,7 @@ class ClusterState:
                 base = {} if command.replace else self.group_configs.get(command.name, {})
                 if after := apply_edits(base, command.edits, GROUPS):
                     self.group_configs[command.name] = after
-                elif not command.replace or self.level >= GROUP_CONFIG_RESET:
+                elif not command.replace or replay.resets_group_configs(self.level):
                     self.group_configs.pop(command.name, None)
             elif command.name not in {str(info.node_id) for info in self.nodes.values()}:
                 return refused_result("UnknownBroker", f"There is no broker {command.name!r}.")
@@ -608,11 +602,9 @@ class ClusterState:
         It has the state as it was when the first was taken."""
         topics = [topic for _name, topic in sorted(self.topics.topics.items())]
         rules = list(self.access.acls.rules)
-        is_large = (
-            len(self.topics.by_group) > PARTITIONS_PER_PART or len(rules) > ACLS_PER_PART
-        ) and self.level > FIRST
+        is_large = len(self.topics.by_group) > PARTITIONS_PER_PART or len(rules) > ACLS_PER_PART
         state = {
-            "version": SNAPSHOT_VERSIONS[self.level >= STORED_LEVEL],
+            "version": SNAPSHOT_VERSION,
             "level": self.level,
             "cluster_id": self.cluster_id,
             "nodes": [_node_row(info) for _name, info in sorted(self.nodes.items())],
@@ -643,8 +635,6 @@ class ClusterState:
             state["drained"] = sorted(self.drained)
         if self.mirrors.definitions:
             state["mirrors"] = self.mirrors.to_json()
-        if self.level == FIRST:
-            state = in_first_form(state)
         if not is_large:
             yield _json(state)
             return
@@ -665,15 +655,15 @@ class ClusterState:
         :raises DecodeError: it is corrupt, or has another version.
         """
         try:
-            fields = from_first_form(json.loads(encoded))
-            if fields["version"] not in SNAPSHOT_VERSIONS or fields.get("level", 0) > NEWEST:
+            fields = current_snapshot(json.loads(encoded))
+            if fields["version"] != SNAPSHOT_VERSION or fields["level"] > NEWEST:
                 raise DecodeError(
-                    f"a cluster snapshot of version {fields['version']} and level {fields.get('level')}; "
+                    f"a cluster snapshot of version {fields['version']} and level {fields['level']}; "
                     "this release of Nebula supports "
-                    f"at most version {SNAPSHOT_VERSIONS[-1]} and level {NEWEST}"
+                    f"at most version {SNAPSHOT_VERSION} and level {NEWEST}"
                 )
             state = cls(fields["cluster_id"])
-            state.level = fields.get("level") or (SECOND if "former_term" in fields else FIRST)
+            state.level = fields["level"]
             state.nodes = {row[0]: from_json(NodeInfo, row) for row in fields["nodes"]}
             state.former = {str(name): int(number) for name, number in fields.get("former", {}).items()}
             state.drained = set(map(str, fields.get("drained", ())))
@@ -700,38 +690,3 @@ class ClusterState:
         except (ValueError, KeyError, TypeError, AttributeError) as bad:
             raise DecodeError(f"not a cluster snapshot: {bad!r}") from bad
         return state
-
-
-# The snapshot of the cluster's state in the form of the first release,
-# which reads rows of nodes and partitions of one length only.
-#
-# What came later stands beside the rows. The first release ignores it there, and loses it when it writes a snapshot
-# itself: a node then registers its Raft address again, and only partitions that were never opened miss
-# their first term.
-
-SnapshotFields = dict[str, Any]
-"""A snapshot as JSON values; see `ClusterState.encode`."""
-NODE_COLUMNS, PARTITION_COLUMNS = 6, 5
-"""How long rows are in the first release."""
-
-
-def in_first_form(fields: SnapshotFields) -> SnapshotFields:
-    """The snapshot so that the first release can read it."""
-    raft = {row[0]: row[NODE_COLUMNS] for row in fields["nodes"]}
-    terms = {row[0]: row[PARTITION_COLUMNS] for row in _partitions(fields) if len(row) > PARTITION_COLUMNS}
-    topics = [[*rest, [row[:PARTITION_COLUMNS] for row in rows], own] for *rest, rows, own in fields["topics"]]
-    nodes = [row[:NODE_COLUMNS] for row in fields["nodes"]]
-    return {**fields, "nodes": nodes, "topics": topics, "raft": raft, "terms": terms}
-
-
-def from_first_form(fields: SnapshotFields) -> SnapshotFields:
-    """The snapshot with rows as long as today's, if `in_first_form` has cut them."""
-    raft, terms = fields.get("raft", {}), fields.get("terms", {})
-    nodes = [[*row, raft[row[0]]] if row[0] in raft else row for row in fields["nodes"]]
-    for row in _partitions(fields) if terms else ():
-        row += [terms[str(row[0])]] if str(row[0]) in terms else []
-    return {**fields, "nodes": nodes}
-
-
-def _partitions(fields: SnapshotFields) -> list[list[Any]]:
-    return [row for *_rest, rows, _own in fields["topics"] for row in rows]

@@ -10,8 +10,9 @@ from typing import Any
 
 from nebula.cluster.configs import DELETION_PROTECTION, restored
 from nebula.cluster.json_forms import from_json
-from nebula.levels import FIRST, ORDINARY_TOPICS, SCHEDULES, Level
+from nebula.levels import Level
 from nebula.model import MAX_TOPIC_NAME, RESERVED_TOPIC_NAMES, TOPIC_NAME, GroupID, NebulaError, NodeName, Term, Voter
+from nebula.old_formats import replay
 from nebula.records.letters import LETTER_SOURCES
 from nebula.records.retries import RetryOwner, retry_topic
 from nebula.records.schedules import schedule_topic, target_of
@@ -155,11 +156,9 @@ class TopicManager:
         self.leads: Counter[NodeName] = Counter()
         """The number of partitions whose preferred leader each node is."""
         self._by_collision_key: dict[str, str] = {}
-        self._level = FIRST
+        self._level: Level = 1
         self.ordinary: set[str] = set()
-        """The IDs of the topics that are no schedule topics despite their names. Empty below the level
-        `ORDINARY_TOPICS`.
-        """
+        """The IDs of the topics that are no schedule topics despite their names."""
         self.version = next(_VERSIONS)
         """A number that changes whenever a topic is created, is deleted, gains partitions, or changes its `retries` or
         its `LETTER_SOURCES`."""
@@ -192,20 +191,18 @@ class TopicManager:
         )
 
     def _holds_schedules(self, topic: Topic, partitions: Sized, own: Mapping[str, str]) -> bool:
-        if not target_of(topic.name) or self._level < SCHEDULES:
+        if not target_of(topic.name):
             return False
-        if self._level >= ORDINARY_TOPICS:
+        if replay.lists_ordinary_topics(self._level):
             return topic.topic_id not in self.ordinary
-        # 0.4.0 stores no mark, but gives every schedule topic this shape.
-        is_compacted = own.get("cleanup.policy") == "compact" or own.get("nebula.restoring") == "true"
-        return len(partitions) == 1 and is_compacted
+        return replay.holds_schedules(self._level, len(partitions), own)
 
     def set_level(self, level: Level, ordinary: Iterable[str] | None = None) -> None:
         """Follow the finalized level. `ordinary` is from a snapshot; without it, each topic stays what it is."""
         named = [topic for topic in self.topics.values() if target_of(topic.name)]
         if ordinary is None:
             ordinary = (topic.topic_id for topic in named if not topic.holds_schedules)
-        self._level, self.ordinary = level, set(ordinary if level >= ORDINARY_TOPICS else ())
+        self._level, self.ordinary = level, set(ordinary if replay.lists_ordinary_topics(level) else ())
         for topic in named:
             self._put(topic, topic.partitions, topic.own)
 

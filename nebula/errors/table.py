@@ -125,8 +125,8 @@ NEB-1211 NewerData
   what: The data directory was written by a newer release of Nebula, and its cluster uses features that this release does not support.
   do: Start the node with the newer release. A rollback is not possible after `nebula upgrade`.
 NEB-1212 ReleaseTooOld
-  what: A node was rejected because its release of Nebula does not support the level that the cluster has finalized.
-  do: Install the release of the other nodes on it, and restart it. `nebula doctor` names the node.
+  what: A node's release does not support the level that its cluster has finalized, or is too old to run beside this release.
+  do: Install the other nodes' release on a node that `nebula doctor` names. To upgrade from before 0.7.0, stop all nodes first.
 NEB-1213 AddressUnavailable again
   what: The node is to listen on an address that the machine does not have at present. It exits with status 75, and systemd restarts it.
   do: Compare --host and the listeners with `ip address`. If the address comes up late, as with DHCP or a VPN, no action is needed.

@@ -15,7 +15,6 @@ from typing import Any, NamedTuple, Protocol, TypeVar
 
 from attrs import define
 
-from nebula.levels import CONTEXT_SETTINGS, NEWEST, Level
 from nebula.schemas import KINDS, RegistryRefusal, SchemaText, compact_json, read_json
 from nebula.schemas.contracts import (
     NORMAL_FORMS,
@@ -129,8 +128,6 @@ class RegistryCall:
     _parse: Parse
     _permissions: TopicPermissions
     _request: RegistryRequest
-    _level: Level = NEWEST
-    """The cluster's finalized level."""
     _rest: Callable[[], Awaitable[None]] | None = None
     """Lets other requests run during a long listing."""
 
@@ -205,13 +202,12 @@ class RegistryCall:
         """The config or mode in effect: a subject's own over its context's, and that over the global one.
 
         The scope without a name is the default context.
-        Only its READONLY_OVERRIDE also applies to other contexts, except below CONTEXT_SETTINGS.
+        Only its READONLY_OVERRIDE also applies to other contexts.
         """
         found = dict(USUAL[kind])
         if self._store.settings.get((kind, ""), {}).get("mode") == "READONLY_OVERRIDE" and subject != GLOBAL:
             return {"mode": "READONLY_OVERRIDE"}
-        outermost = (GLOBAL,) if self._level >= CONTEXT_SETTINGS else (GLOBAL, "")
-        for scope in (*outermost, qualified_subject(context_of(subject)[0], ""), subject):
+        for scope in (GLOBAL, qualified_subject(context_of(subject)[0], ""), subject):
             if found.get("mode") != "READONLY_OVERRIDE":
                 found |= without_record_keys(self._store.settings.get((kind, scope), {}))
         return found

@@ -231,7 +231,7 @@ class SchemaStore:
 
     def globalizing_records(self) -> list[SchemaRecord]:
         """The records that apply the default context's config and mode to all contexts,
-        as they did before CONTEXT_SETTINGS."""
+        as they did in 0.2.0."""
         records = []
         for kind in ("CONFIG", "MODE"):
             default, present = (self.settings.get((kind, scope), {}) for scope in ("", GLOBAL))

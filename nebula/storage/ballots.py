@@ -16,8 +16,6 @@ And a corrupt or missing last record looks like a torn write. Therefore it is ke
    It may have given votes that it does not know.
 5. Space for further records is allocated in advance, and reads as zeros.
    So elections continue on a disk that another program fills.
-
-The second file exists from cluster level 6 on.
 """
 
 from __future__ import annotations
@@ -29,7 +27,6 @@ from contextlib import ExitStack, closing
 
 from crc32c import crc32c
 
-from nebula.levels import BALLOT_COPY, FinalizedLevel
 from nebula.model import GroupID, StartRefused, Term, Voter
 from nebula.storage.disk import Disk, File, is_full
 from nebula.storage.layout import NodeLayout
@@ -47,11 +44,10 @@ SECTOR_BYTES = 512
 class BallotJournal:
     """The journal is read whole at the start. Later only the drain appends to it."""
 
-    def __init__(self, disk: Disk, path: str, copy_path: str = "", level: FinalizedLevel | None = None) -> None:
+    def __init__(self, disk: Disk, path: str, copy_path: str = "") -> None:
         self._disk = disk
         self._paths = [path]
         self._copy_path = copy_path
-        self._level = level or FinalizedLevel()
         self.ballots: dict[GroupID, tuple[Term, Voter | None]] = {}
         self._sizes: list[int] = []
         self._compact_at = COMPACT_ABOVE
@@ -68,10 +64,10 @@ class BallotJournal:
         return self.files[0]
 
     @classmethod
-    def open(cls, disk: Disk, directory: str, level: FinalizedLevel | None = None) -> BallotJournal:
+    def open(cls, disk: Disk, directory: str) -> BallotJournal:
         """Read the journal, and rewrite it. :raises StartRefused: this node may have forgotten votes (rule 4)."""
         layout = NodeLayout(directory)
-        journal = cls(disk, layout.ballots, layout.ballots_copy, level)
+        journal = cls(disk, layout.ballots, layout.ballots_copy)
         existing = [path for path in (layout.ballots, layout.ballots_copy) if disk.exists(path)]
         intact = [path for path in existing if journal._load(read_small_file(disk, path))]
         if not intact and (existing or disk.exists(layout.marks)):  # the marks' file is created after this one
@@ -83,7 +79,7 @@ class BallotJournal:
                 "data directory aside, and start the node with an empty one. "
                 "`nebula log rescue` reads the records of those that do not."
             )
-        if layout.ballots_copy in existing:  # a starting node does not know the cluster's level yet
+        if layout.ballots_copy in existing:
             journal._paths.append(layout.ballots_copy)
         journal.restored = [path for path in journal._paths if intact and path not in intact]
         journal.compact()
@@ -140,9 +136,8 @@ class BallotJournal:
         self._allocated = size
 
     def add_copy(self) -> None:
-        """Create the second file, if there is none and the cluster's level allows it.
-        On a full disk a later call tries again."""
-        if not self._copy_path or len(self._paths) > 1 or self._level.now < BALLOT_COPY:
+        """Create the second file, if there is none. On a full disk a later call tries again."""
+        if not self._copy_path or len(self._paths) > 1:
             return
         data = self._snapshot()
         try:

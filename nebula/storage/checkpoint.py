@@ -9,8 +9,8 @@ changed, and named after its checksum. A list is durable before a checkpoint nam
 that does not name it is durable. So a crash leaves at most a list too many.
 
 The file has a CRC-32C and then JSON: generation, position, the terms and members up to that position, and a row for
-each segment (base, end, valid bytes, newest timestamp, and the file position and CRC of its last batch). From level 4
-on, the rows move to a list when there would be more than 64. A sixth field then holds the list's CRC, and the range of
+each segment (base, end, valid bytes, newest timestamp, and the file position and CRC of its last batch). The rows
+move to a list when there would be more than 64. A sixth field then holds the list's CRC, and the range of
 its rows that precede the checkpoint's own. A checkpoint is also written on a clean stop if 16 KiB were appended, and
 before a truncation below it.
 """
@@ -96,15 +96,13 @@ class Checkpoint:
             return None
         return replace(self, segments=_segments(json.loads(data)[first:end]) + self.segments, listed=None)
 
-    def writing(
-        self, disk: Disk, layout: LogLayout, known: SegmentList | None, may_list: bool
-    ) -> Callable[[], SegmentList | None]:
+    def writing(self, disk: Disk, layout: LogLayout, known: SegmentList | None) -> Callable[[], SegmentList | None]:
         """Work for any thread, which writes this checkpoint and returns the list that it names.
         `known` is the present one's."""
 
         def write() -> SegmentList | None:
             rows = [_row(segment) for segment in self.segments]  # no other thread could interrupt `map`
-            long = may_list and len(rows) > OWN_ROWS
+            long = len(rows) > OWN_ROWS
             first, end = _shared(known.rows, rows) if long and known else (0, 0)
             fits = len(rows) - (end - first) <= OWN_ROWS
             named, short = None, self

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import NamedTuple
 
-from nebula.levels import SEGMENT_LISTS, FinalizedLevel
+from nebula.levels import FinalizedLevel
 from nebula.model import InvariantBroken, Position
 from nebula.storage.background import LogJobs
 from nebula.storage.chain import Chain
@@ -115,7 +115,7 @@ class CheckpointWriter:
 
     def _writing(self, checkpoint: Checkpoint) -> Callable[[], SegmentList | None]:
         known, self._list = self._list, None  # the work may fail, or be withdrawn, at any step
-        return checkpoint.writing(self._files.disk, self._files.layout, known, self._level.now >= SEGMENT_LISTS)
+        return checkpoint.writing(self._files.disk, self._files.layout, known)
 
     def _write_cache(self, made: PreparedCheckpoint) -> None:
         if made.cache is not None:

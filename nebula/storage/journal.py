@@ -33,8 +33,7 @@ Rules:
    A replay without space fails, and keeps the journal.
 9. Batches of topics with write.caching are journaled too, only later.
    A frame takes all of a log's unsynced bytes, so a change of that config leaves no hole.
-10. An older release would ignore the journal and lose records, so it is not used before cluster level 5.
-    A clean stop leaves it empty.
+10. A clean stop leaves it empty.
 
 The ring is created in the background and grows with the load, from 1 MiB to 64 MiB, so it neither slows a start nor
 fills a small disk. With less than about 16 MiB free, a node runs without a journal. A checkpoint begins when the ring
@@ -54,7 +53,6 @@ from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
 
-from nebula.levels import JOURNAL, JOURNAL_SIZE, FinalizedLevel
 from nebula.model import GroupID, Position
 from nebula.native.boundary import DeferredEntries, JournalLease
 from nebula.storage.background import Background, ErrorCallback, LogJobs, Work
@@ -184,7 +182,6 @@ class NodeJournal:
         *,
         settings: JournalSettings,
         background: Background,
-        level: FinalizedLevel,
         clock: Callable[[], float],
         rng: random.Random,
         timers: Timers | None,
@@ -200,7 +197,6 @@ class NodeJournal:
         self._layout = layout
         self._settings = settings
         self._jobs = LogJobs(background)
-        self._level = level
         self._clock = clock
         self._timers = timers
         self._logs = logs
@@ -384,7 +380,7 @@ class NodeJournal:
 
     def tick(self, *, urgent: bool = False) -> None:
         """Begin the background work that is due. `urgent`: the disk is full, so deleted segments must not stay open."""
-        if self._stopped or self._level.now < JOURNAL:
+        if self._stopped:
             return
         self._grow()
         self.checkpoint_if_half_full()
@@ -533,8 +529,7 @@ class NodeJournal:
 
     def _grow(self) -> None:
         """Take the next step toward the wanted size in the background. The first one opens the journal."""
-        records_size = self._level.now >= JOURNAL_SIZE
-        is_due = self.ring.size < self._wanted_bytes or (records_size and self._recorded_end < self.ring.end)
+        is_due = self.ring.size < self._wanted_bytes or self._recorded_end < self.ring.end
         if self._growing or self._stopped or not is_due:
             return
         self._growing = True
@@ -545,7 +540,7 @@ class NodeJournal:
         def work() -> None:
             nonlocal end
             end = max(end, self._extend(end, goal, header))
-            if records_size and end > self._recorded_end:
+            if end > self._recorded_end:
                 self._disk.replace_file(self._layout.journal_size, encode_size(end))
                 self._recorded_end = end
 

@@ -23,8 +23,7 @@ from nebula.backup.restoring import CONFIGS_WHILE_FILLING
 from nebula.broker.coordinators.consumer_groups import Coordinators
 from nebula.client.core.records.committed_batches import batch_for_restore
 from nebula.cluster.shares.spans import StoredSpan
-from nebula.errors.client import InvalidReplication, InvalidRequest, TimedOut
-from nebula.levels import FOURTH
+from nebula.errors.client import InvalidRequest, TimedOut
 from nebula.model import TopicPartition
 from nebula.records.compaction import filler_batch
 from nebula.testing import Broker
@@ -228,18 +227,6 @@ class PartialTests(SynchronousTestCase):
         self.assertEqual(self.restore().code, 0)
         self.assertEqual(records(self.other, "orders"), records(self.client, "orders"))
 
-    def test_no_move_during_a_restore_below_level_5(self) -> None:
-        """If this failed, a move would cost records in a cluster whose membership changes still take offsets."""
-        broker = self.enterContext(Broker(2))
-        for node in broker.cluster.nodes.values():
-            node.view.state.level = FOURTH
-        client = broker.client()
-        client.create_topic("orders", 1, 1, CONFIGS_WHILE_FILLING)
-        refused = self.assertRaises(InvalidReplication, client.move_replicas, {DEAD: [1, 2]})
-        self.assertIn("orders is being restored from a backup", str(refused))
-        client.alter_topic_configs("orders", dict.fromkeys(CONFIGS_WHILE_FILLING))
-        client.move_replicas({DEAD: [1, 2]})
-
     def test_catching_up(self) -> None:
         """If this failed, producers would have to stand still during a whole migration,
         or another topic's records would be appended."""
@@ -262,20 +249,6 @@ class PartialTests(SynchronousTestCase):
         self.assertEqual(self.other.offsets("orders"), {0: (0, 8), 1: (0, 8), 2: (0, 0)})
         self.assertEqual(self.other.group_offsets("billing")[DEAD], 7)
         self.other.publish("orders", "k", "open")
-
-    def test_spans_below_level_5(self) -> None:
-        """If this failed, finished jobs would come again without a warning,
-        or older nodes would get calls that they do not know."""
-        state = self.old.cluster.node.view.state
-        state.spread_topics = frozenset(state.topics.by_id)  # where the level that is set below has the states
-        ClusterAccess(self.client).set_share_offsets("workers", {DEAD: 1}, {DEAD: [StoredSpan(2, 99, 2, 1)]})
-        catalog = back_up(self.client, self.place).catalog
-        self.assertEqual(catalog.share_groups, {"workers": [["orders", 0, 1, (2, 5, 2, 1, 0)]]})
-        for broker in (self.old, self.new):
-            broker.cluster.node.view.state.level = FOURTH
-        ran = self.restore()
-        self.assertEqual((ran.code, "finished and delayed jobs of share group workers" in ran.err), (1, True))
-        self.assertIn("reports only the first unsettled job", self.create().err)
 
     def test_invalid_spans(self) -> None:
         """If this failed, a request could store a state with which the partition's leader fails."""

@@ -10,7 +10,6 @@ from nebula.backup.catalog import BackupFailed, Catalog
 from nebula.backup.checking import verify_backup
 from nebula.backup.chunk_files import ChunkName, chunks
 from nebula.backup.restore_points import choose_catalog
-from nebula.levels import THIRD
 from nebula.records.batch import walk
 from tests.backup.test_backup import BackupCase, Interrupted, back_up, ignore, records, restore
 from tests.cli.running import nebula
@@ -101,7 +100,7 @@ class TruncatedChunkTests(BackupCase):
         for _ in range(2):
             self.write()
             self.back_up()
-        for release in (each for each in RELEASES if each.level >= THIRD):
+        for release in (each for each in RELEASES if each.level >= 3):
             name = f"orders-{release.commit}"
             run(release, SCRIPT, "backup", "check", self.place.path)
             run(release, SCRIPT, "backup", "restore", self.place.path, "-t", f"orders={name}", "-b", self.new.bootstrap)
@@ -110,7 +109,7 @@ class TruncatedChunkTests(BackupCase):
     def test_backups_of_every_release(self) -> None:
         """If this failed, a backup that a release has made would count as truncated, or be restored in part."""
         self.write()
-        for release in (each for each in RELEASES if each.level >= THIRD):
+        for release in (each for each in RELEASES if each.level >= 3):
             name, path = f"orders-{release.commit}", self.mktemp()
             run(release, SCRIPT, "backup", "create", path, "-b", self.old.bootstrap)
             for words in (("check", path), ("restore", path, "-t", f"orders={name}", "-b", self.new.bootstrap)):

@@ -13,7 +13,7 @@ from nebula.cluster.topics import BadTopicName, Topic
 from nebula.records.batch import LOG_APPEND_TIME, read_header
 from nebula.records.record import build_batch
 from nebula.records.recurrence_rules import CRON, EVERY, ZONE, RecurrenceRule
-from nebula.records.schedules import AT, DUE_MS, FROM, LEVEL_TOO_LOW, MAX_ID_BYTES, Schedule, ScheduleProgress
+from nebula.records.schedules import AT, DUE_MS, FROM, MAX_ID_BYTES, Schedule, ScheduleProgress
 from nebula.records.schedules import PREFIX as SCHEDULES_OF
 
 TIER = "quick"
@@ -73,13 +73,9 @@ def full(ids):
 class ScheduleTopicTests(SynchronousTestCase):
     def test_names_and_cleanup_policy(self):
         """If this failed, records could be scheduled into an internal topic, or retention would delete schedules."""
-        schedules.validate_new(SCHEDULES_OF + "t", levels.SCHEDULES)
-        for target, level in (
-            (OFFSETS, levels.NEWEST),
-            (SCHEDULES_OF + "t", levels.NEWEST),
-            ("t", levels.SCHEDULES - 1),
-        ):
-            self.assertRaises(BadTopicName, schedules.validate_new, SCHEDULES_OF + target, level)
+        schedules.validate_new(SCHEDULES_OF + "t")
+        for target in OFFSETS, SCHEDULES_OF + "t":
+            self.assertRaises(BadTopicName, schedules.validate_new, SCHEDULES_OF + target)
         for configs in ({"cleanup.policy": "compact"}, {RESTORING: "true"}):
             schedules.validate_schedule_configs("s", configs)
         for configs in ({}, {"cleanup.policy": "compact,delete"}):
@@ -90,13 +86,11 @@ class ScheduleTopicTests(SynchronousTestCase):
         or a full topic would refuse cancellations."""
         rows = [(b"a", b"no due time"), (b"", None), (b"a" * (MAX_ID_BYTES + 1), None), (b"a" * MAX_ID_BYTES, None)]
         batch = memoryview(build_batch([(*row, (), 1) for row in rows]))
-        self.assertEqual(
-            [*dict(schedules.invalid_schedules(batch, read_header(batch), levels.NEWEST, full))], [0, 1, 2]
-        )
+        self.assertEqual([*dict(schedules.invalid_schedules(batch, read_header(batch), full))], [0, 1, 2])
 
-    def refusals(self, *headers, key=b"id", level=levels.NEWEST, codec=0):
+    def refusals(self, *headers, key=b"id", codec=0):
         batch = memoryview(build_batch([(key, b"v", headers, 1), (b"other", None, (), 1)], codec=codec))
-        return [*schedules.invalid_schedules(batch, read_header(batch), level, lambda _ids: ())]
+        return [*schedules.invalid_schedules(batch, read_header(batch), lambda _ids: ())]
 
     def test_the_rules_of_one_batch_are_limited(self):
         """If this failed, the validation of one batch could stall a node."""
@@ -107,7 +101,7 @@ class ScheduleTopicTests(SynchronousTestCase):
 
         def check(*rows):
             batch = memoryview(build_batch([(b"id", *row.stored(), 1) for row in rows]))
-            return [*schedules.invalid_schedules(batch, read_header(batch), levels.NEWEST, lambda _ids: ())]
+            return [*schedules.invalid_schedules(batch, read_header(batch), lambda _ids: ())]
 
         self.assertEqual(check(rule, rule, single), [])
         self.assertEqual(self.assertRaises(RefusedBatch, check, rule, rule, rule).reason, "too_large")
@@ -130,7 +124,6 @@ class ScheduleTopicTests(SynchronousTestCase):
                 ((number, refusal),) = self.refusals(*headers, codec=codec)
                 self.assertEqual((number, reason in refusal), (0, True), refusal)
         self.assertIn("a progress record needs", self.refusals(start, daily, key=progress[0])[0][1])
-        self.assertEqual(self.refusals(start, daily, level=levels.SEVENTH), [(0, f"NEB-1111 {LEVEL_TOO_LOW}")])
 
     def test_configs_follow_the_target_until_they_differ(self):
         """If this failed, schedules would be stored with less durability than their topic asks for."""
@@ -147,8 +140,8 @@ class ScheduleTopicTests(SynchronousTestCase):
             build_batch([(b"id", *Schedule(DUE_MS[0], None, b"v", ()).stored(), 1), (b"id", None, (), 1)])
         )
         header = read_header(batch)
-        self.assertEqual([*schedules.invalid_schedules(batch, header, levels.NEWEST, lambda _ids: ())], [])
-        self.assertEqual([*schedules.invalid_schedules(batch, header, levels.NEWEST, full)], [(0, "full")])
+        self.assertEqual([*schedules.invalid_schedules(batch, header, lambda _ids: ())], [])
+        self.assertEqual([*schedules.invalid_schedules(batch, header, full)], [(0, "full")])
         rules = Admission.of({})._replace(check_schedules=schedules.misplaced_schedules)
         self.assertEqual(len(self.assertRaises(RecordsRefused, rules.take, "t-0", batch, header, 1).record_errors), 1)
 

@@ -7,24 +7,19 @@ from dataclasses import replace
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula import levels
-from nebula.cluster.access.users import DropCredential, SetCredential
+from nebula.cluster.access.users import DropCredential
 from nebula.cluster.commands import (
-    AllocateProducerIdsFrom,
     CreateTopic,
     DeleteTopic,
     EditConfigs,
     FinalizeLevel,
-    ForgetTier,
     RegisterNode,
     SetConfigs,
     encode,
 )
-from nebula.cluster.configs import BadConfig, check_level
-from nebula.cluster.mirrors import MarkMirrorCopies
 from nebula.cluster.needed_levels import needed_level
 from nebula.cluster.state import ClusterState
-from nebula.levels import FIRST, NEWEST, SECOND, THIRD, level_of
+from nebula.levels import FIRST, NEWEST, OLDEST, SECOND, THIRD
 from nebula.model import DecodeError
 
 TIER = "quick"
@@ -57,11 +52,11 @@ class FinalizedLevelTests(SynchronousTestCase):
     def test_the_level_only_rises(self) -> None:
         """If this failed, a command that was sent twice could take away what is in use."""
         state = state_of(replace(NODE, raft=None))
-        self.assertFalse(state.finalized(THIRD))
-        state.apply(encode(FinalizeLevel(THIRD)))
-        state.apply(encode(FinalizeLevel(SECOND)))
-        self.assertTrue(state.finalized(THIRD))
-        self.assertEqual(ClusterState.decode(state.encode()).level, THIRD)
+        self.assertFalse(state.finalized(NEWEST) or state.is_migrated)
+        state.apply(encode(FinalizeLevel(NEWEST)))
+        state.apply(encode(FinalizeLevel(OLDEST)))
+        self.assertTrue(state.finalized(NEWEST) and state.is_migrated)
+        self.assertEqual(ClusterState.decode(state.encode()).level, NEWEST)
 
     def test_an_access_command_raises_the_level_to_two(self) -> None:
         """If this failed, a node would load a snapshot without the current users, and admit everyone."""
@@ -102,31 +97,6 @@ class NeededTests(SynchronousTestCase):
         """If this failed, a new command would be submitted at any level, and stop the nodes of earlier releases."""
         self.assertRaises(AssertionError, needed_level, object())
 
-    def test_one_new_value_among_old_ones_raises_the_level(self):
-        """If this failed, a node of an earlier release would get a command that it applies differently."""
-        old = ("retention.ms", "set", "5")
-        for command, level in (
-            (EditConfigs("topic", "a", (old, ("cleanup.policy", "set", " "))), levels.FOURTH),
-            (EditConfigs("topic", "a", (old, ("cleanup.policy", "delete", None))), FIRST),
-            (EditConfigs("cluster", "", (("log.cleanup.policy", "set", ""),)), levels.FOURTH),
-            (
-                EditConfigs(
-                    "group",
-                    "g",
-                    (("share.session.timeout.ms", "set", "1"), ("share.assignment.interval.ms", "set", "1")),
-                ),
-                levels.FOURTH,
-            ),
-            (SetConfigs("a", {"cleanup.policy": ""}), levels.FOURTH),
-            (SetCredential("u", "m", 1, "00", "", ""), levels.FOURTH),
-            (AllocateProducerIdsFrom("n1", 1, 1), levels.PRODUCER_ID_FLOOR),
-            (ForgetTier("a"), levels.TIERS),
-            (MarkMirrorCopies("m", (), ()), levels.STANDBY),
-        ):
-            self.assertEqual(needed_level(command), level, command)
-        check_level(["nebula.restoring"], THIRD)
-        self.assertRaises(BadConfig, check_level, ["retention.ms", "nebula.restoring"], SECOND)
-
 
 class SnapshotTests(SynchronousTestCase):
     """The state as each release reads it."""
@@ -136,15 +106,14 @@ class SnapshotTests(SynchronousTestCase):
         create = CreateTopic("a", "1", ((0, ("n1",)),))
         return create, DeleteTopic("a", "1", 7), replace(create, topic_id="2")
 
-    def test_level_one_keeps_the_first_format(self) -> None:
-        """If this failed, nodes of the first release could not start from the snapshot,
-        because they expect rows of a fixed length."""
+    def test_the_format_of_level_one(self) -> None:
+        """If this failed, the nodes of the first release would lose their Raft addresses, or partitions their terms."""
         state = state_of(replace(NODE, raft=None), NODE, *self.topics())
         fields = json.loads(state.encode())
-        self.assertEqual((fields["version"], len(fields["nodes"][0]), len(fields["topics"][0][2][0])), (1, 6, 5))
-        self.assertEqual(ClusterState.decode(state.encode()).encode(), state.encode())
-        again = ClusterState.decode(state.encode())
-        self.assertEqual((again.nodes, again.topics.topics), (state.nodes, state.topics.topics))
+        (node,), partition = fields["nodes"], fields["topics"][0][2][0]
+        fields |= {"version": 1, "raft": {"n1": node.pop()}, "terms": {str(partition[0]): partition.pop()}}
+        self.assertEqual((len(node), len(partition)), (6, 5))
+        self.assertEqual(ClusterState.decode(json.dumps(fields).encode()).encode(), state.encode())
 
     def test_a_rack_is_stored_only_if_set(self) -> None:
         """If this failed, nodes of released versions could not read the snapshot of a cluster that names no racks,
@@ -152,7 +121,6 @@ class SnapshotTests(SynchronousTestCase):
         state = state_of(NODE, replace(NODE, name="n2", rack="a"))
         self.assertEqual([len(row) for row in json.loads(state.encode())["nodes"]], [7, 8])
         self.assertEqual(ClusterState.decode(state.encode()).racks, {"n2": "a"})
-        self.assertEqual((needed_level(NODE), needed_level(replace(NODE, rack="a"))), (FIRST, THIRD))
 
     def test_the_level_is_inferred_from_an_older_snapshot(self) -> None:
         """If this failed, a cluster would count as newer or older than it is,
@@ -163,16 +131,4 @@ class SnapshotTests(SynchronousTestCase):
         ):
             state = state_of(founder, *self.topics())
             fields = {name: value for name, value in json.loads(state.encode()).items() if name not in missing}
-            self.assertEqual(ClusterState.decode(json.dumps(fields).encode()).level, state.level)
-
-
-class HelloTests(SynchronousTestCase):
-    """The levels in a node's hello."""
-
-    def test_the_hello_reveals_the_supported_level(self) -> None:
-        """If this failed, a node would be sent what it cannot read,
-        and its connection would be closed again and again."""
-        self.assertEqual(level_of({"node": "n1"}), FIRST)
-        self.assertEqual(level_of({"node": "n1", "run": "abc"}), SECOND)
-        self.assertEqual(level_of({"node": "n1", "run": "abc", "level": 9}), 9)
-        self.assertEqual(level_of({"node": "n1", "run": "abc", "level": "9"}), SECOND)
+            self.assertEqual(ClusterState.decode(json.dumps(fields | {"version": 1}).encode()).level, state.level)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cluster.access.tokens import AddJoinToken, RevokeJoinToken
 from nebula.cluster.commands import (
     AddPartitions,
     Command,
@@ -15,7 +14,6 @@ from nebula.cluster.commands import (
     SetDrained,
     UnregisterNode,
 )
-from nebula.cluster.needed_levels import needed_level
 from nebula.cluster.state import ClusterState
 from nebula.levels import FIFTH
 from nebula.model import Voter
@@ -76,13 +74,3 @@ class MaintenanceTests(SynchronousTestCase):
         self.assertEqual([self.apply(command), self.apply(command)], [None, "UnknownTopic"])
         new, unchanged = self.state.topics.topics["t"].partitions
         self.assertEqual((new.founders, new.term, unchanged), ((Voter("n2", "new"),), 50, healthy))
-
-    def test_level(self) -> None:
-        """If this failed, a node of an older release would stop at a command that it does not know."""
-        commands = (
-            SetDrained("n1", True),
-            RecreatePartition(1, (), 0),
-            AddJoinToken("i", "d", "s", 1),
-            RevokeJoinToken("i"),
-        )
-        self.assertEqual({needed_level(command) for command in commands}, {FIFTH})

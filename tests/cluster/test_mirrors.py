@@ -23,7 +23,7 @@ from nebula.cluster.mirrors import (
 )
 from nebula.cluster.needed_levels import needed_level
 from nebula.cluster.state import ClusterState
-from nebula.levels import FIFTH, SEVENTH, SIXTH
+from nebula.levels import FIFTH, SEVENTH
 from tests.cluster.test_json_forms import RULE
 from tests.cluster.test_levels import NODE, state_of
 
@@ -39,14 +39,6 @@ CLAIM, SET = ClaimMirroredLogs(((1, 3),)), SetMirroredLogs(((1, MirroredLog(3, 7
 class MirrorStateTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.state = state_of(replace(NODE, founded=FIFTH), *COMMANDS)
-
-    def test_level(self) -> None:
-        """If this failed, a mirror that is created during a rolling upgrade would stop the nodes of the
-        earlier release."""
-        self.assertEqual({needed_level(command) for command in (*COMMANDS, PromoteMirror("old"))}, {FIFTH})
-        self.assertEqual({needed_level(command) for command in (CLAIM, SET, RecordPromotion("old"))}, {SIXTH})
-        self.assertEqual(sorted(self.state.mirrors.to_json()), ["acls", "definitions", "losses", "promoted"])
-        self.assertNotIn(b"mirrors", state_of(NODE).encode())
 
     def test_snapshot(self) -> None:
         """If this failed, a node that starts from a snapshot would forget a mirror, a stopped partition,

@@ -14,7 +14,6 @@ from nebula.cluster.producers import (
     ProducerState,
     SequenceGap,
 )
-from nebula.levels import FIRST
 from nebula.model import DecodeError, Position
 from nebula.native.reference import KEPT
 from nebula.records.batch import Header, read_header
@@ -97,16 +96,10 @@ class StateTests(SynchronousTestCase):
         again = ProducerState.decode(data)
         self.assertEqual((again.encode(), again.size // 100), (data, self.state.size // 100))
 
-    def test_for_the_first_release(self) -> None:
-        """If this failed, a node could not go back to the first release,
-        or would take a retry there for new records."""
-        for sequence in range(7):
-            self.append(7, sequence)
-        self.append(8, 0)
-        data = self.state.encode(FIRST)
-        number, epoch, batches = json.loads(data)[0]
-        last = [6 * RECORDS, 7 * RECORDS - 1, 6 * RECORDS, [4, 7 * RECORDS], 1000]
-        self.assertEqual((number, epoch, len(batches), batches[-1]), (7, 0, 5, last))
+    def test_of_the_first_release(self) -> None:
+        """If this failed, a log of the first release would not open, or a retry would be taken for new records."""
+        self.append(7, 0)
+        data = json.dumps([[7, 0, [[0, RECORDS - 1, 0, [4, RECORDS], 1000]]], [8, 0, []]]).encode()
         self.assertEqual(ProducerState.decode(data).encode(), self.state.encode())
 
     def test_the_longest_silent_are_forgotten_first(self) -> None:

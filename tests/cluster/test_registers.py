@@ -25,7 +25,6 @@ from nebula.cluster.commands import (
     FinishReassign,
     ForgetTier,
     Reassign,
-    RecordBackup,
     RecordTierStore,
     RecreatePartition,
     RegisterNode,
@@ -47,7 +46,6 @@ from nebula.cluster.mirrors import (
     SetMirror,
     is_same_topic,
 )
-from nebula.cluster.needed_levels import needed_level
 from nebula.cluster.state import ClusterState
 from nebula.records.schedules import PREFIX as SCHEDULES_OF
 
@@ -122,9 +120,8 @@ class TierTests(StateTestCase):
         """If this failed, a repeated `nebula upgrade` would remove the grace period of deleted records."""
         self.apply(FinalizeLevel(levels.NEWEST))
         self.assertEqual(self.state.tier_grace_ms, 86_400_000)
-        self.state.level = levels.TIER_GRACE - 1
-        self.assertEqual(self.state.tier_grace_ms, 0)
-        self.apply(FinalizeLevel(levels.TIER_GRACE))
+        self.state.level = 6
+        self.apply(FinalizeLevel(levels.OLDEST))
         self.assertEqual(self.state.tier_grace_ms, 0)
 
 
@@ -316,13 +313,13 @@ class AccessTests(StateTestCase):
 
     def test_an_upgrade_keeps_ordinary_topics_ordinary(self):
         """If this failed, a topic of an earlier release would get the ACLs of another, and be deleted with it."""
-        self.state.level = levels.SCHEDULES
+        self.state.level = 6
         self.apply()
         real, uncompacted, wide = (SCHEDULES_OF + name for name in "abc")
         self.create(real, COMPACTED)
         self.create(uncompacted)
         self.apply(CreateTopic(wide, wide, ((0, ("n1",)),) * 2, COMPACTED))
-        for level in (levels.SCHEDULES, levels.ORDINARY_TOPICS):
+        for level in (6, levels.OLDEST):
             self.apply(FinalizeLevel(level))
             self.assertEqual([*map(self.state.topics.acl_name, (real, uncompacted, wide))], ["a", uncompacted, wide])
 
@@ -345,28 +342,13 @@ class NodeTests(StateTestCase):
             [self.state.carry_out(AllocateProducerIdsFrom("n1", 10, floor))["first"] for floor in (100, 50)], [100, 110]
         )
 
-    def test_backups_and_stores_wait_for_their_levels(self):
-        """If this failed, nodes of an earlier release would stop, or a restart would forget the last backup."""
-        self.assertEqual(
-            [needed_level(RecordBackup(5)), needed_level(RecordTierStore("a", "url"))], [levels.SEVENTH, levels.SIXTH]
-        )
-        self.apply(RecordBackup(5))
-        self.assertEqual(self.state.last_backup_ms, 5)
-
     def test_which_groups_change_their_members_in_markers(self):
-        """If this failed, a reassignment would take offsets or reload coordinators,
-        or earlier releases would overlook it."""
+        """If this failed, a reassignment would take offsets or reload coordinators."""
         self.apply(SetDrained("n2", True))
         self.create("ordinary")
         self.create("copy", {"nebula.restoring": "true"})
         self.create("__consumer_offsets")
-        for level, expected in (
-            (levels.MOVES_WITHOUT_OFFSETS, [1, 2]),
-            (levels.MOVES_WITHOUT_OFFSETS - 1, [2]),
-            (levels.MEMBERS_IN_MARKERS - 1, []),
-        ):
-            self.state.level = level
-            self.assertEqual([*filter(self.state.changes_members_in_markers, range(5))], expected)
+        self.assertEqual([*filter(self.state.changes_members_in_markers, range(5))], [1, 2])
 
     def test_one_replica_of_a_topic_keeps_its_node(self):
         """If this failed, a node that holds only some partitions of a topic would be removed, or lose them."""
@@ -410,7 +392,7 @@ class NodeTests(StateTestCase):
         ):
             self.apply(*(EditConfigs(scope, name, ((key, "set", "9000"),)) for key in keys))
             self.assertEqual(read(), dict.fromkeys(keys, "9000"))
-            self.state.level = levels.GROUP_CONFIG_RESET
+            self.state.level = 4
             self.apply(EditConfigs(scope, name, (), replace=True))
             self.assertEqual(read(), {})
 

@@ -7,7 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.cluster.commands import CreateTopic, DeleteTopic, FinalizeLevel, RegisterNode
 from nebula.cluster.shares.records import TOPIC, ShareKey
 from nebula.cluster.state import ClusterState
-from nebula.levels import SHARE_STATES_BY_GROUP, SIXTH
+from nebula.levels import OLDEST
 
 TIER = "quick"
 
@@ -16,7 +16,7 @@ class LocatorTests(SynchronousTestCase):
     def setUp(self):
         self.state = ClusterState()
         self.state.carry_out(RegisterNode("n1", "disk", "h", 1))
-        self.state.carry_out(FinalizeLevel(SIXTH))
+        self.state.carry_out(FinalizeLevel(6))
 
     def create(self, name):
         self.state.carry_out(CreateTopic(name, f"id-{name}", ((0, ("n1",)),)))
@@ -31,7 +31,7 @@ class LocatorTests(SynchronousTestCase):
         self.create("old")
         self.assertEqual(self.locator("old"), "g:id-old:3")
         for _ in range(2):
-            self.state.carry_out(FinalizeLevel(SHARE_STATES_BY_GROUP))
+            self.state.carry_out(FinalizeLevel(OLDEST))
             self.create("new")
         self.state.carry_out(DeleteTopic("old"))
         self.assertEqual((self.locator("old"), self.locator("new")), ("g:id-old:3", "g"))
@@ -40,5 +40,5 @@ class LocatorTests(SynchronousTestCase):
         """If this failed, the topics of a cluster that begins to use queues after its upgrade would need more writes
         permanently."""
         self.create("old")
-        self.state.carry_out(FinalizeLevel(SHARE_STATES_BY_GROUP))
+        self.state.carry_out(FinalizeLevel(OLDEST))
         self.assertEqual(self.locator("old"), "g")

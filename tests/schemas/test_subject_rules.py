@@ -8,7 +8,6 @@ from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.levels import CONTEXT_SETTINGS
 from nebula.schemas import RegistryRefusal, api, store
 from nebula.schemas.__main__ import do
 from nebula.schemas.store import GLOBAL, ID_EPOCH_S, MIN_SKIPPED, SchemaStore
@@ -316,14 +315,6 @@ class ModeTests(RegistryCase):
         ):
             self.assertEqual(self.ask(f"PUT mode/{path}", IMPORT), response, path)
         self.assert_responses(("DELETE subjects/a", [1, 2]), ("PUT mode", IMPORT, IMPORT))
-
-    def test_the_default_mode_applies_everywhere_before_the_upgrade(self):
-        """If this failed, nodes of two releases would disagree about the mode of another context."""
-        self.ask("PUT mode", {"mode": "READONLY"})
-        request = api.RegistryRequest("GET", ["mode", ":.x:a"], {"defaultToGlobal": ["true"]}, "")
-        for level, mode in (CONTEXT_SETTINGS - 1, "READONLY"), (CONTEXT_SETTINGS, "READWRITE"):
-            call = request.handler(self.ask.store, None, self.ask, request, level)
-            self.assertEqual(self.successResultOf(call.answer()), {"mode": mode})
 
     def test_a_mode_covers_exactly_its_scope(self):
         """If this failed, a permanent deletion would ignore a mode, or other subjects would decide about an import."""

@@ -6,7 +6,6 @@ import random
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.levels import FIFTH, SIXTH, FinalizedLevel
 from nebula.model import StartRefused, Voter
 from nebula.storage import BallotJournal, SyncMarks
 from nebula.storage import ballots as module
@@ -81,8 +80,9 @@ class BallotTests(SynchronousTestCase):
         """If this failed, a node would forget its votes and give them again."""
         disk = StoppableDisk()
         disk.makedirs("/n")
-        BallotJournal.open(disk, "/n", FinalizedLevel(FIFTH)).append([(1, 1, A)])
+        BallotJournal.open(disk, "/n").append([(1, 1, A)])
         BallotJournal.open(disk, "/n")
+        disk.unlink("/n/ballots.copy")
         disk.damage("/n/ballots", 12)
         self.assertRaises(StartRefused, BallotJournal.open, disk, "/n")
         disk.open("/n/ballots").truncate(0)
@@ -118,13 +118,16 @@ class BallotTests(SynchronousTestCase):
 class CorruptionTests(SynchronousTestCase):
     """Durability rule 14."""
 
-    def prepare(self, level: int = SIXTH) -> dict:
+    def prepare(self, has_copy: bool = True) -> dict:
         self.disk = StoppableDisk()
-        self.journal = BallotJournal.open(self.disk, "/n", FinalizedLevel(level))
+        self.journal = BallotJournal.open(self.disk, "/n")
         SyncMarks(self.disk, "/n/marks")
         for ballot in (1, 1, A), (2, 1, None), (2, 1, B), (1, 2, B):
             self.journal.append([ballot])
         sync(self.journal)
+        if not has_copy:
+            self.disk.unlink(BOTH[1])
+            self.disk.sync_dir("/n")
         return dict(self.journal.ballots)
 
     def test_one_corrupt_file_loses_no_vote(self) -> None:
@@ -163,10 +166,10 @@ class CorruptionTests(SynchronousTestCase):
         self.assertEqual(BallotJournal.open(self.disk, "/n").restored, [BOTH[1]])
 
     def test_a_corrupt_record_without_a_copy(self) -> None:
-        """If this failed, a node below level 6 would silently forget votes,
+        """If this failed, a node with the directory of an older release would silently forget votes,
         although an intact record proves the corruption."""
         for at in range(10, 40):
-            self.prepare(FIFTH)
+            self.prepare(has_copy=False)
             self.disk.damage(BOTH[0], at)
             self.assertIn("NEB-1303", str(self.assertRaises(StartRefused, BallotJournal.open, self.disk, "/n")))
             self.assertFalse(self.disk.exists(BOTH[1]))
@@ -181,7 +184,7 @@ class CorruptionTests(SynchronousTestCase):
     def test_many_unsynced_records(self) -> None:
         """If this failed, a power cut during many elections would leave gaps that keep the node from starting."""
         for seed in range(40):
-            self.prepare(FIFTH)
+            self.prepare(has_copy=False)
             for term in range(3, 60):
                 self.journal.append([(1, term, A)] * (1 + seed % 3))
             self.disk.crash(random.Random(seed))

@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import json
-
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.levels import THIRD, FinalizedLevel
 from nebula.storage import NebulaLog, checkpoint
 from tests.storage import test_compaction, test_crash
-from tests.storage.world import PATH, StoppableDisk, content, create, fill, joined, reopen
+from tests.storage.world import PATH, StoppableDisk, content, create, fill, reopen
 from tests.support.work import growth
 
 TIER = "full"
@@ -60,17 +57,6 @@ class LongLogTests(SynchronousTestCase):
             harm(disk, *lists(disk))
             again = reopen(disk)
             self.assertEqual((content(again), again.quarantine), (content(log), None))
-
-    def test_earlier_level(self) -> None:
-        """If this failed, a node could not go back to its release before the upgrade is finished."""
-        disk = StoppableDisk()
-        create(disk).close()
-        log = NebulaLog.open(disk, PATH, segment_bytes=100, level=FinalizedLevel(THIRD))
-        entries = fill(log, 100)
-        log.checkpoint()
-        *_others, rows = fields = json.loads(disk.read_file(f"{PATH}/checkpoint")[4:])
-        self.assertEqual((len(fields), len(rows), lists(disk)), (5, 101, []))
-        self.assertEqual(content(reopen(disk)), joined(entries))
 
 
 class ShortLists:

@@ -8,7 +8,6 @@ from unittest.mock import Mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.levels import SEGMENT_LISTS
 from nebula.model import START, InvariantBroken, Position
 from nebula.records.batch import TRANSACTIONAL, read_header, stamp, walk
 from nebula.records.control import TransactionEnd, end_batch
@@ -247,7 +246,3 @@ class RecoveryTests(SynchronousTestCase):
             self.assertEqual(list(stored.whole(disk, LogLayout(PATH)).segments), log.rows())
         disk.damage(path, 20)
         self.assertIsNone(stored.whole(disk, LogLayout(PATH)))
-        old = NebulaLog.open(disk, PATH, level=SimpleNamespace(now=SEGMENT_LISTS - 1))
-        fill(old, 1)
-        old.checkpoint()
-        self.assertIsNone(Checkpoint.decode(disk.read_file(PATH + "/checkpoint")).listed)

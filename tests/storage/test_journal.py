@@ -16,7 +16,6 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.disk.space import Space
 from nebula.broker.replicas.replica import Replica
-from nebula.levels import FIFTH, FOURTH, SIXTH, FinalizedLevel
 from nebula.model import START, GroupID, Position, Voter
 from nebula.raft import messages
 from nebula.records.entries import Entry, Run
@@ -614,16 +613,6 @@ class CorruptionTests(JournalTestCase):
         self.assertEqual(list(again.replicas.damaged()), [])
         self.assert_survives(again)
 
-    def test_the_size_is_recorded_from_level_6_on(self) -> None:
-        """If this failed, a cluster that was upgraded would not notice a truncated journal,
-        or would write the file too early."""
-        disk, level = StoppableDisk(), FinalizedLevel(FIFTH)
-        node = Follower(disk, level=level)
-        self.assertFalse(disk.exists(LAYOUT.journal_size))
-        level.now = SIXTH
-        node.drain.tick()
-        self.assertTrue(disk.exists(LAYOUT.journal_size))
-
     def test_the_header(self) -> None:
         """If this failed, one bad sector would cost a repair, or a journal without a header would count as empty."""
         self.disk.damage(LAYOUT.journal, HEADER_POSITIONS[0] + 10)
@@ -752,7 +741,7 @@ class DiskSpaceTests(JournalTestCase):
 
 
 class CachingAndLevelTests(JournalTestCase):
-    """Topics with write.caching, cluster levels and clean stops."""
+    """Topics with write.caching and clean stops."""
 
     def test_write_caching_is_switched_off(self) -> None:
         """If this failed, a replay would leave a hole before the first batch that waited for the disk."""
@@ -780,18 +769,6 @@ class CachingAndLevelTests(JournalTestCase):
             node.write(2)
             rounds.end()
         self.assertEqual(replica.log.persisted, replica.log.end())
-
-    def test_below_its_level(self) -> None:
-        """If this failed, a node that goes back to its earlier release would lose acknowledged records."""
-        level = FinalizedLevel(FOURTH)
-        node = Follower(self.disk, level=level)
-        node.write(1)
-        self.assertFalse(self.disk.exists(LAYOUT.journal))
-        level.now += 1
-        node.drain.tick()
-        node.write(1)
-        self.assertEqual(node.journal.frames, 1)
-        self.assert_survives(node)
 
     def test_a_clean_stop(self) -> None:
         """If this failed, the segments of a stopped node would not be complete by themselves."""

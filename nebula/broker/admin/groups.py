@@ -37,7 +37,6 @@ from nebula.broker.settings import NodeSettings
 from nebula.cluster.group_configs import GROUPS, LETTERS_TO, in_effect
 from nebula.cluster.groups.records import TOPIC
 from nebula.errors.words import format_count
-from nebula.levels import CURRENT_LAG
 from nebula.model import NebulaError, NodeName
 from nebula.records.letters import letter_topic
 from nebula.wire.queue_restrictions import QueueRestrictions
@@ -190,7 +189,7 @@ class GroupHandlers:
 
         :raises BadRequest: there is no such group.
         """
-        call = describe_group_now if current and self._snapshot.state.finalized(CURRENT_LAG) else describe_group
+        call = describe_group_now if current else describe_group
         coordinator = next((node for node, row in self._all_groups() if row["group"] == name), None)
         is_silent, report = False, None
         if coordinator is not None:

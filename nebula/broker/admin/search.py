@@ -241,7 +241,7 @@ class Search:
 
     def _collect(self, rows: list[RecordRow]) -> None:
         for row in rows:
-            state = row.setdefault("transaction", None)  # nodes of earlier releases omit the field
+            state = row["transaction"]
             if state is None or self._request.uncommitted:
                 self._found.append(row)
             elif state == "open" and self._request.live:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from math import inf
@@ -20,21 +19,13 @@ from nebula.errors.words import format_count
 
 FAILOVER_WINDOW_S = 3.0
 """The longest time from the beginning of a failover until it is noticed."""
-SILENT = re.compile(r"(\d+\.\d+) s since ")
-ENDED = re.compile(r"the process of |inf s since ")
-"""The causes in events of nodes up to 0.5.0, which have no fields for them. 0.1.0 says "inf s" of an ended process."""
 REBALANCE_WINDOW_S = 600.0
 """The longest duration of a rebalance that is searched for."""
 
 
 def _silence_s(event: Event) -> float | None:
     """The time since a lost leader's last message; infinite if its process has ended, and None if it is unknown."""
-    if "has_exited" in event:
-        return inf if event["has_exited"] else event.get("silence_s")
-    cause = event["cause"] or ""
-    if ENDED.match(cause):
-        return inf
-    return float(found[1]) if (found := SILENT.match(cause)) else None
+    return inf if event.get("has_exited") else event.get("silence_s")
 
 
 class TimelineStep(NamedTuple):

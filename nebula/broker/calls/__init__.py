@@ -3,7 +3,7 @@
 Each call is declared once, in a module such as `broker/control/calls.py` of the package that serves it,
 by a function without a body:
 
-    @peer_call("is_blank", READ_ONLY, since=FIFTH)
+    @peer_call("is_blank", READ_ONLY)
     def is_replica_blank(group: GroupID, /) -> bool:
         \"\"\"Whether the receiver's replica has never been a member of its group.\"\"\"
 

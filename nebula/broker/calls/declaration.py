@@ -10,7 +10,7 @@ from typing import Any, Generic, NamedTuple, ParamSpec, Protocol, TypeVar, get_t
 
 from nebula.broker.calls.errors import OtherTerm, PeerGone
 from nebula.broker.calls.json_types import compile_reader, compile_validator, describe_type
-from nebula.levels import FIRST, Level
+from nebula.levels import OLDEST, Level
 from nebula.model import DecodeError, NebulaError
 
 P = ParamSpec("P")
@@ -117,7 +117,7 @@ def peer_call(
     name: str,
     checks: ReceiverChecks,
     *raises: type[NebulaError],
-    since: Level = FIRST,
+    since: Level = OLDEST,
     timeout_s: float = CALL_S,
     is_relayed: bool = True,
 ) -> Callable[[Callable[P, R]], PeerCall[P, R]]:
@@ -126,7 +126,7 @@ def peer_call(
     :param name: its name on the wire.
     :param checks: `READ_ONLY`, or what makes a late copy harmless.
     :param raises: the handler's errors. They and their subclasses reach the caller with their classes and attributes.
-    :param since: the level of the first release that serves it.
+    :param since: the level of the first release that serves it, if that is above `OLDEST`.
     :param timeout_s: when the call fails with `CallTimedOut`.
         Only a timeout below `CALL_S` applies on the caller's own node.
     :param is_relayed: whether a third node may pass it on, and so see it.

@@ -15,7 +15,7 @@ class PeerGone(NebulaError):
 
     code = "NEB-2201"
     refusal: Any = None
-    """The description of the peer's error, if it has sent one. Releases up to 0.4.0 send only its text."""
+    """The description of the peer's error, if it has sent one."""
 
 
 class CallTimedOut(PeerGone):

@@ -26,7 +26,7 @@ class CallTransport(Protocol):
         """Call another node on its own link."""
 
     def level_for_calls(self, name: NodeName) -> Level:
-        """A feature level that is supported by the process that a call to `name` would reach now."""
+        """A feature level that is supported by the process that a call to `name` would reach now; 0 if none."""
 
 
 class PeerCalls:
@@ -60,7 +60,7 @@ class PeerCalls:
         return self._handlers[method]
 
     def is_served_by(self, node: NodeName, call: PeerCall[Any, Any]) -> bool:
-        """Whether the release of a node is known to serve a call."""
+        """Whether the release of a node is known to serve a call. It is not while no link leads to the node."""
         return node == self._me or self._transport.level_for_calls(node) >= call.since
 
     def ask(self, node: NodeName, call: PeerCall[P, R], /, *args: P.args, **_none: P.kwargs) -> Deferred[R]:
@@ -83,7 +83,7 @@ class PeerCalls:
         if node == self._me:
             return self._ask_here(call, args)
         params = call.to_params(args)
-        if call.checks is LEADER_TERM and self.is_served_by(node, call_in_term):
+        if call.checks is LEADER_TERM:
             return self._send(node, call, call_in_term.name, (group, term, call.name, params))
         return self._send(node, call, call.name, params)
 

@@ -6,7 +6,6 @@ from typing import Any
 
 from nebula.broker.calls.declaration import READ_ONLY, ReceiverChecks, peer_call
 from nebula.broker.calls.errors import OtherTerm
-from nebula.levels import NODE_STATUS, NUMBERED_CALLS
 from nebula.model import GroupID, NodeName, Offset, Term
 
 
@@ -15,11 +14,11 @@ def get_applied_offset() -> Offset | None:
     """How far the receiver has applied the controller's log. It is also the probe of a link."""
 
 
-@peer_call("in_term", ReceiverChecks("the term that the call names"), OtherTerm, since=NUMBERED_CALLS)
+@peer_call("in_term", ReceiverChecks("the term that the call names"), OtherTerm)
 def call_in_term(group: GroupID, term: Term, name: str, params: Any, /) -> Any:
     """Execute another call, if the receiver leads this Raft group in this term."""
 
 
-@peer_call("forward", ReceiverChecks("that the call inside has a number"), since=NODE_STATUS, is_relayed=False)
+@peer_call("forward", ReceiverChecks("that the call inside has a number"), is_relayed=False)
 def relay_call(receiver: NodeName, name: str, params: Any, /) -> Any:
     """Pass another call on to a node whose link to the caller is cut."""

@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from nebula.broker.calls.declaration import CALL_NUMBER, LEADER_TERM, READ_ONLY, ReceiverChecks, peer_call
 from nebula.broker.calls.json_types import CheckedTerm
 from nebula.cluster.results import Result
-from nebula.levels import BLANK_REPLICA_CHECK, NUMBERED_CALLS, PROPAGATION, SECOND
 from nebula.model import GroupID, NebulaError, NodeName, NotLeading, Offset, Position, Term
 
 Leadership = tuple[GroupID, CheckedTerm, NodeName]
@@ -26,10 +25,10 @@ def submit_command(encoded: str, /) -> Result:
 
 @peer_call("submit", CALL_NUMBER, ControllerUnreachable)
 def submit_through_peer(encoded: str, /) -> Result:
-    """Submit a command, or pass it on to the leader. From level 7 on, it serves only the registration of a node."""
+    """Pass the registration of a node on to the leader, to which that node has no link yet."""
 
 
-@peer_call("controller", READ_ONLY, since=NUMBERED_CALLS)
+@peer_call("controller", READ_ONLY)
 def find_controller() -> tuple[NodeName | None, Term]:
     """The controller's leader and its term, as far as the receiver knows."""
 
@@ -44,7 +43,7 @@ def find_departed_replicas(node: NodeName, groups: list[GroupID], /) -> list[Gro
     """The groups, among these, whose replicas a node no longer needs to store."""
 
 
-@peer_call("wait_applied", READ_ONLY, since=PROPAGATION)
+@peer_call("wait_applied", READ_ONLY)
 def wait_until_applied(offset: Offset, /) -> None:
     """Returns when the receiver has applied the controller's log up to an offset, or after a short time."""
 
@@ -59,11 +58,11 @@ def announce_leaderships(rows: Sequence[Leadership], /) -> None:
     """Report groups that the caller leads, so that the receiver can direct clients to it."""
 
 
-@peer_call("votes", READ_ONLY, since=SECOND)
+@peer_call("votes", READ_ONLY)
 def may_be_voter(group: GroupID, since: Position, /) -> bool:
     """Whether the receiver's replica may be a voter in a later membership than the one at `since`."""
 
 
-@peer_call("is_blank", READ_ONLY, since=BLANK_REPLICA_CHECK)
+@peer_call("is_blank", READ_ONLY)
 def is_replica_blank(group: GroupID, /) -> bool:
     """Whether the receiver's replica is open and has never been a member of its group, as on a new disk."""

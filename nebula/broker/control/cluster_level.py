@@ -1,6 +1,7 @@
 """Reports the levels that the cluster's nodes support, and finalizes one (see `nebula.levels`).
 
 Only connected nodes are known. An unreachable node could run any release, so nothing is finalized without it.
+The exception is a cluster below `OLDEST`, which is raised to it without an operator (see `nebula.old_formats`).
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from typing import TypedDict
 
 from twisted.internet.defer import Deferred, fail
+from twisted.logger import Logger
 
 from nebula.broker.control.change_refusals import ClusterChangeRefused, OlderNodes, result_or_raise
 from nebula.broker.control.links import Links
@@ -21,7 +23,7 @@ from nebula.broker.lifecycle.operations import (
 )
 from nebula.cluster.commands import FinalizeLevel
 from nebula.cluster.results import Result
-from nebula.levels import NEWEST, Level, level_of
+from nebula.levels import NEWEST, OLDEST, Level, level_of
 from nebula.model import NebulaError, NodeName
 
 
@@ -40,11 +42,37 @@ class LevelsReport(TypedDict):
 class ClusterLevel:
     """The level of the cluster that this node belongs to."""
 
-    def __init__(self, view: ClusterView, links: Links, prepare: Callable[[Level], Awaitable[None]]) -> None:
-        """:param prepare: converts the schema registry's stored settings for a level, before that is finalized."""
-        self._prepare = prepare
+    log = Logger()
+
+    def __init__(self, view: ClusterView, links: Links, convert_registry: Callable[[], Awaitable[None]]) -> None:
+        """:param convert_registry: converts the schema registry's stored settings, during a migration."""
+        self._convert_registry = convert_registry
         self._view = view
         self._links = links
+        self._is_migrating = False
+        self._obstacle = ""
+        """Why the latest attempt to migrate has failed."""
+
+    def tick(self) -> None:
+        """Migrate the cluster if necessary. Every node tries, so any quorum of the controller suffices."""
+        state = self._view.state
+        if state.nodes and not state.is_migrated and not self._is_migrating:
+            Deferred.fromCoroutine(self._migrate())
+
+    async def _migrate(self) -> None:
+        self._is_migrating = True
+        try:
+            if await self._view.confirm_state() and not self._view.state.is_migrated:
+                before = self._view.state.level
+                await self._convert_registry()
+                result_or_raise(await self._view.submit(FinalizeLevel(OLDEST)))
+                self.log.info("migrated the cluster from level {before} to {after}", before=before, after=OLDEST)
+        except NebulaError as error:
+            if str(error) != self._obstacle:
+                self._obstacle = str(error)
+                self.log.warn("the cluster cannot be migrated yet: {why}. Start all of its nodes", why=self._obstacle)
+        finally:
+            self._is_migrating = False
 
     @property
     def known(self) -> dict[NodeName, Level | None]:
@@ -94,13 +122,4 @@ class ClusterLevel:
                     f"{', '.join(down)} cannot be reached, and may run an older release: start them, or remove them"
                 )
             )
-        return Deferred.fromCoroutine(self._prepare_and_submit(level))
-
-    async def _prepare_and_submit(self, level: Level) -> Result:
-        try:
-            await self._prepare(level)
-        except NebulaError as error:
-            raise ClusterChangeRefused(
-                f"the schema registry's settings cannot be converted: {error}. Try again"
-            ) from error
-        return result_or_raise(await self._view.submit(FinalizeLevel(level)))
+        return self._view.submit(FinalizeLevel(level)).addCallback(result_or_raise)

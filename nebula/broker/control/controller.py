@@ -44,7 +44,7 @@ from nebula.cluster.mirrors import PromoteMirror, SetMirror
 from nebula.cluster.needed_levels import needed_level
 from nebula.cluster.results import Result, refused_result
 from nebula.cluster.state import ClusterState
-from nebula.levels import NUMBERED_CALLS, PROPAGATION
+from nebula.levels import OLDEST
 from nebula.model import (
     Buffer,
     DecodeError,
@@ -139,24 +139,26 @@ class Controller:
         """
         if self.replica.leads:
             return self.submit_here(commands.encode(command))
-        if not self.state.finalized(needed_level(command)):
+        if not self._allows(command):
             return succeed(OLDER_NODES)  # the leader may be of an older release, and not ask
-        # A node that is not registered may not know the leader's address, and calls to 0.4.0 are not relayed.
-        may_pass_on = isinstance(command, RegisterNode) or not self.state.finalized(NUMBERED_CALLS)
+        may_pass_on = isinstance(command, RegisterNode)  # a node that is not registered may have no link to the leader
         return Deferred.fromCoroutine(self._submit_elsewhere(commands.encode(command).decode(), may_pass_on))
+
+    def _allows(self, command: Command) -> bool:
+        """Whether all nodes know a command. A new cluster's state has no level before its first registration."""
+        return needed_level(command) <= max(OLDEST, self.state.level)
 
     async def _submit_elsewhere(self, encoded: str, may_pass_on: bool) -> Result:
         """Send a command to the leader. If this node does not know the present one, a peer may."""
         calls, peer = self._calls, self.leader or self._any_peer()
         if peer is None:
             raise ControllerUnreachable(NO_CONTROLLER)
-        if calls.is_served_by(peer, find_controller):
-            if self.leader is not None:
-                with suppress(OtherTerm):
-                    return await self._submit_in_term(self.leader, self.replica.term, encoded)
-            leader, term = await calls.ask(peer, find_controller)
-            if leader is None or not may_pass_on or calls.is_served_by(leader, call_in_term):
-                return await self._submit_once(leader, term, encoded)
+        if self.leader is not None:
+            with suppress(OtherTerm):
+                return await self._submit_in_term(self.leader, self.replica.term, encoded)
+        leader, term = await calls.ask(peer, find_controller)
+        if leader is None or not may_pass_on or calls.is_served_by(leader, call_in_term):
+            return await self._submit_once(leader, term, encoded)
         return await self._watch(peer, calls.ask(peer, submit_through_peer, encoded))
 
     async def _submit_once(self, leader: NodeName | None, term: Term, encoded: str) -> Result:
@@ -206,7 +208,7 @@ class Controller:
         result: Deferred[Result] = Deferred()
         batch = build_batch([(None, encoded, (), 0)])
         try:
-            if not self.state.finalized(needed_level(commands.decode(encoded))):
+            if not self._allows(commands.decode(encoded)):
                 return succeed(OLDER_NODES)
             done = self.replica.append(batch, read_header(batch))
         except DecodeError as unreadable:
@@ -350,11 +352,7 @@ class Controller:
         waiting = self._results.pop(offset, None)
         if waiting is None:
             return
-        if (
-            self.propagation is not None
-            and self.state.finalized(PROPAGATION)
-            and isinstance(command, ENFORCED_BY_EVERY_NODE)
-        ):
+        if self.propagation is not None and isinstance(command, ENFORCED_BY_EVERY_NODE):
             self.propagation.wait(offset + 1).addCallback(lambda _none: waiting.callback(outcome))
         else:
             waiting.callback(outcome)

@@ -39,7 +39,6 @@ from nebula.cluster.schedules import (
 from nebula.cluster.state import ClusterState
 from nebula.cluster.tiering import validate_tiering
 from nebula.cluster.topics import COORDINATED, MAX_PARTITIONS, BadTopicName, validate_name
-from nebula.levels import SCHEDULES
 from nebula.model import NebulaError, NodeName
 from nebula.records.schedules import target_of
 from nebula.schemas.store import SCHEMAS_TOPIC
@@ -102,7 +101,7 @@ class TopicCreation:
         holds_schedules = bool(target_of(name)) and not is_created_ordinary(name, validate_configs(requested))
         preset = default_configs(self._view.topic(target_of(name))) if holds_schedules else None
         if preset is not None:
-            validate_new(name, state.level)
+            validate_new(name)
             if partitions not in (-1, 1) or len(assignments) > 1:
                 raise PartitionCountRefused(ONE_PARTITION)
             requested, partitions = {**preset, **requested}, -1 if assignments else 1
@@ -170,7 +169,7 @@ class TopicCreation:
         topic = self._view.topic(target)
         if len(self.creating) >= MAX_CREATING or (topic is not None and topic.own.get(FENCED) == "true"):
             return succeed(None)
-        if creates_target and not target_of(target) and target not in COORDINATED and self._view.finalized(SCHEDULES):
+        if creates_target and not target_of(target) and target not in COORDINATED:
             self.first_use(target)
         return self.ensure(name) if target in self.creating or topic is not None else succeed(None)
 

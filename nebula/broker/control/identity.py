@@ -15,15 +15,15 @@ from typing import Any
 from crc32c import crc32c
 
 from nebula.broker.disk.space import DiskSpace, Unlimited, retry_if_disk_full
-from nebula.levels import FIRST, NEWEST, STORED_LEVEL, Level
+from nebula.levels import NEWEST, OLDEST, Level
 from nebula.model import NodeName, StartRefused, Voter
+from nebula.old_formats.identity import current_identity
 from nebula.storage.disk import Disk
 from nebula.storage.layout import NodeLayout
 from nebula.supervisor.names import worker_of
 
 NEWER = " (used by a newer release of Nebula)"
-"""Appended to the stored node name from level 3 on.
-Earlier releases compare names, and so refuse to start and show this reason."""
+"""Appended to the stored node name. The first releases read no level, but compare names, and so refuse to start."""
 
 WORKER_IDS = 1000
 """The step between the node IDs of a machine's consecutive worker nodes. Numbers at the end of names are lower."""
@@ -52,8 +52,8 @@ class Identity:
 
         self.token = ""
         """The id of the token by which the node has joined."""
-        self.level: Level = FIRST
-        """The highest level that was finalized while the node was there."""
+        self.level: Level = 1
+        """The highest level that was finalized while the node was there. At least `OLDEST` once it has a cluster."""
         self.founded = 0
         """The level at which the node and others founded their cluster; 0 if it joined one."""
         self.keeps_http_data = False
@@ -68,20 +68,30 @@ class Identity:
 
         :raises StartRefused: the directory belongs to another node, or has partitions and no identity.
         """
-        layout = NodeLayout(directory)
-        path = layout.identity
-        if not disk.exists(path):
-            if disk.exists(layout.partitions):
-                raise StartRefused(
-                    f"NEB-1204 {directory} contains partitions but no identity.json. Restore that file. "
-                    "Otherwise use a new --data-dir, "
-                    "and keep this one: it may have the only copy of a partition. Nothing was changed."
-                )
-            identity = cls(disk, path, node, "%032x" % rng.getrandbits(128), space)
-            identity.save()
+        identity, layout = cls.read(disk, directory, node, space), NodeLayout(directory)
+        if identity is not None:
             return identity
-        stored = _decode(disk.read_file(path), path)
-        if stored.get("level", FIRST) > NEWEST:
+        if disk.exists(layout.partitions):
+            raise StartRefused(
+                f"NEB-1204 {directory} contains partitions but no identity.json. Restore that file. "
+                "Otherwise use a new --data-dir, "
+                "and keep this one: it may have the only copy of a partition. Nothing was changed."
+            )
+        identity = cls(disk, layout.identity, node, "%032x" % rng.getrandbits(128), space)
+        identity.save()
+        return identity
+
+    @classmethod
+    def read(cls, disk: Disk, directory: str, node: NodeName, space: DiskSpace | None = None) -> Identity | None:
+        """Read the identity, if the directory has one.
+
+        :raises StartRefused: it is corrupt, or belongs to another node or to a newer release.
+        """
+        path = NodeLayout(directory).identity
+        if not disk.exists(path):
+            return None
+        stored = current_identity(_decode(disk.read_file(path), path))
+        if stored["level"] > NEWEST:
             raise StartRefused(
                 f"NEB-1211 data directory {directory} was used by a newer release of Nebula, in a cluster whose "
                 "upgrade is finalized. "
@@ -97,11 +107,11 @@ class Identity:
         identity = cls(disk, path, node, stored["incarnation"], space)
         identity.cluster = stored["cluster"]
         identity.voters = tuple(Voter(*v) for v in stored["voters"])
-        identity.secured = bool(stored.get("secured", False))
-        identity.token = str(stored.get("token", ""))
-        identity.auth_required = bool(stored.get("guarded", identity.secured))
-        identity.founded = int(stored.get("founded", 0))
-        identity.level = int(stored.get("level", FIRST))
+        identity.secured = bool(stored["secured"])
+        identity.token = str(stored["token"])
+        identity.auth_required = bool(stored["guarded"])
+        identity.founded = int(stored["founded"])
+        identity.level = int(stored["level"])
         identity.keeps_http_data = bool(stored.get("keeps_http_data", False))
         return identity
 
@@ -112,7 +122,7 @@ class Identity:
     def save(self) -> None:
         """Write the identity durably, before anything depends on it."""
         stored = {
-            "node": self.node + (NEWER if self.level >= STORED_LEVEL else ""),
+            "node": self.node + (NEWER if self.level >= OLDEST else ""),
             "incarnation": self.incarnation,
             "cluster": self.cluster,
             "voters": [list(v) for v in self.voters],
@@ -156,7 +166,7 @@ class Identity:
     def adopt(self, cluster: str, voters: tuple[Voter, ...], founded: Level = 0) -> None:
         """Adopt a founding record or, with no voters, the membership of an existing cluster."""
         self.cluster, self.voters, self.founded = cluster, voters, founded
-        self.level = max(self.level, founded)
+        self.level = founded or OLDEST
         self.save()
 
 

@@ -18,7 +18,6 @@ from nebula.broker.lifecycle.service import NodeService
 from nebula.cluster.commands import Reassign
 from nebula.cluster.placement import DEFAULT_REPLICAS, plan_replication
 from nebula.cluster.state import ClusterState
-from nebula.levels import INTERNAL_REPLICATION
 from nebula.model import NodeName
 from nebula.schemas.store import SCHEMAS_TOPIC
 from nebula.supervisor.names import machine_of
@@ -35,7 +34,7 @@ def missing_replicas(state: ClusterState, usable: Collection[NodeName]) -> list[
     Two replicas tolerate no failure and need both nodes, so nothing is added below three machines. A partition is left
     alone while it moves, or has a replica on a node that is not usable: an operator is then at work on it.
     """
-    if not state.finalized(INTERNAL_REPLICATION) or len({*map(machine_of, usable)}) < DEFAULT_REPLICAS:
+    if len({*map(machine_of, usable)}) < DEFAULT_REPLICAS:
         return []
     known = {
         (topic.name, index): info.replicas

@@ -12,7 +12,6 @@ from nebula.broker.lifecycle.service import NodeService
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.counters import Sample
 from nebula.cluster.commands import RecordBackup
-from nebula.levels import BACKUP_TIME
 
 
 class BackupsReport(TypedDict):
@@ -37,11 +36,11 @@ class LastBackup(NodeService):
     def _report(self) -> BackupsReport:
         state = self._view.state
         grace_ms = state.tier_grace_ms if state.tiered & state.topics.by_id.keys() else None
-        return {"is_recorded": state.finalized(BACKUP_TIME), "age_s": self._age_s(), "tier_grace_ms": grace_ms}
+        return {"is_recorded": True, "age_s": self._age_s(), "tier_grace_ms": grace_ms}
 
     def operations(self) -> Iterator[AdminOperation]:
         yield AdminReport("backups", ReportAcl.DESCRIBE_CLUSTER, lambda _request: self._report())
-        yield order_of_subject("backup-done", "Record backup", self._record, BACKUP_TIME)
+        yield order_of_subject("backup-done", "Record backup", self._record)
 
     async def _record(self, _restore_point: str) -> None:
         result_or_raise(await self._view.submit(RecordBackup(self._clock.wall_ms())))

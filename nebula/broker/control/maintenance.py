@@ -17,7 +17,6 @@ from nebula.broker.lifecycle.operations import (
 from nebula.broker.lifecycle.service import NodeService
 from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.commands import RecreatePartition, SetDrained
-from nebula.levels import BLANK_REPLICA_CHECK, DRAIN_ORDER
 from nebula.model import START, GroupID, NodeName
 
 TERM_MARGIN = 1000
@@ -42,9 +41,9 @@ class Maintenance(NodeService):
         return not replica.members.voters and replica.end == START
 
     def operations(self) -> Iterator[AdminOperation]:
-        yield order_of_subject("drain", "Drain node", partial(self._set_drained, True), DRAIN_ORDER)
-        yield order_of_subject("undrain", "Undrain node", partial(self._set_drained, False), DRAIN_ORDER)
-        yield order_of_subject("recreate", "Recreate partition", self._recreate, BLANK_REPLICA_CHECK)
+        yield order_of_subject("drain", "Drain node", partial(self._set_drained, True))
+        yield order_of_subject("undrain", "Undrain node", partial(self._set_drained, False))
+        yield order_of_subject("recreate", "Recreate partition", self._recreate)
 
     async def _set_drained(self, is_drained: bool, node: NodeName) -> None:
         result_or_raise(await self._view.submit(SetDrained(node, is_drained)))

@@ -9,8 +9,7 @@ from typing import Any
 from twisted.internet.defer import Deferred
 
 from nebula.broker.control.view import ClusterView
-from nebula.cluster.commands import AllocateProducerIds, AllocateProducerIdsFrom
-from nebula.levels import PRODUCER_ID_FLOOR
+from nebula.cluster.commands import AllocateProducerIdsFrom
 
 BLOCK = 1000
 """The block size, as in Kafka. The rest of a block is discarded at shutdown; there are 2^63 IDs."""
@@ -25,9 +24,7 @@ def allocate_block(cluster: ClusterView, wall_ms: Callable[[], int], count: int)
     Each millisecond has its own block. So a cluster that is restored from a copy of its data directories does not
     repeat the IDs that it has given out since, which producers may still use.
     """
-    if cluster.finalized(PRODUCER_ID_FLOOR):
-        return cluster.submit(AllocateProducerIdsFrom(cluster.me.node, count, min(wall_ms() * BLOCK, MAX_FLOOR)))
-    return cluster.submit(AllocateProducerIds(cluster.me.node, count))
+    return cluster.submit(AllocateProducerIdsFrom(cluster.me.node, count, min(wall_ms() * BLOCK, MAX_FLOOR)))
 
 
 class ProducerIds:

@@ -14,7 +14,7 @@ from nebula.broker.process.clock import Clock
 from nebula.broker.process.turns import at_turn_end
 from nebula.cluster.commands import Command, RegisterNode
 from nebula.cluster.state import NodeInfo
-from nebula.levels import RACKS, Level
+from nebula.levels import Level
 from nebula.model import NebulaError, Offset
 
 
@@ -29,7 +29,7 @@ class Registration:
     _addresses: Addresses
     _reactor: Clock
     _caught_up: Callable[[], None]
-    """Called once, when all that was decided before this node's start is applied here."""
+    """Called once, when all that was decided before this node's start is applied here, and the cluster is migrated."""
     _founded: Callable[[], Level]
     """The level at which this node founded the cluster with others; 0 if it joined."""
     _rack: str = ""
@@ -73,7 +73,7 @@ class Registration:
             preferred,
             at.raft_address,
             self._founded(),
-            self._rack if self._view.finalized(RACKS) else "",
+            self._rack,
         )
 
     def _on_registered(self, _outcome: object) -> None:
@@ -88,7 +88,7 @@ class Registration:
             self._is_requesting = True
             asked = controller.read_point().addCallback(self._on_read_point)
             asked.addErrback(lambda failure: failure.trap(NebulaError)).addBoth(self._on_response)
-        if self._read_point is not None and controller.applied >= self._read_point:
+        if self._read_point is not None and controller.applied >= self._read_point and controller.state.is_migrated:
             self._caught_up()
 
     def _on_read_point(self, point: Offset) -> None:

@@ -99,7 +99,7 @@ class ClusterView(ReplicaListener):
 
     def finalized(self, level: Level) -> bool:
         """Whether the cluster has finalized this level (`nebula.levels`), so that all nodes support and use it."""
-        return self.state.level >= level
+        return self.state.finalized(level)
 
     def topic(self, name: str | None, topic_id: bytes | None = None) -> Topic | None:
         """The topic by its name or, where there is none, by its id; None if no topic here has it."""

@@ -47,7 +47,6 @@ from nebula.cluster.transactions import (
 from nebula.cluster.transactions.records import TOPIC
 from nebula.cluster.transactions.reservations import Partitions
 from nebula.cluster.transactions.transitions import NO_ID, ProducerIdNeeded, sort_partitions
-from nebula.levels import TRANSACTION_PARTITIONS
 from nebula.model import GroupID, NebulaError, NodeName, TopicPartition
 from nebula.wire import errors
 
@@ -199,17 +198,15 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
         shard.remove_unused(name, delegation, delegation.unused(responses))
 
     async def open_partitions(self, producer_ids: list[int]) -> set[tuple[str, int, int]]:
-        """Ask all coordinators for `list_open_partitions`, except those of earlier releases.
+        """Ask all coordinators for `list_open_partitions`.
 
         :raises NebulaError: a coordinator is not available.
         """
         await self._cluster.wait_for_seen_topics()
         topic, found = self._cluster.topic(TOPIC), set[tuple[str, int, int]]()
         for index, info in enumerate(topic.partitions if topic is not None else ()):
-            leader = self._cluster.live_leader(info.group)[0]
-            if leader is None or self._calls.is_served_by(leader, list_open_partitions):
-                rows = await self._cluster.ask_leader(info.group, list_open_partitions, index, producer_ids)
-                found.update(rows)
+            rows = await self._cluster.ask_leader(info.group, list_open_partitions, index, producer_ids)
+            found.update(rows)
         return found
 
     async def _open_here(self, index: int, producer_ids: list[int]) -> list[tuple[str, int, int]]:
@@ -275,7 +272,7 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
         """Enter a locally led partition, and return whether the producer has a permit now.
         Without one, its batch needs `admit`."""
         replica = self._replicas.groups.get(group)
-        if replica is not None and replica.tp is not None and self._cluster.finalized(TRANSACTION_PARTITIONS):
+        if replica is not None and replica.tp is not None:
             with suppress(NebulaError):  # `admit` meets the same error, and reports it
                 await self._entries.submit(((name, producer), add), [(replica.tp.topic, replica.tp.partition)])
         return bool(self._verified.of(name, producer))
@@ -310,7 +307,7 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
         if leader == me:
             return await (self._delegate(*request, me) if add and wants_permit else self._answer(*request, add))
         try:
-            if not (wants_permit and self._cluster.finalized(TRANSACTION_PARTITIONS)):
+            if not wants_permit:
                 return await self._calls.ask(leader, enter_transaction, *request, add), []
             if add:
                 return await self._calls.ask(leader, delegate_transaction, *request, me)

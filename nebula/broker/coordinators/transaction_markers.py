@@ -20,7 +20,7 @@ from twisted.logger import Logger
 
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
-from nebula.broker.coordinators.calls import AddressedMarker, MarkerRow, write_markers, write_markers_without_terms
+from nebula.broker.coordinators.calls import AddressedMarker, MarkerRow, write_markers
 from nebula.broker.coordinators.transaction_shard import TransactionShard
 from nebula.broker.process.clock import Clock, DatedClock
 from nebula.broker.process.turns import Once, SlicedQueue, at_turn_end
@@ -163,8 +163,6 @@ class MarkerSender:
     def _call(self, leader: NodeName, rows: list[AddressedMarker]) -> Deferred[list[int]]:
         if leader == self._cluster.me.node:
             return self._write_locally([row[:-1] for row in rows])
-        if not self._calls.is_served_by(leader, write_markers):
-            return self._calls.ask(leader, write_markers_without_terms, [row[:-1] for row in rows])
         return self._calls.ask(leader, write_markers, rows)
 
     def _answered(self, sent: list[Marker], codes: list[int]) -> None:

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from nebula import platforms
+from nebula.cluster.state import ClusterState
 from nebula.model import START, Buffer, DecodeError, InvalidBatch, NebulaError, Offset, Position
 from nebula.records.batch import HEADER_SIZE, crc_ok, read_header
 from nebula.records.control import ends_transaction, read_end
@@ -309,6 +310,18 @@ def find_partitions(directory: str) -> list[PartitionFiles]:
         raise NotALog(f"{directory} is neither a node's data directory nor a partition directory")
     journal = _read_journal(root)
     return [PartitionFiles.open(path, journal) for path in found]
+
+
+def read_cluster_state(partitions_directory: str) -> ClusterState | None:
+    """The cluster's state as far as a node's copy of the controller's log has it; None if that lacks a command."""
+    for path in Path(partitions_directory).glob(CONTROLLER + "*"):
+        with suppress(NotALog, DecodeError, InvalidBatch):
+            files = PartitionFiles.open(str(path))
+            state = ClusterState.decode(files.start.snapshot) if files.start.snapshot else ClusterState()
+            for record in raw_records(files, files.start.position.offset):
+                state.apply(bytes(record.value or b""))
+            return None if files.corruptions or files.quarantined else state
+    return None
 
 
 def _intact_batches(files: PartitionFiles, first: int) -> Iterator[tuple[ReadOnlyFile, FoundBatch]]:

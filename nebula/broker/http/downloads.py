@@ -74,7 +74,7 @@ def _json_line(record: RecordRow) -> bytes:
         "topic": record["topic"],
         "partition": record["partition"],
         "offset": record["offset"],
-        "timestamp": _timestamp(record),
+        "timestamp": record["timestamp"],
         "key": _text(record["key"]),
         "headers": [[each["name"], _text(each["value"])] for each in record["headers"]],
     }
@@ -118,7 +118,7 @@ class RecordTable:
         row: dict[str, object] = {
             "partition": record["partition"],
             "offset": record["offset"],
-            "time": _format_time(_timestamp(record)),
+            "time": _format_time(record["timestamp"]),
             "key": _text(record["key"]),
             **dict(_fields("value", _text(record["value"]) if structure is None else structure)),
             "headers": [[each["name"], _text(each["value"])] for each in record["headers"]] or None,
@@ -150,11 +150,6 @@ class RecordTable:
         text = io.StringIO()
         csv.writer(text).writerows(rows)
         return text.getvalue().encode("utf-8", "replace")
-
-
-def _timestamp(record: RecordRow) -> int:
-    """A record's time in milliseconds. Rows from nodes of earlier releases have only `ts`."""
-    return record.get("timestamp", round(record["ts"] * 1000))
 
 
 def _format_time(ms: int) -> str | None:

@@ -9,7 +9,6 @@ from nebula.broker.calls.json_types import CheckedOffset
 from nebula.broker.replicas.appends import ReplicasLost, ReplicasUnreachable, TooManyWaits
 from nebula.cluster.admission import TopicNotWritable
 from nebula.cluster.topics import BadTopicName
-from nebula.levels import HTTP_DATA, SIXTH, THIRD
 from nebula.model import DiskFailed, DiskFull, GroupID, InvalidBatch, NotLeading, Offset
 from nebula.raft import Overloaded
 
@@ -43,21 +42,21 @@ def describe_quorum(group: GroupID, /) -> dict[str, Any]:
     """A partition of the response to DescribeQuorum, for a group that the receiver leads."""
 
 
-@peer_call("read_from", CALL_NUMBER, since=THIRD)
+@peer_call("read_from", CALL_NUMBER)
 def report_follower_reads(groups: list[GroupID], /) -> None:
     """Report that clients read from the caller's followers, which therefore need each commit at once."""
 
 
-@peer_call("schemas_read", READ_ONLY, NotLeading, TooManyWaits, since=HTTP_DATA, timeout_s=1.0)
+@peer_call("schemas_read", READ_ONLY, NotLeading, TooManyWaits, timeout_s=1.0)
 def read_schema_topic(topic_id: str, offset: CheckedOffset, must_confirm: bool, /) -> tuple[str, Offset, Offset]:
     """Batches of `_schemas` from an offset on, in base64, where they end, and where the topic ends."""
 
 
-@peer_call("schemas_changed", READ_ONLY, since=HTTP_DATA, timeout_s=0.25)
+@peer_call("schemas_changed", READ_ONLY, timeout_s=0.25)
 def refresh_schemas() -> bool:
     """Make the receiver read the new records of `_schemas`. Returns whether it has."""
 
 
-@peer_call("schemas_globalize", LEADER_TERM, *APPEND_ERRORS, since=SIXTH)
+@peer_call("schemas_globalize", LEADER_TERM, *APPEND_ERRORS)
 def globalize_schema_settings() -> None:
-    """Store the settings that keep the registry's behavior the same when level 5 is finalized."""
+    """Store the settings that keep the registry's behavior the same when a cluster of 0.2.0 is migrated."""

@@ -124,7 +124,7 @@ class ServiceHost:
         self.topic_metadata = TopicMetadataCache(cluster, replicas)
         self.share_sessions = ShareSessions(self._session_ended)
         self.schemas = SchemaTopic(cluster, replicas, peers.peer_calls, clock)
-        self.level = ClusterLevel(cluster, peers, self.schemas.prepare_level)
+        self.level = ClusterLevel(cluster, peers, self.schemas.convert_settings)
         self.operations = AdminOperations(cluster, self.authorizer)
         self.operations.add([*self.level.operations(), *credential_operations(cluster)])
         self.publisher = InProcessPublisher(
@@ -280,6 +280,7 @@ class ServiceHost:
 
     def expire(self) -> None:
         """Expire old state. Called about once a second."""
+        self.level.tick()
         self.server.sockets.tick()
         self._idle.tick()
         self.audit.tick()

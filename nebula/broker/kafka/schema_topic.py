@@ -21,8 +21,8 @@ from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.admission import MAX_RECORD_ERRORS, RecordsRefused
 from nebula.cluster.topics import Topic
-from nebula.levels import CONTEXT_SETTINGS, HTTP_DATA, Level
 from nebula.model import InvalidBatch, NebulaError, NodeName, NotLeading, Offset, TopicPartition
+from nebula.old_formats.replay import has_context_settings
 from nebula.raft import Overloaded
 from nebula.records.batch import walk
 from nebula.records.record import build_batch, read_records
@@ -54,6 +54,8 @@ class SchemaTopic:
         """The store contains every write that was acknowledged before this time."""
         self._waiting: list[Deferred[bool]] = []
         self._must_confirm = self._following = False
+        self._is_converting = False
+        """Whether a migration reads the topic. The node has applied all commands then, but is not ready."""
         self._missed: dict[int | str, float] = {}
         """Schemas that producers have named and the store lacked, and when."""
         read_schema_topic.serve(calls, self._read_here)
@@ -77,7 +79,7 @@ class SchemaTopic:
 
     def tick(self) -> None:
         """Called about once a second."""
-        if not self._following and (self._topic_id or self.topic is not None) and self._cluster.finalized(HTTP_DATA):
+        if not self._following and (self._topic_id or self.topic is not None) and self._cluster.caught_up:
             self.catch_up(False)
 
     def catch_up(self, sure: bool = True) -> Deferred[bool]:
@@ -99,13 +101,14 @@ class SchemaTopic:
         announced = [self._calls.ask(name, refresh_schemas) for name in others]
         return DeferredList([self.catch_up(False), *announced], consumeErrors=True).addCallback(lambda _outcomes: None)
 
-    async def prepare_level(self, level: Level) -> None:
-        """Before `level` is finalized, store what keeps the registry's behavior the same.
+    async def convert_settings(self) -> None:
+        """While the cluster is migrated, store what keeps the registry's behavior the same.
 
         :raises NebulaError: that has failed.
         """
-        if self.topic is None or self._cluster.finalized(CONTEXT_SETTINGS) or level < CONTEXT_SETTINGS:
+        if self.topic is None or has_context_settings(self._cluster.state.level):
             return
+        self._is_converting = True
         if not await self.catch_up() or self.leader is None:
             raise NotLeading(f"{SCHEMAS_TOPIC} has no leader")
         if self.store.globalizing_records():
@@ -149,7 +152,7 @@ class SchemaTopic:
         if self.topic is None and sure:
             await self._cluster.wait_for_controller()
         topic = self.topic
-        if not self._cluster.caught_up:
+        if not (self._cluster.caught_up or self._is_converting):
             raise NotLeading("this node has not caught up with the cluster yet")
         topic_id = topic.topic_id if topic is not None else ""
         same = topic_id == self._topic_id and self._clock.seconds() - self._current_at < STALE_S

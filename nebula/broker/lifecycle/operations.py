@@ -16,7 +16,7 @@ from enum import Enum
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from nebula.cluster.access.acls import Operation, Resource
-from nebula.levels import FIRST, Level
+from nebula.levels import OLDEST, Level
 
 T = TypeVar("T")
 
@@ -79,7 +79,7 @@ class AdminOrder(Generic[T]):
     """Returns the names for the audit log. They must not contain a secret."""
     run: Callable[[T], Awaitable[LaterOutcome | OrderResult | None]]
     """:raises NebulaError: the change is refused, or has failed."""
-    since: Level = FIRST
+    since: Level = OLDEST
     """The level that the cluster must have finalized."""
     is_for_group: bool = False
     """Whether its argument is a group, on which it needs ALTER_CONFIGS instead."""
@@ -89,7 +89,7 @@ AdminOperation = AdminReport | AdminOrder[Any]
 
 
 def order_of_subject(
-    name: str, audit_name: str, run: Callable[[str], Awaitable[None]], since: Level = FIRST
+    name: str, audit_name: str, run: Callable[[str], Awaitable[None]], since: Level = OLDEST
 ) -> AdminOrder[str]:
     """An order whose value is the name of its subject, such as a node."""
     return AdminOrder(

@@ -20,7 +20,6 @@ from nebula.cluster.commands import Command
 from nebula.cluster.mirrors import CopyMirrorAcls, MarkMirrorCopies
 from nebula.errors.client import ClientError, NotAuthorised, UnsupportedByBroker
 from nebula.errors.words import format_count
-from nebula.levels import STANDBY
 from nebula.model import NebulaError
 from nebula.wire import errors
 
@@ -56,8 +55,7 @@ async def copy_quotas(name: str, client: SourceClient, cluster: ClusterView, sub
     source_quotas = {plain_entity(tuple(sorted(quota.entity.items()))): quota.values for quota in listing}
     keys = {copy_key("quota", entity, limit) for entity, values in source_quotas.items() for limit in values}
     copied, local_quotas = cluster.state.mirrors.copies.get(name, set()), cluster.state.access.quotas.rows
-    if cluster.finalized(STANDBY):
-        await mark_copies(name, submit, added=sorted(keys - copied))
+    await mark_copies(name, submit, added=sorted(keys - copied))
     for entity, values in source_quotas.items():
         if not values.items() <= local_quotas.get(entity, {}).items():
             outcome = await cluster.submit(AlterQuotas(entity, tuple(values.items())))

@@ -34,7 +34,6 @@ from nebula.cluster.json_forms import from_json
 from nebula.cluster.mirrors import ClaimMirroredLogs, MirroredLog, SetMirroredLogs, is_same_topic
 from nebula.cluster.topics import Topic
 from nebula.errors.client import ClientError, from_kafka
-from nebula.levels import CHECKED_MIRRORS
 from nebula.model import GroupID, NebulaError, NotLeading, Offset
 from nebula.wire import errors
 
@@ -136,13 +135,10 @@ class MirrorFetcher:
     async def _assign(self) -> float:
         """Follow the leaders on both sides, and start the loops that are missing."""
         mirror = self._cluster.state.mirrors.definitions.get(self._name)
-        stores_log = self._cluster.finalized(CHECKED_MIRRORS)
         current = {}
         for replica, topic in self._led() if mirror is not None else ():
             known = self.partitions.get(replica.group)
-            if known is None or not (
-                known.copy.replica is replica and known.copy.is_current and known.copy.stores_log == stores_log
-            ):
+            if known is None or not (known.copy.replica is replica and known.copy.is_current):
                 known = FetchedCopy(PartitionCopy(replica, topic, self._cluster, self._clock))
             known.copy.topic = topic
             current[replica.group] = known
@@ -350,9 +346,7 @@ class MirrorFetcher:
         """Commit each partition's `next_log`. A partition for which that fails appends nothing."""
         for first in range(0, len(changed), LOGS_PER_COMMAND):
             chunk = {each.copy.replica.group: each for each in changed[first : first + LOGS_PER_COMMAND]}
-            logs = tuple(
-                (group, log) for group, each in chunk.items() if each.copy.stores_log and (log := each.copy.next_log)
-            )
+            logs = tuple((group, log) for group, each in chunk.items() if (log := each.copy.next_log))
             try:
                 fenced = result_or_raise(await self._cluster.submit(SetMirroredLogs(logs)))["fenced"] if logs else []
             except NebulaError as error:

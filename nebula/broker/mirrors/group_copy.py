@@ -13,9 +13,7 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.shard import coordinating_partition
 from nebula.broker.mirrors.calls import (
     apply_mirrored_offsets,
-    apply_mirrored_offsets_without_term,
     apply_mirrored_queues,
-    commit_mirrored_offsets,
     list_mirrored_groups,
 )
 from nebula.broker.mirrors.comparison import Comparison, ObstacleKind, Stillness, some
@@ -33,7 +31,6 @@ from nebula.client.core.membership.commits import (
     committed_offsets,
     fetch_offset_rows,
 )
-from nebula.cluster.equality import copied_offset
 from nebula.cluster.groups.records import RESET_WRITERS
 from nebula.cluster.groups.records import TOPIC as OFFSETS_TOPIC
 from nebula.cluster.mirrors import SetMirror
@@ -41,8 +38,7 @@ from nebula.cluster.shares import RecordState
 from nebula.cluster.shares.records import TOPIC as STATES_TOPIC
 from nebula.cluster.shares.records import unpack_spans
 from nebula.errors.words import format_count
-from nebula.levels import CHECKED_MIRRORS, FIRST_POSITIONS, STANDBY
-from nebula.model import GroupID, NebulaError, NotLeading, Offset, Term, TopicPartition
+from nebula.model import GroupID, NotLeading, Offset, Term, TopicPartition
 from nebula.records.retries import retry_topic
 from nebula.wire.errors import TOPIC_AUTHORIZATION_FAILED
 
@@ -101,7 +97,6 @@ class GroupCopy:
         leader, term = self._cluster.leader(CONTROLLER)  # before the source is read: a later leader reads later offsets
         if leader != self._cluster.me.node:
             raise NotLeading("the controller of this cluster has changed")
-        before = self._offsets
         self._capped = []
         failed = await self._read(ends, comparison)
         rows = {
@@ -111,14 +106,6 @@ class GroupCopy:
         }
         count = sum(row.end != NOT_COPYING for each in rows.values() for row in each)
         total = f"{format_count(count, 'offset')} of {format_count(len(rows), 'group')}"
-        if not self._cluster.finalized(CHECKED_MIRRORS):
-            await concurrently(
-                [partial(self._commit, name, each, before.get(name, {}), comparison) for name, each in rows.items()]
-            )
-            comparison.notes.append(
-                f"{total} are copied, but are compared only from cluster level {CHECKED_MIRRORS} on"
-            )
-            return
         moved = []
         for name, outcome, example in [*await self._apply(rows, failed, term), *await self._apply_queues(ends, term)]:
             if outcome == "moved":
@@ -185,11 +172,6 @@ class GroupCopy:
     ) -> None:
         """Read the positions of share groups, and find the active ones."""
         self._queues, self._ready = {}, {}
-        if groups and not self._cluster.finalized(STANDBY):
-            comparison.notes.append(f"share groups are not mirrored: {some(group.name for group in groups)}")
-            for group in groups:
-                comparison.add("offsets", "share groups have no position here", group.name)
-            return
         read, retrying = self._client.core.groups.share_states, list[str]()
         outcomes = await concurrently([partial(self._client.call, partial(read, group.name)) for group in groups])
         for group, outcome in zip(groups, outcomes, strict=True):
@@ -256,9 +238,7 @@ class GroupCopy:
             state = (await self._client.call(describe)).state if group.name and group.name in self._offsets else "Empty"
         coordinator = self._coordinators[group.name]
         rows = await self._client.call(lambda deadline: fetch_offset_rows(coordinator, None, deadline, stable))
-        if self._cluster.finalized(FIRST_POSITIONS) and all(
-            row.get("writer") in RESET_WRITERS for row in rows.values()
-        ):
+        if all(row.get("writer") in RESET_WRITERS for row in rows.values()):
             self._undecided.add(group.name)
         return state, committed_offsets(rows)
 
@@ -284,40 +264,14 @@ class GroupCopy:
                 name: [] for name in copied if self._matches(name) and name not in failed
             }
             for chunk in _chunks(deleted | by_shard[index]):
-                if self._peers.is_served_by_leader(group, apply_mirrored_offsets):
-                    undecided = [name for name, _offsets in chunk if name in self._undecided]
-                    chunk_findings = await ask(group, apply_mirrored_offsets, term, mirror, chunk, undecided)
-                else:
-                    chunk_findings = await ask(group, apply_mirrored_offsets_without_term, mirror, chunk)
-                findings.extend(chunk_findings)
+                undecided = [name for name, _offsets in chunk if name in self._undecided]
+                found = await ask(group, apply_mirrored_offsets, term, mirror, chunk, undecided)
+                findings.extend(found)
 
         for outcome in await concurrently([partial(apply, index) for index in range(len(shards))]):
             if outcome is not None:
                 raise outcome
         return findings
-
-    async def _commit(self, name: str, rows: list[SourceOffset], before: SourceOffsets, comparison: Comparison) -> None:
-        """Copy one group's offsets in a cluster whose level does not store their writers."""
-        sent = [
-            (
-                row.topic,
-                row.partition,
-                copied_offset(row.offset, row.end),
-                row.metadata,
-                before.get(TopicPartition(row.topic, row.partition), row).offset != row.offset,
-            )
-            for row in rows
-            if row.end != NOT_COPYING
-        ]
-        try:
-            shards = self._shards()
-            if not await self._peers.ask_leader(
-                shards[coordinating_partition(name, len(shards))], commit_mirrored_offsets, name, sent
-            ):
-                comparison.notes.append(f"group {name} has members here, and keeps its own offsets")
-        except NebulaError as error:
-            comparison.add(*OBSTACLES["failed"], name, f"{name} ({describe_error(error)})")
-            self._offsets[name] = before
 
 
 def _chunks(groups: Mapping[str, list[SourceOffset]]) -> Iterator[list[SourceGroup]]:

@@ -56,8 +56,6 @@ class SourceOffset(NamedTuple):
 
 SourceGroup = tuple[str, Sequence[SourceOffset]]
 """A group, and all its offsets at the source in a mirror's topics."""
-UncheckedOffset = tuple[str, int, Offset, str, bool]
-"""Topic, partition, offset, metadata, and whether the offset has just changed at the source."""
 
 
 def next_offset(
@@ -195,36 +193,3 @@ class MirroredOffsets:
             await shard.commit(group, changed)
         else:
             shard.tidy(group)
-
-    async def commit(self, name: str, rows: list[UncheckedOffset]) -> bool:
-        """Set a group's offsets in a cluster whose level does not store their writers. Return False if it has members.
-
-        Consumers may move here before the promotion. So a group that has had members here goes back only for a change
-        at the source, or from an offset that was committed before the mirror was created.
-        """
-        shard = self._groups.shard(name, nameless=True)
-        group = shard.any_group(name)
-        if group.members or not group.commits:
-            return False
-        offsets = {}
-        for topic_name, number, offset, metadata, has_changed in rows:
-            topic = self._cluster.topic(topic_name)
-            mirror = (
-                self._cluster.state.mirrors.definitions.get(mirror_origin(topic.own)[0]) if topic is not None else None
-            )
-            if topic is None or mirror is None:
-                continue
-            old = group.offsets.get((topic_name, number))
-            if old is not None and self._cluster.is_current_topic(topic_name, old):
-                has_moved_here = group.protocol_type and old.time_ms >= mirror.created_ms
-                is_copied = (old.offset, old.metadata) == (offset, metadata)
-                if is_copied or (offset < old.offset and has_moved_here and not has_changed):
-                    continue
-            offsets[topic_name, number] = Committed(
-                offset, -1, metadata, self._clock.wall_ms(), bytes.fromhex(topic.topic_id)
-            )
-        if offsets:
-            await shard.commit(group, offsets)
-        else:
-            shard.tidy(group)
-        return True

@@ -34,7 +34,6 @@ from nebula.broker.replicas.replica import Replica
 from nebula.cluster.configs import effective_config
 from nebula.cluster.mirrors import MIRROR, NO_LOSSES, MirroredLog, MirrorLosses, ReportMirrorLoss
 from nebula.cluster.topics import Topic
-from nebula.levels import CHECKED_MIRRORS
 from nebula.model import InvalidBatch, NebulaError, NotLeading, Offset, Position
 from nebula.records.batch import HEADER_SIZE, HORIZON, Header, read_header
 from nebula.records.compaction import MAX_FILLER_OFFSETS, filler_batch, with_later_horizon
@@ -56,9 +55,7 @@ class PartitionCopy:
         self._cluster = cluster
         self._clock = clock
         self.term = replica.term
-        self.stores_log = cluster.finalized(CHECKED_MIRRORS)
-        """Whether the controller keeps `log`. Otherwise it is forgotten at the end of the term."""
-        self.log = None if self.stores_log else MirroredLog(self.term)
+        self.log: MirroredLog | None = None
         """The state of the mirrored log; None until it is claimed from the controller."""
         self.next_log: MirroredLog | None = None
         """The value that `log` needs before `append`, if it needs another."""

@@ -32,7 +32,6 @@ from nebula.cluster.configs import PROMOTION, UNFINISHED, UNRECONCILED, is_being
 from nebula.cluster.equality import records_between
 from nebula.cluster.mirrors import mirror_origin, mirrored_topics
 from nebula.cluster.topics import Topic
-from nebula.levels import STANDBY
 from nebula.model import GroupID, NebulaError, NotLeading, Offset, Term, TopicPartition
 from nebula.records.batch import read_header
 from nebula.records.record import Record, build_batch
@@ -47,9 +46,7 @@ RECORD_UNITS = 10
 async def hold_commands(
     name: str, cluster: ClusterView, peers: MirrorPeers, skips_schema_ids: bool = False
 ) -> list[EditConfigs]:
-    """The commands that must precede the end of a mirror. Below level 7, `nebula mirror` does this work itself."""
-    if not cluster.finalized(STANDBY):
-        return []
+    """The commands that must precede the end of a mirror."""
     topics = {topic.name: topic for topic in mirrored_topics(cluster.state.topics, name)}
     targets = [target for target in topics if schedule_topic(target) in topics]
     rows = (await peers.partitions(name))[0] if targets else {}

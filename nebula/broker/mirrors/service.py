@@ -18,7 +18,6 @@ from nebula.broker.calls.declaration import P, PeerCall, R
 from nebula.broker.calls.errors import CallTimedOut
 from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.change_refusals import result_or_raise
-from nebula.broker.control.controller import OLDER_NODES
 from nebula.broker.control.creation import TopicCreation
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.view import ClusterView
@@ -37,10 +36,8 @@ from nebula.broker.lifecycle.operations import (
 from nebula.broker.lifecycle.service import NodeService
 from nebula.broker.mirrors.calls import (
     apply_mirrored_offsets,
-    apply_mirrored_offsets_without_term,
     apply_mirrored_queues,
     check_continuation,
-    commit_mirrored_offsets,
     get_mirror_statuses,
     list_mirrored_groups,
     poll_record_comparison,
@@ -55,7 +52,6 @@ from nebula.broker.mirrors.comparison import (
     LASTING,
     NEEDS_FENCE,
     Comparison,
-    obstacle_details,
     obstacle_status,
     some,
 )
@@ -95,7 +91,6 @@ from nebula.cluster.mirrors import (
 )
 from nebula.cluster.topics import Topic
 from nebula.errors.words import format_count, format_duration
-from nebula.levels import CHECKED_MIRRORS, MIRRORS, STANDBY
 from nebula.model import GroupID, NebulaError, NotLeading, Offset, TopicPartition
 from nebula.records.schedules import target_of
 
@@ -164,10 +159,8 @@ class Mirrors(NodeService):
         request_promotion.serve(calls, self._request_promotion)
         request_promotion_accepting.serve(calls, self._request_promotion)
         check_continuation.serve(calls, self._check_continuation)
-        commit_mirrored_offsets.serve(calls, offsets.commit)
         list_mirrored_groups.serve(calls, offsets.groups)
         apply_mirrored_offsets.serve(calls, offsets.apply_for_term)
-        apply_mirrored_offsets_without_term.serve(calls, offsets.apply)
         queues = MirroredQueues(self._cluster, self._groups, self._share_states, offsets.check_term)
         apply_mirrored_queues.serve(calls, queues.apply)
         read_delivery_ids.serve(calls, self._finisher.read_delivery_ids)
@@ -284,7 +277,6 @@ class Mirrors(NodeService):
                 parse=lambda request: parse_mirror_request(request.value),
                 subjects=lambda order: [order.name, *(f"--accept {each}" for each in order.accepted)],
                 run=run,
-                since=MIRRORS,
             )
 
     async def _submit_hold_commands(self, name: str, skips_schema_ids: bool = False) -> None:
@@ -305,8 +297,6 @@ class Mirrors(NodeService):
 
     async def _promote(self, order: MirrorRequest) -> LaterOutcome | None:
         name, accepted = order.name, order.accepted
-        if accepted and not self._cluster.finalized(CHECKED_MIRRORS):
-            result_or_raise(OLDER_NODES)
         if name not in self._cluster.state.mirrors.active:
             result_or_raise(await self._cluster.submit(PromoteMirror(name)))
             return LaterOutcome(None) if order.again or order.withdraw else None
@@ -314,7 +304,7 @@ class Mirrors(NodeService):
             await self._promote_now(name)
             self.tick()
             return None
-        if order.fenced and self._cluster.finalized(CHECKED_MIRRORS):
+        if order.fenced:
             accepted = [*accepted, NEEDS_FENCE]
         with suppress(NebulaError):  # the command repeats its request, and the status says what is wrong
             if accepted:
@@ -356,14 +346,11 @@ class Mirrors(NodeService):
                     comparison.add_partition("stopped", "diverged from the source", tp, losses.diverged)
         recorded = RecordPromotion(name, report=(*comparison.report(ACCEPTABLE), *notes))
         await self._submit_hold_commands(name, skips_schema_ids=True)
-        is_recorded = self._cluster.finalized(CHECKED_MIRRORS)
-        result_or_raise(await self._cluster.submit(recorded if is_recorded else PromoteMirror(name)))
+        result_or_raise(await self._cluster.submit(recorded))
 
     async def _report_verification(self, request: ReportRequest) -> VerificationReport:
         """Poll a verification. The argument is a JSON object whose `job` is the same in every poll."""
         order = parse_mirror_request(request.argument)
-        if not self._cluster.finalized(CHECKED_MIRRORS):
-            result_or_raise(OLDER_NODES)
         params = order.name, order.job, order.accepted, order.records
         return {"verification": await self.ask_leader(CONTROLLER, poll_verification, *params)}
 
@@ -415,10 +402,6 @@ class Mirrors(NodeService):
         if self._cluster.live_leader(group)[0] is None:
             raise NotLeading("an election is in progress in this cluster")  # and not in the source
         return self._cluster.ask_leader(group, call, *args, **none)
-
-    def is_served_by_leader(self, group: GroupID, call: PeerCall[Any, Any]) -> bool:
-        node = self._cluster.live_leader(group)[0]
-        return node is not None and self._calls.is_served_by(node, call)
 
     async def _probe(self, name: str) -> str:
         """Contact a source, and return its cluster id. :raises MirrorRefused: this node cannot."""
@@ -557,7 +540,7 @@ class Mirrors(NodeService):
 
     async def _report_status(self, _request: ReportRequest) -> MirrorsReport:
         self.tick()  # a command that waits for the end of a promotion asks for this
-        return {"mirrors": await self.status(), "finishes_promotions": self._cluster.finalized(STANDBY)}
+        return {"mirrors": await self.status(), "finishes_promotions": True}
 
     async def partitions(
         self, name: str
@@ -588,8 +571,6 @@ class Mirrors(NodeService):
         unknown = _not_synchronized("the controller does not respond" if is_active else "")
         reported = next((each["synchronization"] for each in reports if is_active and each["synchronization"]), unknown)
         synchronization: SynchronizationStatus = unknown | reported
-        if "obstacles" in reported:
-            synchronization["obstacle_details"] = obstacle_details(reported)
         # Topics that the source has and the mirror has not created are not among the rows.
         is_examined = synchronization["contact_seconds"] is not None and not synchronization["error"]
         if not is_active:

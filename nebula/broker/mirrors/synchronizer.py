@@ -38,10 +38,9 @@ from nebula.broker.mirrors.types import (
 )
 from nebula.broker.process.clock import DatedClock, pause
 from nebula.cluster.commands import Command
-from nebula.cluster.mirrors import NO_LOSSES, NOT_FENCED, PromoteMirror, RecordPromotion, SetMirror, mirrored_topics
+from nebula.cluster.mirrors import NO_LOSSES, NOT_FENCED, RecordPromotion, SetMirror, mirrored_topics
 from nebula.errors.client import ClientError
 from nebula.errors.words import format_count
-from nebula.levels import CHECKED_MIRRORS, STANDBY
 from nebula.model import GroupID, NebulaError, NotLeading, TopicPartition
 
 ROUND_S, PROMOTING_ROUND_S, POLL_S = 5.0, 0.5, 0.1
@@ -165,10 +164,7 @@ class MirrorSynchronizer:
     async def _promote(self, comparison: Comparison) -> None:
         for command in await hold_commands(self._name, self._cluster, self._peers):
             await self._submit(command)
-        if self._cluster.finalized(CHECKED_MIRRORS):
-            await self._submit(RecordPromotion(self._name, report=tuple(comparison.report(self._accepted))))
-        else:
-            await self._submit(PromoteMirror(self._name))
+        await self._submit(RecordPromotion(self._name, report=tuple(comparison.report(self._accepted))))
 
     async def _round(self, mirror: SetMirror, comparison: Comparison) -> None:
         """Copy and compare everything once."""
@@ -190,8 +186,7 @@ class MirrorSynchronizer:
             own_id = self._peers.cluster_id
             taken_over = {name for name, each in self._topic_copy.configs.items() if each.promoted_from == own_id}
             await self._group_copy.copy(ends, taken_over, comparison)
-            if self._cluster.finalized(STANDBY):
-                await self._group_configs.copy(comparison)
+            await self._group_configs.copy(comparison)
         else:
             comparison.notes.append("no group is copied, because --groups is empty")
         if mirror.access:

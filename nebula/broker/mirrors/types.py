@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable
-from typing import Annotated, Any, Literal, NamedTuple, Protocol, TypedDict
+from typing import Annotated, Literal, NamedTuple, Protocol, TypedDict
 
 from nebula.broker.calls.declaration import P, PeerCall, R
 from nebula.model import GroupID, NebulaError, Offset, TopicPartition
@@ -111,10 +111,7 @@ class MirrorPeers(Protocol):
     def partitions(
         self, name: str
     ) -> Awaitable[tuple[dict[TopicPartition, MirroredPartitionStatus], dict[TopicPartition, LocalLog]]]:
-        """The state of a mirror's partitions. Nodes of release 0.3.0 report no `LocalLog`."""
+        """The state of a mirror's partitions."""
 
     def ask_leader(self, group: GroupID, call: PeerCall[P, R], /, *args: P.args, **none: P.kwargs) -> Awaitable[R]:
         """Call the node that leads a Raft group."""
-
-    def is_served_by_leader(self, group: GroupID, call: PeerCall[Any, Any]) -> bool:
-        """Whether the release of that node is known to serve a call."""

@@ -5,10 +5,9 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from nebula.broker.calls.declaration import CONNECTION_ORDER, ReceiverChecks, peer_call
+from nebula.broker.calls.declaration import ReceiverChecks, peer_call
 from nebula.broker.network.call_order import ProcessStamp
-from nebula.levels import NODE_STATUS, NUMBERED_CALLS
-from nebula.model import NebulaError, NodeName
+from nebula.model import NodeName
 
 
 class NodeStatus(NamedTuple):
@@ -32,12 +31,6 @@ class NodeStatus(NamedTuple):
     """Whether its latest sync was slow, or an unfinished one is."""
 
 
-@peer_call("stamped_status", ReceiverChecks("the caller's stamp"), since=NUMBERED_CALLS, is_relayed=False)
+@peer_call("stamped_status", ReceiverChecks("the caller's stamp"), is_relayed=False)
 def exchange_statuses(status: NodeStatus, stamp: ProcessStamp, /) -> tuple[NodeStatus, ProcessStamp]:
     """Send the caller's status, and return the receiver's. Each has the stamp of its process."""
-
-
-@peer_call("status", CONNECTION_ORDER, NebulaError, since=NODE_STATUS, is_relayed=False)
-def exchange_statuses_without_stamps(status: NodeStatus, /) -> NodeStatus:
-    """The form of `stamped_status` in release 0.4.0.
-    A relayed copy gets no response, and counts until the next status."""

@@ -2,12 +2,13 @@
 and those whose release is below the cluster's finalized level.
 
 Each is logged once, and is a health problem while it keeps connecting.
-The operator is most likely watching the node that was just started, so a newly started node ends in three cases:
+The operator is most likely watching the node that was just started, so a newly started node ends in four cases:
 
 1. All of its --peers belong to other clusters. The cause is a mix-up of directories or addresses.
 2. It is the only machine of its cluster, and another cluster counts it as a member.
    It has probably lost its disk and, having no --peers, founded a second cluster.
 3. Its cluster has finalized a level that this release does not support.
+4. It is empty, and meets a cluster that is older than `nebula.levels.OLDEST`.
 
 A node that has been running for a while continues, whatever connects to it. In the second case it is not ready.
 """
@@ -23,7 +24,8 @@ from twisted.logger import Logger
 from nebula.addresses import text_of
 from nebula.broker.process.clock import Clock
 from nebula.broker.replicas.environment import Hello, counts_as_member, founders_in_hello
-from nebula.levels import NEWEST, level_of
+from nebula.errors.words import join_names
+from nebula.levels import NEWEST, OLDEST_VERSION, is_too_old, level_of
 from nebula.model import NodeName, StartRefused
 from nebula.supervisor.names import is_one_machine
 
@@ -122,7 +124,9 @@ class ForeignPeers:
 
     def _met_other_release(self, hello: Hello, own: Hello) -> None:
         name = hello["node"]
-        if level_of(hello) < own.get("finalized", 0):
+        if not own["cluster"] and is_too_old(hello):
+            self._end(too_old_text([name]))
+        elif level_of(hello) < own.get("finalized", 0):
             text = (
                 f"{_located(hello)} was rejected: its release of Nebula supports level {level_of(hello)}, "
                 f"but the cluster has finalized level {own['finalized']}."
@@ -165,6 +169,17 @@ class ForeignPeers:
         if not self._is_ending and self._clock.seconds() - self._began < START_S:
             self._is_ending = True
             self._refuse(StartRefused(reason))
+
+
+def too_old_text(names: Collection[NodeName]) -> str:
+    """Why a node does not start beside these running nodes, and both ways to upgrade them."""
+    return (
+        f"NEB-1212 {join_names(sorted(names))} still {'run' if len(names) > 1 else 'runs'} a release before "
+        f"{OLDEST_VERSION}, or an upgrade to it that is not finalized. No data was changed.\n"
+        "Either stop all nodes, and then start them with this release, which migrates the cluster. "
+        f"Or, without downtime, upgrade one node at a time to {OLDEST_VERSION}, run `nebula upgrade`, "
+        "and then upgrade to this release."
+    )
 
 
 def _located(hello: Hello) -> str:

@@ -11,10 +11,7 @@ Once a second, each node probes both of its connections to each peer, and exchan
    repaired whenever TCP reconnects. Healthy links get only small probes, which cannot block a connection.
 4. Calls to a peer with a cut link go through that third node.
    Raft's messages do not: leaderships move instead (`health/fitness/handover.py`).
-5. Only numbered calls are relayed (call rule 1). Nodes of 0.4.0 neither number their calls nor check numbers. So this
-   node relays nothing to them or for them, and does not respond to the status by which they would find a relay to it.
-
-Nodes of releases before 0.4.0 are not probed, and have no status.
+5. Only numbered calls are relayed (call rule 1).
 """
 
 from __future__ import annotations
@@ -28,9 +25,8 @@ from twisted.internet.defer import Deferred
 
 from nebula.broker.calls.transport_calls import get_applied_offset, relay_call
 from nebula.broker.network.call_order import NUMBERED_CALL, ProcessStamp
-from nebula.broker.network.calls import NodeStatus, exchange_statuses, exchange_statuses_without_stamps
+from nebula.broker.network.calls import NodeStatus, exchange_statuses
 from nebula.broker.network.peers import PeerLink, Peers, Relay
-from nebula.levels import NODE_STATUS, NUMBERED_CALLS, level_of
 from nebula.model import NebulaError, NodeName
 
 CONTROL_PROOFS, BULK_PROOFS = 2, 4
@@ -77,10 +73,10 @@ class _Peer:
     def is_cut(self) -> bool:
         return self.is_distrusted and self.status is not None
 
-    def take(self, status: NodeStatus, stamp: ProcessStamp | None) -> None:
+    def take(self, status: NodeStatus, stamp: ProcessStamp) -> None:
         """Record a status as proof that the peer runs, unless the same process has sent a later one."""
         known = self.status_stamp
-        if stamp is None or known is None or stamp.run != known.run or stamp.number > known.number:
+        if known is None or stamp.run != known.run or stamp.number > known.number:
             self.status, self.status_stamp, self.status_age, self.responded = status, stamp, 0, True
 
 
@@ -97,7 +93,6 @@ class LinkMonitor:
 
     def serve_peers(self) -> None:
         exchange_statuses.serve(self._calls, self._exchange)
-        exchange_statuses_without_stamps.serve(self._calls, self._exchange_old)
         relay_call.serve(self._calls, self._forward)
 
     @property
@@ -146,7 +141,7 @@ class LinkMonitor:
     def tick(self, members: Iterable[NodeName]) -> None:
         """Judge the last round, and begin the next. `members` are the other registered nodes."""
         self._rounds += 1
-        links = {name: found for name in members if (found := self._peers.channels(name)) and _has_status(found[0])}
+        links = {name: found for name in members if (found := self._peers.channels(name))}
         self._known = {name: self._known.get(name) or _Peer() for name in links}
         for link in chain.from_iterable(links.values()):
             link.calls.excuse_queued_probes()
@@ -195,12 +190,7 @@ class LinkMonitor:
     def _probe(self, name: NodeName, peer: _Peer, control: PeerLink, bulk: PeerLink, status: StampedStatus) -> None:
         control.calls.probe()
         bulk.calls.probe(large=peer.is_distrusted)
-        is_old = control.remote is None or level_of(control.remote) < NUMBERED_CALLS
-        if is_old:
-            direct = self._calls.ask(name, exchange_statuses_without_stamps, status[0])
-            direct.addCallbacks(self._responded_old, _ignore, (peer, None))
-        else:
-            self._calls.ask(name, exchange_statuses, *status).addCallbacks(self._responded, _ignore, (peer, None))
+        self._calls.ask(name, exchange_statuses, *status).addCallbacks(self._responded, _ignore, (peer, None))
         if name not in self.unanswered:
             return
         thirds = [
@@ -212,16 +202,11 @@ class LinkMonitor:
             peer.relay = None
         if thirds:
             third = peer.relay or thirds[self._rounds % len(thirds)]
-            # A peer that was last seen with an earlier release may have been upgraded behind the cut link.
             relayed = self._calls.ask(third, relay_call, name, exchange_statuses.name, status)
             relayed.addCallback(exchange_statuses.to_result).addCallbacks(self._responded, _ignore, (peer, third))
-            if is_old:
-                old_call = exchange_statuses_without_stamps
-                relayed = self._calls.ask(third, relay_call, name, old_call.name, status[0])
-                relayed.addCallback(old_call.to_result).addCallbacks(self._responded_old, _ignore, (peer, third))
 
     def _forward(self, name: NodeName, method: str, params: Any) -> Deferred[Any]:
-        if method not in (NUMBERED_CALL, exchange_statuses.name, exchange_statuses_without_stamps.name):
+        if method not in (NUMBERED_CALL, exchange_statuses.name):
             raise NebulaError(f"the request {method!r} is not relayed to {name}, because it has no number")
         return self._peers.call_directly(name, method, params)
 
@@ -231,25 +216,11 @@ class LinkMonitor:
             peer.responded, peer.stamp = True, response[1]
             peer.relay = third or peer.relay
 
-    def _responded_old(self, status: NodeStatus, peer: _Peer, third: NodeName | None) -> None:
-        if exchange_statuses_without_stamps.is_result(status):
-            peer.take(status, None)
-            peer.relay = third or peer.relay
-
     def _exchange(self, status: NodeStatus, stamp: ProcessStamp) -> StampedStatus:
         self._received(status, stamp)
         return self._own_status(), ProcessStamp.of(self._peers.hello())
 
-    def _exchange_old(self, status: NodeStatus) -> NodeStatus:
-        """Respond, unless the status may have been relayed (rule 5).
-        Its sender gets this node's status with this node's calls."""
-        own = self._own_status()
-        self._received(status, None)
-        if own.node in status.unanswered:
-            raise NebulaError(f"{own.node} accepts no relayed requests from {status.node}")
-        return own
-
-    def _received(self, status: NodeStatus, stamp: ProcessStamp | None) -> None:
+    def _received(self, status: NodeStatus, stamp: ProcessStamp) -> None:
         peer = self._known.get(status.node)
         if peer is not None:
             peer.take(status, stamp)  # a node that cannot connect to any peer has no other proof that they run
@@ -257,11 +228,6 @@ class LinkMonitor:
 
 def _works(link: PeerLink) -> bool:
     return link.calls.missed_probes <= 1
-
-
-def _has_status(control: PeerLink) -> bool:
-    """Whether a peer serves the call `status`. One that has never been connected is assumed to."""
-    return control.remote is None or level_of(control.remote) >= NODE_STATUS
 
 
 def _ignore(_failure: object) -> None:

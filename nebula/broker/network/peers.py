@@ -58,7 +58,7 @@ from nebula.broker.replicas.fast_path import FastPath
 from nebula.broker.security.trust.node_trust import NodeTrust
 from nebula.broker.security.trust.stage import SecurityStage
 from nebula.gossip.member import UNSPECIFIED
-from nebula.levels import FIRST, NUMBERED_CALLS, Level, level_of, supports_level
+from nebula.levels import FIRST, NUMBERED_CALLS, Level, is_too_old, level_of, supports_level
 from nebula.model import Buffer, DecodeError, GroupID, NebulaError, NodeName, Voter
 from nebula.platforms import set_user_timeout
 from nebula.ports import Ports
@@ -221,7 +221,8 @@ class Peers:
         `dialled` is the node that was expected."""
         own = self.hello()
         is_foreign = own["cluster"] and hello["cluster"] and hello["cluster"] != own["cluster"]
-        if is_foreign or not supports_level(hello, own) or not supports_level(own, hello):
+        is_supported = supports_level(hello, own) and supports_level(own, hello)
+        if is_foreign or not is_supported or (not own["cluster"] and is_too_old(hello)):
             self.on_foreign_peer(hello, own, dialled)
             return False
         return True

@@ -17,7 +17,6 @@ from nebula.broker.queues.share_fetch import ShareApi, fetch_limits
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.shares import AcknowledgeType, ShareRefused
 from nebula.cluster.shares.acknowledgements import AcknowledgementBatch
-from nebula.levels import NEXT_JOBS_REQUEST
 from nebula.wire import bodies
 from nebula.wire.next_jobs import AcceptedRange, PartitionJobs
 
@@ -34,7 +33,6 @@ def offer_next_jobs(
         and session.connection is caller.connection
         and session.checked_conditions is not None
         and not response["error_code"]
-        and api.cluster.finalized(NEXT_JOBS_REQUEST)
         and not api.shares.settings(session.key.group).is_restricted
         and not api.quotas.limits_fetches(caller)
         and api.authorizer.may(caller, Operation.READ, Resource.GROUP, session.key.group)  # the fetch may have waited

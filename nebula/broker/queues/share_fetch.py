@@ -15,7 +15,7 @@ from nebula.broker.kafka.connection_limits import probe_often
 from nebula.broker.kafka.long_poll import MAX_WAIT_MS, LongPoll
 from nebula.broker.kafka.partition_servers import PartitionServers
 from nebula.broker.kafka.quotas import ClientQuotas
-from nebula.broker.kafka.refusals import CallRefused, code_of, message_of, unsupported_code
+from nebula.broker.kafka.refusals import CallRefused, code_of, message_of
 from nebula.broker.process.clock import pause
 from nebula.broker.process.turns import Turns
 from nebula.broker.queues.delivery import (
@@ -36,7 +36,6 @@ from nebula.cluster.config_edits import LETTER_TOPICS, in_force
 from nebula.cluster.shares import AcknowledgeType, ShareRefused
 from nebula.cluster.shares.acknowledgements import MAX_DELAY_MS, AcknowledgementBatch
 from nebula.cluster.shares.records import ShareKey
-from nebula.levels import DELAYED_RELEASES, SHARE_GROUPS
 from nebula.storage import CorruptLog, NotLocal
 from nebula.wire import bodies, errors
 
@@ -427,7 +426,7 @@ class ShareApi:
         }
         if body.get("last_tries"):
             response["last_try"], response["delivery_limit"] = last_try, settings.delivery_count_limit
-            response["delay_max_ms"] = MAX_DELAY_MS if self.cluster.finalized(DELAYED_RELEASES) else 0
+            response["delay_max_ms"] = MAX_DELAY_MS
             if body.get("accepts_late"):
                 response["accepts_late"] = True
                 if not body["max_records"]:
@@ -446,13 +445,7 @@ class ShareApi:
         return bool(name) and not cluster.topic(name) and not in_force(LETTER_TOPICS, cluster.state.cluster_configs)
 
     def member_of(self, body: Any) -> MemberKey:
-        """Identify the member.
-
-        :raises CallRefused: the request lacks an ID, or some node does not support share groups yet.
-        """
-        if not self.cluster.finalized(SHARE_GROUPS):
-            text = "Not all nodes of this cluster support share groups yet. Finish the upgrade first."
-            raise CallRefused(unsupported_code(self.cluster.caught_up, errors.SHARE_SESSION_NOT_FOUND), text)
+        """Identify the member. :raises CallRefused: the request lacks an ID."""
         if not body["group_id"]:
             raise CallRefused(errors.INVALID_REQUEST, "Invalid group id in the request.")
         if not body["member_id"]:
@@ -504,11 +497,6 @@ class ShareApi:
         `led`: it is already known."""
         try:
             acknowledgements = parse_acknowledgements(batches, renews)
-            if not self.cluster.finalized(DELAYED_RELEASES) and any(each.delay_ms for each in acknowledgements):
-                raise CallRefused(
-                    unsupported_code(self.cluster.caught_up, errors.NOT_LEADER_OR_FOLLOWER),
-                    "Not all nodes of this cluster support delays yet. Finish the upgrade first.",
-                )
             led = led or self.led_partition(caller, member.group, tp)
             if acknowledgements:
                 led.acknowledge(member.member, acknowledgements, renews and self.share_sessions.may_block(member))

@@ -17,7 +17,7 @@ from nebula.broker.kafka.apis.assigned_groups import known_group
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.partition_servers import NO_ID
-from nebula.broker.kafka.refusals import code_of, message_of, unsupported_code
+from nebula.broker.kafka.refusals import code_of, message_of
 from nebula.broker.queues.partition_manager import LedSharePartitions
 from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.access.acls import Operation, Resource
@@ -28,7 +28,6 @@ from nebula.cluster.shares.partition import ShareRefused
 from nebula.cluster.shares.records import TOPIC, UNKNOWN, ShareKey, ShareState, pack_spans, spans_before, unpack_spans
 from nebula.cluster.shares.spans import OffsetRange, StoredSpan
 from nebula.cluster.topics import Topic
-from nebula.levels import OWNED_RETRIES, SHARE_GROUPS, SHARE_SPANS
 from nebula.model import DecodeError, NebulaError, Offset, TopicPartition
 from nebula.records.group_resets import MAX_OFFSET, jobs_to_deliver
 from nebula.records.job_selection import JobRange
@@ -48,14 +47,6 @@ class ShareOffsetApi:
     shares: LedSharePartitions
     peers: Links
 
-    def _shard(self, name: str) -> GroupShard:
-        """:raises GroupError: another node coordinates the group, or the cluster has no share groups yet."""
-        if not self.cluster.finalized(SHARE_GROUPS):
-            raise GroupError(
-                unsupported_code(self.cluster.caught_up), "Not all nodes of this cluster support share groups yet."
-            )
-        return self.groups.shard(name)
-
     async def describe_share_group_offsets(
         self, body: bodies.DescribeShareGroupOffsetsRequest, version: int, caller: Caller
     ) -> bodies.DescribeShareGroupOffsetsResponse:
@@ -71,7 +62,7 @@ class ShareOffsetApi:
     ) -> bodies.DescribeShareGroupOffsetsResponseGroups:
         name, topics = asked["group_id"], asked["topics"]
         try:
-            shard = self._shard(name)
+            shard = self.groups.shard(name)
             group = shard.groups.get(name)
             if topics is None:  # as in Kafka, other kinds of group have no share offsets
                 initialized = group.initialized.values() if isinstance(group, ShareGroup) else ()
@@ -81,7 +72,7 @@ class ShareOffsetApi:
                 ]
             else:
                 wanted = [(topic["topic_name"], topic["partitions"]) for topic in topics]
-            with_spans = bool(asked.get("with_spans")) and self.cluster.finalized(SHARE_SPANS)
+            with_spans = bool(asked.get("with_spans"))
             rows: list[Any] = [None] * len(wanted)
             own = retry_topic(name)  # it comes last, because jobs move there from the other topics
             for index in sorted(range(len(wanted)), key=lambda index: wanted[index][0] == own):
@@ -162,14 +153,14 @@ class ShareOffsetApi:
         """Handle AlterShareGroupOffsets: set the start offsets of an empty group, creating the group if necessary."""
         name = body["group_id"]
         try:
-            self._shard(name)
+            self.groups.shard(name)
             if body.get("retry_topic"):
                 status = await self._set_up_retries(body, caller)
                 return {"error_code": 0, "error_message": None, "responses": [], "retry_topic": status}
             spans, codes = await self._spans(body)
             if self.cluster.topic(TOPIC) is None:
                 await self.topics.ensure(TOPIC)
-            shard = self._shard(name)
+            shard = self.groups.shard(name)
             group = shard.share_group(name)
             _empty(group)
             with self._changing_retries(name):
@@ -185,9 +176,7 @@ class ShareOffsetApi:
     async def _set_up_retries(self, body: bodies.AlterShareGroupOffsetsRequest, caller: Caller) -> RetryTopicStatus:
         """Handle a worker's request for its retry topic, which names the worker's topics without partitions."""
         name, creates = body["group_id"], body["retry_topic"] == CREATE_TOPIC
-        if not self.cluster.finalized(OWNED_RETRIES):
-            raise GroupError(errors.COORDINATOR_LOAD_IN_PROGRESS, "This node has not seen the upgrade yet.")
-        if not isinstance(group := self._shard(name).groups.get(name), ShareGroup):
+        if not isinstance(group := self.groups.shard(name).groups.get(name), ShareGroup):
             is_missing = not creates and self.cluster.topic(retry_topic(name)) is None
             return RetryTopicStatus.MISSING if is_missing else RetryTopicStatus.NO_GROUP
         topics = sorted({row["topic_name"] for row in body["topics"] if self.cluster.topic(row["topic_name"])})
@@ -245,13 +234,10 @@ class ShareOffsetApi:
     async def _spans(
         self, body: bodies.AlterShareGroupOffsetsRequest
     ) -> tuple[dict[TopicPartition, list[StoredSpan]], dict[TopicPartition, int]]:
-        """The spans in a request, as far as the logs reach, and error codes for those that cannot be taken.
-
-        Below level 5 they are ignored, as by any broker that does not know the field.
-        """
+        """The spans in a request, as far as the logs reach, and error codes for those that cannot be taken."""
         found: dict[TopicPartition, list[StoredSpan]] = {}
         codes: dict[TopicPartition, int] = {}
-        for asked in body["topics"] if self.cluster.finalized(SHARE_SPANS) else ():
+        for asked in body["topics"]:
             topic = self.cluster.topic(asked["topic_name"])
             for row in asked["partitions"]:
                 if topic is None or not row.get("spans"):
@@ -288,7 +274,7 @@ class ShareOffsetApi:
         If it reads these topics again, it starts as a new group would, and their retries become dead letters."""
         name = body["group_id"]
         try:
-            shard = self._shard(name)
+            shard = self.groups.shard(name)
             group = known_group(shard, name)
             _empty(group)
             with self._changing_retries(name):

@@ -47,7 +47,6 @@ from nebula.cluster.shares import RecordState, SharePartition, ShareRefused, Sto
 from nebula.cluster.shares import records as formats
 from nebula.cluster.shares.records import TOPIC, UNKNOWN, ShareKey, ShareState
 from nebula.cluster.wrapping import is_later, wrap_counter
-from nebula.levels import SHARE_NOTICES, SHARE_STATES_BY_GROUP
 from nebula.model import GroupID, NebulaError, NodeName, NotLeading, Offset, Term, TopicPartition
 from nebula.rare_branches import mark_rare
 from nebula.wire import errors
@@ -385,7 +384,6 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
         """The state of each partition in `rows`, given with its log start offset;
         None if it has none or the state is unavailable.
 
-        :param with_spans: needs level 5.
         :raises ShareRefused: with `strict`, if a state is unavailable.
         """
         arguments = [True] if with_spans else []
@@ -446,8 +444,6 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
         if not await coordinator.still_leads():
             mark_rare("a deposed coordinator gives up the reset of a share state")
             return [(DEPOSED, None)] * len(rows)
-        if leader is not None and not self._calls.is_served_by(leader, reset_share_states):
-            return await self._ask(operation, leader, rows)
         sender = coordinator.replica.group, coordinator.term
         return await self._call(leader, len(rows), reset_share_states, operation, sender, addressed)
 
@@ -487,7 +483,7 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
         for leader, rows in by_leader.items():
             if leader == self._cluster.me.node:
                 self._handle_notice(kind, rows)
-            elif leader is not None and self._cluster.finalized(SHARE_NOTICES):
+            elif leader is not None:
                 for at in range(0, len(rows), MAX_ROWS_PER_CALL):
                     sent = self._calls.ask(leader, notify_share_leader, kind, rows[at : at + MAX_ROWS_PER_CALL])
                     sent.addErrback(lambda failure: failure.trap(NebulaError))
@@ -543,7 +539,7 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
         """Whether this node can tell where a state belongs.
         An unknown topic may be from after a level that it has not applied yet."""
         cluster = self._cluster
-        if cluster.finalized(SHARE_STATES_BY_GROUP) or key.topic_id in cluster.state.topics.by_id:
+        if cluster.state.is_migrated or key.topic_id in cluster.state.topics.by_id:
             return True
         return operation == DELETE and cluster.caught_up  # the topic was deleted
 
@@ -570,7 +566,7 @@ def _decode_state(fields: Sequence[Any]) -> ShareState:
 
 
 def _encode_state(state: ShareState) -> Sequence[Any]:
-    """Encode a state as a list. Only a delayed span has a fifth field, because nodes before level 4 expect four."""
+    """Encode a state as a list. Only a delayed span has a fifth field."""
     return [*state[:5], [span if span.due_ms else span[:4] for span in state.spans], *state[6:]]
 
 

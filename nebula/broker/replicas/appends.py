@@ -11,7 +11,6 @@ from operator import itemgetter
 from twisted.internet.defer import Deferred
 
 from nebula.cluster.producers import ProducerState
-from nebula.levels import FinalizedLevel
 from nebula.model import DecodeError, NebulaError, NotLeading, Offset, Position
 from nebula.raft.interface import LeaderView, RaftView
 from nebula.records.batch import NO_PRODUCER, PRODUCER_AT
@@ -177,10 +176,8 @@ class ReplicaProducers:
     A batch counts as soon as the leader accepts it, so within a reactor turn the state is ahead of the log.
     """
 
-    def __init__(self, log: NebulaLog, level: FinalizedLevel) -> None:
+    def __init__(self, log: NebulaLog) -> None:
         self._log = log
-        self.level = level
-        """The cluster level, which determines the format of the state's files."""
         self.state = ProducerState()
         self.end = log.end()
         """The position up to which `state` includes all batches."""
@@ -269,7 +266,7 @@ class ReplicaProducers:
 
     def encode(self) -> bytes | None:
         """Encode the state at the log's end; None while the state is ahead of the log."""
-        return self.state.encode(self.level.now) if self.end == self._log.end() else None
+        return self.state.encode() if self.end == self._log.end() else None
 
 
 class Traffic:

@@ -6,7 +6,6 @@ from collections.abc import Sequence
 
 from nebula.broker.calls.declaration import CALL_NUMBER, ReceiverChecks, peer_call
 from nebula.broker.calls.json_types import CheckedOffset, CheckedTerm
-from nebula.levels import STEADY_GROUPS
 from nebula.model import GroupID, Offset, Term, Voter
 
 SleepQuestion = tuple[GroupID, CheckedTerm, tuple[CheckedTerm, CheckedOffset], CheckedOffset]
@@ -30,16 +29,16 @@ def report_broken_replica(sender: Voter, group: GroupID, /) -> None:
     """Report that the caller's replica is broken, although its node runs."""
 
 
-@peer_call("steady", ROW_TERM, since=STEADY_GROUPS)
+@peer_call("steady", ROW_TERM)
 def announce_steady(leader: Voter, rows: Sequence[SteadyRow], /) -> SteadyReply:
     """Make followers steady, and give them the commit and the log start."""
 
 
-@peer_call("resigned", ROW_TERM, since=STEADY_GROUPS)
+@peer_call("resigned", ROW_TERM)
 def announce_resignations(leader: Voter, rows: Sequence[GroupTerm], /) -> None:
     """Report that the caller no longer leads these groups."""
 
 
-@peer_call("follows", ROW_TERM, since=STEADY_GROUPS)
+@peer_call("follows", ROW_TERM)
 def confirm_leaderships(rows: Sequence[GroupTerm], is_awake: bool, /) -> list[GroupTerm]:
     """Returns the groups that the receiver does not lead in these terms. It announces the others to an awake caller."""

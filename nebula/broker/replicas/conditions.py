@@ -3,7 +3,7 @@
     condition   meaning                                                         owner
     stopped     closed, deleted or broken; it takes part in nothing             `replica_manager.py`
     dormant     it gets no ticks                                                `dormancy.py`
-    steady      dormant, with a known leader, and from level 5 on               `steady.py`
+    steady      dormant, with a known leader                                    `steady.py`
     unusual     more is pending than appends and commits                        `drain.py`
     short       entries wait in memory for disk space                           `drain.py`
     doubted     it has led, and another node may lead by now                    `confirmation.py`

@@ -1,12 +1,9 @@
 """Dormancy: an idle Raft group sends no heartbeats and gets no ticks until something happens in it.
 
 A *dormant* replica is not ticked, so it sends no heartbeat and misses none.
-(CockroachDB calls it quiescence.) How a group gets there depends on the cluster's level:
-
-- From level 5 on, a group is dormant whenever its followers are in sync, also while records flow. `steady.py` has the
-  rules. If its topic's min.insync.replicas exceeds a majority, it must be idle too, and each record wakes it.
-- Below level 5 only an idle group is dormant. Its leader asks the voters that it reaches whether they see the same term
-  and end, with all of it committed and on disk. They must all agree, and be a majority.
+(CockroachDB calls it quiescence.) A group is dormant whenever its followers are in sync, also while records flow.
+`steady.py` has the rules. If its topic's min.insync.replicas exceeds a majority, it must be idle too, and each record
+wakes it.
 
 Rules that must not be broken:
 
@@ -29,7 +26,7 @@ Rules that must not be broken:
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from typing import Any
 
 from twisted.internet.defer import Deferred
@@ -43,7 +40,6 @@ from nebula.broker.replicas.replica_manager import VISITED, Replicas
 from nebula.broker.replicas.steady import SteadyGroups
 from nebula.model import GroupID, NodeName, Position, Term, Voter
 from nebula.raft import RaftSettings
-from nebula.raft.leader import majority_of
 from nebula.raft.messages import AppendReply
 
 IDLE_CHECK_INTERVAL_S = 0.25
@@ -213,7 +209,6 @@ class Dormancy:
         if now < self._next_idle_check_at:
             return
         self._next_idle_check_at = now + IDLE_CHECK_INTERVAL_S
-        asked: dict[NodeName, list[SleepQuestion]] = {}
         unled: list[Replica] = []
         for group, replica in list(self._replicas.active.items()):
             raft = replica.raft
@@ -222,49 +217,11 @@ class Dormancy:
                     unled.append(replica)
                 continue
             idle = replica.appended_at <= now - IDLE_CHECK_INTERVAL_S
-            if self._replicas.allows_steady:
-                if idle or not replica.is_strict:
-                    self.steady.try_rest(replica)
-            elif idle and self._may_sleep(replica):
-                replica.rest()
-                row = sleep_question(replica)
-                for voter in self._listening(replica):
-                    asked.setdefault(voter.node, []).append(row)
+            if idle or not replica.is_strict:
+                self.steady.try_rest(replica)
         for replica in unled:
             if len(unled) > UNLED or not self._has_majority(replica):
                 self.election_queue.wait(replica)  # its repeated pre-votes would be useless, and delay other groups
-        for name, rows in asked.items():
-            for first in range(0, len(rows), MAX_GROUPS_PER_CALL):
-                self._ask(name, rows[first : first + MAX_GROUPS_PER_CALL])
-
-    def _may_sleep(self, replica: Replica) -> bool:
-        raft = replica.raft
-        end = raft.end()
-        if replica.busy or replica.members.learners or raft.busy or not end == raft.commit == raft.persisted_end:
-            return False
-        others = self._listening(replica)
-        return len(others) + 1 >= majority_of(len(raft.voters)) and all(raft.progress(v) == end for v in others)
-
-    def _listening(self, replica: Replica) -> list[Voter]:
-        """The other voters that can be queried.
-        On a node that is still opening its replicas, only those that have sent a message."""
-        raft, presence = replica.raft, self._presence
-        return [
-            voter
-            for voter in raft.voters
-            if voter != raft.me
-            and presence.reached(voter)
-            and (voter.node not in presence.opening or raft.progress(voter) == raft.end())
-        ]
-
-    def _ask(self, name: NodeName, rows: list[SleepQuestion]) -> None:
-        def answered(refused: list[GroupID]) -> None:
-            self._replicas.wake(refused)
-
-        def failed(_gone: Any) -> None:
-            self._replicas.wake(row[0] for row in rows)
-
-        self._propose(name, rows).addCallbacks(answered, failed)
 
     def _ask_greeted(self, name: NodeName, rows: list[SleepQuestion]) -> None:
         """Ask a node that came back about sleeping groups. If it goes away again, they sleep on without it."""
@@ -284,13 +241,6 @@ class Dormancy:
 
         self._awaiting_response.add(name)
         self._propose(name, rows).addCallbacks(answered, failed)
-
-    def ask_follower(self, voter: Voter, replicas: Sequence[Replica]) -> Deferred[list[GroupID]]:
-        """Ask a voter whether it follows these dormant leaders in their terms.
-        Fires with the groups that it refuses."""
-        if self._replicas.allows_steady:
-            return self.steady.ask_follower(voter, replicas)
-        return self._propose(voter.node, list(map(sleep_question, replicas)))
 
     def _propose(self, name: NodeName, rows: list[SleepQuestion]) -> Deferred[list[GroupID]]:
         return self._others.peer_calls.ask(name, propose_dormancy, self._replicas.me, rows)

@@ -119,7 +119,6 @@ class Drain:
         self.peer_disks = peer_disks
         self.catch_up = environment.catch_up
         self.read_ahead = environment.read_ahead
-        self.level = environment.level
         self._votes: list[tuple[Replica, Any]] = []
         self._writes: Writes = {}
         """Writes that wait for a sync round: those of this turn, and of earlier ones while a round is in flight."""
@@ -138,7 +137,6 @@ class Drain:
             self.retry_if_disk_full(replay_journal, environment.disk, layout),
             settings=environment.journal,
             background=environment.background,
-            level=environment.level,
             clock=environment.clock,
             rng=environment.rng,
             timers=environment.timers,

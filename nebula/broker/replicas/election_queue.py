@@ -120,7 +120,7 @@ class ElectionQueue:
         return [voter for voter in raft.voters if voter == raft.me or self._presence.reached(voter)]
 
     def _has_traffic(self, replica: Replica) -> bool:
-        return self._replicas.allows_steady and self._replicas.activity.has_traffic(replica)
+        return self._replicas.activity.has_traffic(replica)
 
     def first(self, replica: Replica) -> None:
         """Let a replica stand first, because it should lead its group."""

@@ -62,7 +62,7 @@ class ReplicaHost:
         :param repairs: without it, a corrupt replica stays closed until the next start.
         """
         self.ballots = retry_if_disk_full(
-            environment.space, BallotJournal.open, environment.disk, environment.directory, environment.level
+            environment.space, BallotJournal.open, environment.disk, environment.directory
         )
         self._gave_up = gave_up
         self._calm_pause = min(max(TICK, settings.heartbeat), TICK_CALM)
@@ -102,7 +102,7 @@ class ReplicaHost:
             lambda asleep: self.doubted_leaders.doubt(asleep),
         )
         self.sleeping_reads = DormantReads(
-            self.replicas, self.presence, environment.clock, environment.at_turn_end, self.dormancy.ask_follower
+            self.replicas, self.presence, environment.clock, environment.at_turn_end, self.dormancy.steady.ask_follower
         )
         self.doubted_leaders = UnconfirmedLeaders(
             self.presence,

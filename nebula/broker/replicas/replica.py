@@ -30,7 +30,6 @@ from nebula.broker.replicas.replica_state import ReplicaState
 from nebula.cluster.admission import NOTHING_KNOWN, Admission
 from nebula.cluster.schedules import AdmitSchedules, invalid_schedules, misplaced_schedules
 from nebula.cluster.topics import INTERNAL, Topic
-from nebula.levels import STEADY_GROUPS
 from nebula.model import (
     START,
     DiskFull,
@@ -105,7 +104,7 @@ class Replica(ReplicaState):
         listener: ReplicaListener | None = None,
         tp: TopicPartition | None = None,
     ) -> None:
-        super().__init__(group, raft, log, drain.level)
+        super().__init__(group, raft, log)
         self._drain = drain
         self.name = name
         self.tp = tp
@@ -280,7 +279,7 @@ class Replica(ReplicaState):
         return self.admission if is_current else self.admit(topic.configs, topic.holds_schedules)
 
     def _invalid_schedules(self, batch: memoryview, header: Header) -> Iterator[tuple[int, str]]:
-        return invalid_schedules(batch, header, self._drain.level.now, self.admit_schedules)
+        return invalid_schedules(batch, header, self.admit_schedules)
 
     def drive(self, machine: StateMachine) -> None:
         """Apply committed records to `machine`.
@@ -329,7 +328,7 @@ class Replica(ReplicaState):
     @property
     def steady(self) -> bool:
         """Whether the replica is dormant, and stays so while records flow (`steady.py`)."""
-        return self.dormant and self._drain.level.now >= STEADY_GROUPS and self._raft.leader is not None
+        return self.dormant and self._raft.leader is not None
 
     def rest(self) -> None:
         """Make the replica dormant."""

@@ -25,7 +25,6 @@ from nebula.broker.replicas.presence import Presence
 from nebula.broker.replicas.repair import Damage, Repairs, quarantine_cause
 from nebula.broker.replicas.replica import Replica, ReplicaListener
 from nebula.broker.replicas.replica_files import FileRemoval, IncompleteLog, NewLog, ReplicaFiles
-from nebula.levels import STEADY_GROUPS
 from nebula.model import GroupID, NebulaError, NodeName, Term, TopicPartition, Voter
 from nebula.raft import Ballot, RaftNode, RaftSettings
 from nebula.raft.leader import majority_of
@@ -467,11 +466,6 @@ class Replicas(ReplicaListener):
         for group in groups:
             if group in self.groups:
                 self.groups[group].wake()
-
-    @property
-    def allows_steady(self) -> bool:
-        """The cluster's level allows steady groups (`steady.py`)."""
-        return self._drain.level.now >= STEADY_GROUPS
 
     def advance(self, replica: Replica) -> None:
         """Apply a replica's new commit at once. Unlike a pass of the drain, this keeps it on the fast path."""

@@ -14,7 +14,6 @@ from typing import Any, NamedTuple, Protocol
 from nebula.broker.replicas.appends import ReplicaProducers, Traffic
 from nebula.broker.replicas.statistics import NOTHING_UNREPORTED, ReplicaStatistics, UnreportedCounters, statistics_of
 from nebula.cluster.cleaning import SegmentSummary
-from nebula.levels import FinalizedLevel
 from nebula.model import OFFSETS, Buffer, GroupID, Offset, Position, Term, Voter
 from nebula.raft.interface import RaftDriver, RaftInputs
 from nebula.records.control import without_voters
@@ -67,11 +66,11 @@ class ProgressReader(Protocol):
 class ReplicaState:
     """The base class of `Replica`."""
 
-    def __init__(self, group: GroupID, raft: RaftDriver, log: NebulaLog, level: FinalizedLevel) -> None:
+    def __init__(self, group: GroupID, raft: RaftDriver, log: NebulaLog) -> None:
         self.group = group
         self._raft = raft
         self._log = log
-        self._producers = ReplicaProducers(log, level)
+        self._producers = ReplicaProducers(log)
         self._produced = Traffic()
         self._fetched = Traffic()
         self.take_progress: Callable[[Any], None] | None = None

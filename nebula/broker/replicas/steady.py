@@ -1,6 +1,6 @@
 """Steady groups: a healthy Raft group costs nothing between its records.
 
-From cluster level 5 on, a dormant group (`dormancy.py`) that has a leader is *steady*: it stays dormant while records
+A dormant group (`dormancy.py`) that has a leader is *steady*: it stays dormant while records
 flow. It has no timers and sends no heartbeats. Appends, their acknowledgements, segment rolls and config changes do not
 wake it. The nodes' own heartbeats (`presence.py`) show that its members are alive, and this module does the other jobs
 of the group's timers, for many groups in one call.
@@ -23,9 +23,6 @@ Rules that must not be broken:
    node is back. A steady leader sends an awake follower `steady`. So a follower that wakes alone deposes nobody.
 7. Once a minute every dormant replica without traffic is audited by the same two calls; rule 3 covers the others.
    No known fault depends on the audit: it limits the damage of an unknown one.
-
-Below level 5 none of these calls is made: a follower of an older release would miss the heartbeats and
-start an election.
 """
 
 from __future__ import annotations
@@ -136,8 +133,6 @@ class SteadyGroups(ReplicaListener):
         self._ticked_at = now
         delay = min(max(self._heartbeat, watched / CHECKS_PER_S), MAX_CHECK_DELAY * self._timeout)
         self._check_some(now, delay, ceil(share * max(watched / CHECK_TICKS, MIN_CHECKS_PER_TICK)))
-        if not self._replicas.allows_steady:
-            return
         if now >= self._lonely_at:
             self._lonely_at = now + self._timeout / 5
             self.ask_leaders(filter(self._is_leader_silent, self._replicas.active.values()), awake=True)
@@ -195,8 +190,7 @@ class SteadyGroups(ReplicaListener):
             due = self._activity.take_watched(now - delay - is_slice_over * self._timeout / 2)
             if due is None:
                 return
-            if self._replicas.allows_steady:
-                self._check_followers(*due, now)
+            self._check_followers(*due, now)
 
     def _check_followers(self, replica: Replica, queued_at: float, now: float) -> None:
         """Check a leader that was appended to. It stays queued until its followers have everything (rules 3 and 4)."""
@@ -292,7 +286,7 @@ class SteadyGroups(ReplicaListener):
 
     def leader_changed(self, replica: Replica, before: tuple[Term, Voter | None]) -> None:
         term, leader = before
-        if leader == self._replicas.me and replica.group != CONTROLLER and self._replicas.allows_steady:
+        if leader == self._replicas.me and replica.group != CONTROLLER:
             self._resigned[replica] = term
 
     def _send_resignations(self) -> None:

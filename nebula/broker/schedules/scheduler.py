@@ -23,14 +23,12 @@ from nebula.cluster.admission import Admission
 from nebula.cluster.configs import FENCED, MAX_PENDING, UNRECONCILED, effective_config, is_being_promoted
 from nebula.cluster.topics import Topic
 from nebula.cluster.transactions import ProducerEpoch
-from nebula.levels import RECURRING_SCHEDULES, SCHEDULES
 from nebula.model import NebulaError, Offset
 from nebula.records.batch import read_header
 from nebula.records.record import Record, build_batch
 from nebula.records.recurrence_rules import InvalidRule, RecurrenceRule
 from nebula.records.retries import PREFIX as RETRY_PREFIX
 from nebula.records.schedules import (
-    LEVEL_TOO_LOW,
     MAX_DELIVERY_RECORDS,
     PROGRESS,
     Receipt,
@@ -215,14 +213,10 @@ class Scheduler:
     async def _save_progress(self) -> None:
         """Write the progress of schedules that were declared with a new rule, and delete that of cancelled ones."""
         unsaved = self.index.unsaved(MAX_DELIVERY_RECORDS)
-        if unsaved and self._may_recur and not self.write_refusal() and self.alive:
+        if unsaved and not self.write_refusal() and self.alive:
             rows = [(PROGRESS + key, None, []) if each is None else each.stored(key) for key, each in unsaved.items()]
             batch = build_batch((*row, self._clock.wall_ms()) for row in rows)
             await self.replica.append(batch, read_header(batch))
-
-    @property
-    def _may_recur(self) -> bool:
-        return self._cluster.finalized(RECURRING_SCHEDULES)
 
     def write_refusal(self) -> str:
         """Why the leader must not change schedules; empty if it may."""
@@ -233,8 +227,6 @@ class Scheduler:
         topic = self._cluster.topic(self.name)
         if topic is None or not self._cluster.caught_up:
             return "this node has not caught up with the cluster yet"
-        if not self._cluster.finalized(SCHEDULES):
-            return "the cluster's level is too low: run `nebula upgrade`"
         is_closed = topic.copies_offsets or topic.configs.get(FENCED) == "true"
         return f"{self.name} {Admission.of(topic.configs).refusal}" if is_closed else ""
 
@@ -332,9 +324,7 @@ class Scheduler:
         found, now_ms, pace = dict[Entry, int | InvalidRule](), self._now_ms(), Pace(self._turns)
         for entry, record in records.items():
             if isinstance(timing := timing_of(record), RuleDeclaration):
-                try:  # a copied rule may need a higher level, or newer time zones
-                    if not self._may_recur:
-                        raise InvalidRule(LEVEL_TOO_LOW)
+                try:  # a copied rule may need newer time zones
                     found[entry] = timing.rule.next_ms(due_of(entry), now_ms)
                 except InvalidRule as invalid:
                     found[entry] = invalid

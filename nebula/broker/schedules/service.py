@@ -122,9 +122,6 @@ class Schedules(NodeService, ClusterListener):
             status = await self._ask_leader(target, get_schedule_rules if recurring else get_schedule_status, count)
         except NebulaError as error:
             return unknown_status(target, "unavailable", str(error))
-        for row in status["next"]:
-            if "cron" not in dict(row):  # the leader runs an earlier release
-                row["cron"] = row["zone"] = row["every_ms"] = None
         return status
 
     async def statuses(self, reader: Caller) -> list[ScheduleStatus]:

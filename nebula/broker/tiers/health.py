@@ -16,7 +16,6 @@ from nebula.broker.tiers.lease import StoreLease
 from nebula.broker.tiers.partition import TieredPartition
 from nebula.broker.tiers.store import StoreFailure, StoreOperation, TierStore
 from nebula.cluster.configs import is_tiered
-from nebula.levels import TIER_LEASE
 from nebula.model import GroupID
 from nebula.records.tier_metadata import id_object_path
 from nebula.records.tier_objects import cluster_prefix
@@ -67,7 +66,7 @@ class TierHealth:
     def may_delete(self) -> bool:
         """Whether this node may delete objects (tier rule 13)."""
         has_lease = self._lease is not None and self._lease.is_free
-        return (has_lease or not self._view.finalized(TIER_LEASE)) and self.may_change()
+        return has_lease and self.may_change()
 
     def _lasting_failures(self) -> dict[StoreOperation, StoreFailure]:
         failures = self._store.failures if self._store is not None else {}

@@ -24,7 +24,6 @@ from nebula.broker.tiers.calls import check_tier_store
 from nebula.broker.tiers.store import StoreOperation, TierStore
 from nebula.buckets import ObjectMissing, ObjectStore, StoreError
 from nebula.cluster.commands import RecordTierStore
-from nebula.levels import TIER_METADATA
 from nebula.model import NebulaError, NodeName, Offset
 from nebula.records.tier_metadata import id_object_path
 from nebula.records.tier_objects import ObjectName, partition_prefix
@@ -67,10 +66,10 @@ class StoreIdObject:
 
     @property
     def is_verified(self) -> bool:
-        """Whether this node may upload and delete. Below level 6 there is no ID object to verify."""
+        """Whether this node may upload and delete."""
         recorded = self._view.state.tier_store
         if recorded is None:
-            return not self._view.finalized(TIER_METADATA)
+            return False
         return recorded.url == self._store.bucket.url and self._found.get(recorded.store_id, False)
 
     @property
@@ -109,7 +108,7 @@ class StoreIdObject:
         await self._request("delete", partial(_delete, paths))
 
     async def _request(self, operation: StoreOperation, work: Callable[[str, ObjectStore], T]) -> T:
-        """Call `work` on a thread with the ID object's path, which is empty below level 6.
+        """Call `work` on a thread with the ID object's path, which is empty until a store is recorded.
         It raises `ObjectMissing` for the ID object."""
         recorded = self._view.state.tier_store
         if recorded is None:
@@ -168,7 +167,7 @@ class StoreIdObject:
         return ""
 
     async def _has_cold_records(self) -> bool:
-        """Whether the store has most of a sample of the records that were uploaded below level 6, if there are any."""
+        """Whether the store has most of a sample of the records that were uploaded before it was recorded."""
         cold = [(tp, each.log_start) for tp, each in self._replicas.by_name.items() if each.has_cold_records]
         found = []
         for tp, start in sorted(cold)[:: max(1, len(cold) // SAMPLED_PARTITIONS)][:SAMPLED_PARTITIONS]:

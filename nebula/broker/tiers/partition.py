@@ -26,7 +26,6 @@ from nebula.buckets import ObjectMissing, ObjectStore, StoreError
 from nebula.cluster.cleaning import NeededOffsets, SegmentSummary, new_start
 from nebula.cluster.config_edits import INHERITED
 from nebula.cluster.tiering import ListedObject, ObjectList, TierConfig, deleted_before, local_retention, with_deletion
-from nebula.levels import TIER_METADATA
 from nebula.model import DecodeError, InvalidBatch, InvariantBroken, NebulaError, Offset
 from nebula.records.batch import read_header
 from nebula.records.history import is_same_batch
@@ -397,7 +396,7 @@ class TieredPartition(ColdReader):
         """Replace the partition's description in the bucket. Return False if it is current."""
         view = self._context.view
         topic = view.state.topics.by_id.get(self._topic_id)
-        if topic is None or view.controller is None or not view.finalized(TIER_METADATA):
+        if topic is None or view.controller is None:
             return False
         description = PartitionDescription(
             topic=topic.name,

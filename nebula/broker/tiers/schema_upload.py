@@ -12,7 +12,6 @@ from nebula.broker.control.identity import Identity
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.tiers.partition import LATE_UPLOAD_S, READ_BYTES, TierContext
 from nebula.buckets import StoreError
-from nebula.levels import TIERED_SCHEMAS
 from nebula.model import Buffer, NebulaError, Offset
 from nebula.records.batch import read_header
 from nebula.records.tier_metadata import DESCRIBE_UPLOADS_S, RegistrySnapshot, registry_path
@@ -45,7 +44,7 @@ class SchemaUpload:
         current = topic.topic_id, replica.high_watermark
         pause_s = LATE_UPLOAD_S if current == self._uploaded else DESCRIBE_UPLOADS_S
         is_due = context.clock.seconds() >= self._tried_at + pause_s
-        if is_due and context.view.finalized(TIERED_SCHEMAS) and context.may_change():
+        if is_due and context.may_change():
             self._tried_at = math.inf
             Deferred.fromCoroutine(self._upload(replica, *current))
 

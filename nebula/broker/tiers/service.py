@@ -51,7 +51,6 @@ from nebula.broker.tiers.store import THREADS, TierStore
 from nebula.broker.tiers.switching_off import OtherLeaders
 from nebula.buckets import StoreError
 from nebula.errors.words import format_duration
-from nebula.levels import TIER_GRACE, TIER_LEASE, TIER_METADATA, TIERED_POSITIONS
 from nebula.model import GroupID, NebulaError, NodeName, Offset, Term, TopicPartition, Voter
 from nebula.records.tier_objects import cluster_prefix
 from nebula.schemas.store import SCHEMAS_TOPIC
@@ -305,8 +304,7 @@ class Tiers(NodeService, ReplicaListener):
             self.health.unknown = (
                 set(await context.store.request("list", lambda bucket: bucket.folders(prefix))) - known
             )
-            if self._view.finalized(TIER_LEASE):
-                await self._lease.read()
+            await self._lease.read()
             await self._verify(context.id_object)
             if self._is_controller and self._is_unrecorded:
                 await context.id_object.record(is_ordered=False)
@@ -332,10 +330,9 @@ class Tiers(NodeService, ReplicaListener):
         if not self.health.may_change() or self._clock.seconds() < self._snapshots_at + PROBE_S / 2:
             return
         self._snapshots_at = self._clock.seconds()
-        if self._is_controller and self._view.finalized(TIER_LEASE):
+        if self._is_controller:
             await self._lease.renew()
-        if self._view.finalized(TIERED_POSITIONS):
-            await self._positions.upload()
+        await self._positions.upload()
 
     async def _verify(self, id_object: StoreIdObject) -> None:
         """Read the ID object. Listings are repeated after a time with another store,
@@ -354,7 +351,7 @@ class Tiers(NodeService, ReplicaListener):
     @property
     def _is_unrecorded(self) -> bool:
         state = self._view.state
-        return bool(state.tiered) and state.tier_store is None and state.finalized(TIER_METADATA)
+        return bool(state.tiered) and state.tier_store is None
 
     # ── for operators ───────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -410,9 +407,9 @@ class Tiers(NodeService, ReplicaListener):
             ReportAcl.DESCRIBE_TOPIC,
             lambda request: TopicTierReport(partitions=self.topic_report(request.argument)),
         )
-        yield order_of_subject("tier-adopt", "Adopt tier store", partial(self._with_store, self._adopt), TIER_METADATA)
+        yield order_of_subject("tier-adopt", "Adopt tier store", partial(self._with_store, self._adopt))
         yield AdminReport("tier/kept", ReportAcl.ALTER_CLUSTER, lambda _request: self._kept_report())
-        yield order_of_subject("tier-purge", "End grace period", partial(self._with_store, self._purge), TIER_GRACE)
+        yield order_of_subject("tier-purge", "End grace period", partial(self._with_store, self._purge))
         yield order_of_subject("tier-skip", "Skip lost records", partial(self._with_store, self._skip))
 
     async def _with_store(self, run: Callable[[str], Awaitable[None]], value: str) -> None:

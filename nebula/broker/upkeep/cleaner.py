@@ -16,7 +16,6 @@ from nebula.broker.process.jobs import Job, JobCallback, JobRunner
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica, ReplicaListener
 from nebula.cluster.producers import ProducerState
-from nebula.levels import TIER_METADATA
 from nebula.model import GroupID, InvalidBatch, Offset, Position
 from nebula.records.entries import StartRecord
 from nebula.storage import CorruptLog
@@ -210,7 +209,7 @@ class Cleaner(ReplicaListener):
     def _begin_at(self, replica: Replica, position: Position, visible: Offset, producers: bytes) -> None:
         """Write the start record, then continue. If the log is truncated before that, the next tick starts over."""
         start = replace(replica.log.record_at(position, visible, producers), tiered=visible < position.offset)
-        if start.tiered and replica.producers.level.now >= TIER_METADATA:
+        if start.tiered:
             start = replace(start, cold_newest_ms=_newest_ms_before(replica, position))
 
         def written(error: BaseException | None) -> None:
@@ -280,14 +279,14 @@ def _failed(replica: Replica, error: BaseException) -> None:
 
 def _next_start(replica: Replica, goal: Position) -> Job[tuple[Position, bytes]]:
     """Compute the log's next start, and the producers' state there. That is `goal` unless segments must be read."""
-    present, level, commit = replica.producers.state, replica.producers.level.now, replica.commit
+    present, commit = replica.producers.state, replica.commit
     saved = None if present.transactions else present.encode()
     near = replica.log.beginning.base_below(goal.offset, goal, MAX_READ_BYTES)
     fold = fold_producers(replica, near)
 
     def job() -> Job[tuple[Position, bytes]]:
         if saved is not None and (state := ProducerState.decode(saved)).rewind(goal.offset, commit.offset):
-            return goal, state.encode(level)
+            return goal, state.encode()
         return near, (yield from fold)
 
     return job()
@@ -299,7 +298,7 @@ def fold_producers(replica: Replica, position: Position) -> Job[bytes]:
     Expired producers are left out, and so are transactions that were aborted before `position`.
     """
     before, known = replica.log.start_producers(), replica.producers.state.numbers()
-    batches, level = replica.log.beginning.producers_before(position), replica.producers.level.now
+    batches = replica.log.beginning.producers_before(position)
 
     def job() -> Job[bytes]:
         state, nbytes = ProducerState.decode(before), STEP_BYTES
@@ -311,6 +310,6 @@ def fold_producers(replica: Replica, position: Position) -> Job[bytes]:
                 yield
         state.keep(known)
         state.transactions.aborted.forget(position.offset)
-        return state.encode(level)
+        return state.encode()
 
     return job()

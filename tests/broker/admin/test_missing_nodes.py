@@ -21,7 +21,6 @@ from nebula.broker.health.monitoring.verdict import NodeAssessment
 from nebula.cluster.access.acls import AddRules
 from nebula.cluster.commands import Reassign
 from nebula.cluster.groups.records import TOPIC as OFFSETS_TOPIC
-from nebula.levels import CURRENT_LAG
 from tests.broker.admin.reported import NODES, ReportedCase, pace, query, responses
 from tests.broker.http.nodes import acl
 
@@ -150,12 +149,7 @@ class ListTests(ReportedCase):
         self.assertIsNone(handlers.incomplete())
         self.create(OFFSETS_TOPIC, "n2 n1 n3")
         self.stop("n3")
-        for level, current, call in (
-            (CURRENT_LAG, True, describe_group_now),
-            (CURRENT_LAG, False, describe_group),
-            (CURRENT_LAG - 1, True, describe_group),
-        ):
-            self.state.level = level
+        for current, call in (True, describe_group_now), (False, describe_group):
             self.assertEqual((self.refusal(handlers.one("g", current)).status, ask.call_args.args[1]), (404, call))
         self.assertIsNone(handlers.incomplete())
         self.stop("n2")

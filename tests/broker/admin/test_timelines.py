@@ -20,7 +20,7 @@ def event(ts: float, node: str, kind: str, what: str, **overrides: Any) -> dict[
 
 FAILOVER = [
     event(9.9, "n2", "console", "chaos", cause="n1 is killed."),
-    event(10.2, "n2", "raft", "leaderless", group="a-0", term=3, cause="0.250 s since n1 was heard", **{"from": "n1"}),
+    event(10.2, "n2", "raft", "leaderless", group="a-0", term=3, silence_s=0.25, **{"from": "n1"}),
     event(10.3, "n2", "raft", "leaderless", group="a-0", term=4),
     event(10.4, "n2", "raft", "elected", group="a-0", term=4, to="n2"),
     event(10.5, "n3", "raft", "elected", group="b-0", term=9, to="n3", **{"from": "n1"}),
@@ -59,13 +59,8 @@ class TimelineTests(SynchronousTestCase):
     def test_a_killed_node(self) -> None:
         """If this failed, the timeline of a killed node would be empty,
         because the time of its last contact is unknown."""
-        for cause in ("the process of n1 has ended", "inf s since n1 was heard"):
-            events = [
-                event | {"cause": cause} if event["group"] == "a-0" and event["from"] else event for event in FAILOVER
-            ]
-            steps = self.steps(events)
-            self.assertEqual(steps[1], "n2 detects that the process of n1 has exited")
-            self.assertNotIn("Last contact with n1", steps)
+        steps = self.steps([FAILOVER[0], FAILOVER[1] | {"has_exited": True}, *FAILOVER[2:]])
+        self.assertEqual(steps[1], "n2 detects that the process of n1 has exited")
 
     def test_the_wording_of_a_cause_does_not_matter(self) -> None:
         """If this failed, rewording an event would remove steps from the timeline."""

@@ -9,18 +9,16 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.calls.declaration import CALL_NUMBER, peer_call
-from nebula.broker.calls.errors import PeerGone
 from nebula.broker.control.controller import CONTROLLER_TOPIC
-from nebula.broker.coordinators.calls import reset_share_states, write_markers, write_markers_without_terms
+from nebula.broker.coordinators.calls import reset_share_states, write_markers
 from nebula.broker.network.call_order import NUMBERED_CALL
-from nebula.broker.network.calls import exchange_statuses, exchange_statuses_without_stamps
+from nebula.broker.network.calls import exchange_statuses
 from nebula.broker.network.peers import PeerProtocol
 from nebula.broker.queues.states import ShareStates
 from nebula.broker.tiers.calls import announce_local_goals
 from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.cluster.shares.records import TOPIC as SHARE_STATES
 from nebula.cluster.transactions.records import TOPIC as TRANSACTIONS
-from nebula.levels import SIXTH
 from nebula.model import TopicPartition
 from nebula.wire import errors
 from tests.broker.health.fitness.test_fitness import cut, others
@@ -182,28 +180,6 @@ class MarkerTests(SynchronousTestCase):
 
             self.assertEqual(bank.abort_after(deliver), ["committed"])
 
-    def test_nothing_is_relayed_to_an_earlier_release(self):
-        """If this failed, a node of 0.4.0 would get a marker twice during an upgrade, and it checks no numbers."""
-        scene, bank = self.scene, self.bank
-        peers = bank.leader.node.peers
-        self.patch(peers, "hello", lambda hello=peers.hello: {**hello(), "level": SIXTH, "finalized": SIXTH})
-        for member in others(scene, bank.leader):
-            self.patch(member.node.peers, "accepts", lambda _hello, _dialled: True)
-        self.patch(peers, "accepts", lambda _hello, _dialled: True)
-        del bank.leader.node.calls._handlers[exchange_statuses.name]
-        scene.run_for(1.5)
-        bank.coordinator.node.fitness.links._known[bank.leader.name].stamp = None
-
-        def commit_behind_a_cut_link():
-            scene.do(bank.commit(before_end=lambda: cut(scene, bank.coordinator, bank.leader)))
-            scene.run_for(6.0)
-
-        self.assertEqual(scene.recorded(write_markers_without_terms.name, commit_behind_a_cut_link), [])
-        links = bank.coordinator.node.fitness.links
-        self.assertEqual((links.cut, bank.coordinator.node.peers.relays), ([bank.leader.name], {}))
-        scene.network.repair()
-        self.assertEqual(bank.abort_after(lambda: None), ["committed"])
-
 
 class ShareStateTests(SynchronousTestCase):
     """A reset of a group's state arrives after the group has acknowledged its jobs."""
@@ -327,23 +303,6 @@ class RelayTests(SynchronousTestCase):
             )
             scene.call(caller, lambda peers: peers.call(receiver.name, "delete", "in time"))
             self.assertEqual(executed, ["in time"])
-
-    def test_an_earlier_release_gets_no_relay(self):
-        """If this failed, a node of 0.4.0 would relay calls without numbers during an upgrade,
-        through or to a node of this release."""
-        with CallScene(3) as scene:
-            old = scene.members["n1"]
-            status = old.node.fitness._status()
-
-            def relayed(method, params):
-                return scene.call(old, lambda peers: peers.call_directly("n2", "forward", ["n3", method, params]))
-
-            self.assertIn("is not relayed", str(relayed(write_markers_without_terms.name, []).value))
-            relayed(exchange_statuses_without_stamps.name, status._replace(unanswered=["n3"])).trap(PeerGone)
-            response = scene.call(
-                old, lambda peers: peers.peer_calls.ask("n3", exchange_statuses_without_stamps, status)
-            )
-            self.assertEqual(response.node, "n3")
 
 
 class StatusTests(SynchronousTestCase):

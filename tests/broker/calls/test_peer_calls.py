@@ -21,7 +21,6 @@ from nebula.broker.calls.errors import (
 from nebula.broker.calls.transport_calls import call_in_term
 from nebula.cluster.admission import RecordsRefused
 from nebula.errors.client import ClientError, TimedOut
-from nebula.levels import SIXTH
 from nebula.model import DecodeError, InvalidBatch, NotLeading, Voter
 from tests.support.simulator.calls import calls_through
 
@@ -122,11 +121,10 @@ class PeerCallsTests(SynchronousTestCase):
         message = self.failureResultOf(self.calls.answer("new", None), UnknownPeerCall).getErrorMessage()
         self.assertEqual(message, "this node does not support the peer request 'new'")
 
-    def test_a_term_is_named_to_the_releases_that_know_it(self) -> None:
-        """If this failed, a node of 0.4.0 would refuse all calls to leaders, or a new one would execute a late call."""
-        for calls in (self.calls, calls_through(self.send, level=SIXTH)):
-            calls.ask_in_term("n2", 5, 3, append, "x").addErrback(str)
-        self.assertEqual(self.sent, [("in_term", [5, 3, "append", "x"]), ("append", "x")])
+    def test_a_term_is_named(self) -> None:
+        """If this failed, a leader would execute a late call."""
+        self.calls.ask_in_term("n2", 5, 3, append, "x").addErrback(str)
+        self.assertEqual(self.sent, [("in_term", [5, 3, "append", "x"])])
         self.assertRaises(AssertionError, self.calls.ask, "n2", append, "x")
 
     def test_a_node_that_leads_calls_itself_directly(self):
@@ -139,11 +137,10 @@ class PeerCallsTests(SynchronousTestCase):
         )
 
     def test_a_call_is_served_from_its_level_on(self):
-        """If this failed, peers at exactly a call's level would get requests without term fencing."""
-        for above, method in ((-1, "append"), (0, "in_term"), (1, "in_term")):
+        """If this failed, a peer would get a call that its release lacks, or miss one that it has."""
+        for above in -1, 0, 1:
             calls = calls_through(self.send, level=call_in_term.since + above)
-            calls.ask_in_term("n2", 5, 3, append, "x").addErrback(str)
-            self.assertEqual((calls.is_served_by("n2", call_in_term), self.sent[-1][0]), (above >= 0, method))
+            self.assertEqual(calls.is_served_by("n2", call_in_term), above >= 0)
 
     def test_another_term_is_a_refusal(self):
         """If this failed, a call that a former leader refused would have an unknown outcome, and not be retried."""

@@ -20,7 +20,7 @@ from nebula.broker.control.cluster_formation import (
 from nebula.broker.control.identity import Identity
 from nebula.broker.replicas.environment import Hello
 from nebula.broker.security.trust.stage import SecurityStage
-from nebula.levels import FIRST, NEWEST, SECOND, THIRD, Level
+from nebula.levels import NEWEST, OLDEST, Level
 from nebula.model import Voter
 from tests.support.simulator.disk import SimulatedDisk
 
@@ -30,7 +30,7 @@ THREE = frozenset({"n1", "n2", "n3"})
 
 
 def hello(
-    node: str = "n1", members: frozenset[str] = THREE, cluster: str = "", voters: Any = (), level: Level = SECOND
+    node: str = "n1", members: frozenset[str] = THREE, cluster: str = "", voters: Any = (), level: Level = OLDEST
 ) -> Hello:
     """Return a peer's hello."""
     return {
@@ -62,14 +62,12 @@ class DecisionTests(SynchronousTestCase):
         choices = {name: self.choice(name, {n: h for n, h in everybody.items() if n != name}) for name in THREE}
         wait = FormationDecision(FormationStep.WAIT, why="waiting for n1 to create the cluster")
         voters = tuple(Voter(name, f"disk-{name}") for name in sorted(THREE))
-        create = FormationDecision(FormationStep.CREATE, voters=voters, founded=SECOND)
+        create = FormationDecision(FormationStep.CREATE, voters=voters, founded=OLDEST)
         self.assertEqual(choices, {"n1": create, "n2": wait, "n3": wait})
 
     def test_a_founder_with_an_older_release(self) -> None:
         """If this fails, the new cluster uses from its first moment what one of its nodes does not know."""
-        old = hello("n3")
-        del old["level"]
-        self.assertEqual(self.choice("n1", {"n2": hello("n2", level=NEWEST), "n3": old}).founded, FIRST)
+        self.assertEqual(self.choice("n1", {"n2": hello("n2", level=NEWEST), "n3": hello("n3")}).founded, OLDEST)
 
     def test_other_lists_of_peers(self) -> None:
         """If this failed, a mistyped --peers would create two clusters,
@@ -89,7 +87,7 @@ class DecisionTests(SynchronousTestCase):
         self.assertEqual(self.choice("n1", {"n3": other_hello}), FormationDecision(FormationStep.JOIN, "c"))
         founders = Voter("n1", "an-older-disk"), Voter("n3", "disk-n3")
         self.assertEqual(
-            self.choice("n3", {"n1": other_hello}), FormationDecision(FormationStep.TAKE_UP, "c", founders, SECOND)
+            self.choice("n3", {"n1": other_hello}), FormationDecision(FormationStep.TAKE_UP, "c", founders, OLDEST)
         )
 
 
@@ -130,12 +128,12 @@ class ClusterFormationTests(SynchronousTestCase):
 
     def test_the_hello_has_the_current_state(self):
         """If this failed, peers would misjudge this node's level, disk or security stage."""
-        self.identity.adopt("c", (self.identity.me,), SECOND)
-        self.identity.reach(THIRD)
-        self.identity.reach(FIRST)
+        self.identity.adopt("c", (self.identity.me,), OLDEST)
+        self.identity.reach(NEWEST)
+        self.identity.reach(OLDEST)
         addresses = SimpleNamespace(raft_address=("h", 6), gossip=("h", 5))
         hello_sent = build_hello(self.identity, THREE, addresses, Mock(stage=SecurityStage.READY), Mock(full=True))
-        expected = {"level": NEWEST, "founded": SECOND, "finalized": THIRD, "full": True, "port": 5, "raft": 6}
+        expected = {"level": NEWEST, "founded": OLDEST, "finalized": NEWEST, "full": True, "port": 5, "raft": 6}
         self.assertEqual(hello_sent, hello_sent | expected | {"secured": SecurityStage.READY, "run": self.identity.run})
         self.assertEqual(build_hello(self.identity, THREE, addresses)["secured"], SecurityStage.OPEN)
 

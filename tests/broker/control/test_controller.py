@@ -11,6 +11,7 @@ from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.control import controller
 from nebula.broker.control.assigned_replicas import AssignedReplicas
 from nebula.broker.control.controller import CONTROLLER_TOPIC, Controller, ControllerUnreachable
 from nebula.broker.control.creation import count_leaderships
@@ -19,20 +20,18 @@ from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica
 from nebula.cluster import state as cluster_state
 from nebula.cluster.access.acls import AddRules, Operation, Pattern, Resource, Rule
-from nebula.cluster.access.users import DropCredential
 from nebula.cluster.commands import (
     AddPartitions,
     AllocateProducerIds,
     CreateTopic,
     DeleteTopic,
-    EditConfigs,
     FinalizeLevel,
     Reassign,
     RegisterNode,
     SetConfigs,
 )
 from nebula.cluster.state import ClusterState
-from nebula.levels import FIRST, NEWEST, SECOND
+from nebula.levels import NEWEST, OLDEST
 from nebula.model import START, DecodeError, NotLeading, Position, Voter
 from nebula.records.batch import read_header
 from nebula.records.entries import StartRecord
@@ -220,15 +219,12 @@ class SnapshotTests(SynchronousTestCase):
         self.assertIn("a", node.state.topics.topics)
 
     def test_commands_unknown_to_older_nodes(self) -> None:
-        """If this failed, one new user would stop every node that still runs the first release,
-        and one new config would give each half of the cluster other defaults."""
+        """If this failed, a new command would stop every node that still runs the previous release."""
         node = Alone(StoppableDisk())
-        node.do(RegisterNode("n1", "disk-1", "h", 1))
-        user = DropCredential("ann", "SCRAM-SHA-256")
-        newer = EditConfigs("cluster", "", (("log.preallocate", "set", "true"),))
-        kinds = [outcome.get("kind") for outcome in node.do(user, newer, create("a"))]
-        self.assertEqual((kinds, node.state.level), (["OlderNodes", "OlderNodes", None], FIRST))
-        self.assertEqual(node.do(FinalizeLevel(SECOND), newer, user)[1], {})
+        node.do(RegisterNode("n1", "disk-1", "h", 1, founded=OLDEST))
+        self.patch(controller, "needed_level", lambda command: NEWEST if command == create("b") else OLDEST)
+        self.assertEqual([outcome.get("kind") for outcome in node.do(create("b"), create("a"))], ["OlderNodes", None])
+        self.assertNotIn("error", node.do(FinalizeLevel(NEWEST), create("b"))[1])
 
     def test_a_rotten_command(self) -> None:
         """If this failed, a node with a flipped bit would see other topics than the rest of the cluster,

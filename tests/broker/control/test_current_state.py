@@ -39,7 +39,7 @@ from nebula.cluster.commands import (
 )
 from nebula.cluster.mirrors import PromoteMirror
 from nebula.cluster.state import ClusterState
-from nebula.levels import NEWEST, PROPAGATION
+from nebula.levels import NEWEST, OLDEST
 from nebula.model import NebulaError, NotLeading, Voter
 from tests.broker.control.test_view import ViewTestCase
 from tests.support.simulator.broker import ManualBroker
@@ -116,8 +116,8 @@ class ConfirmationTests(ViewTestCase):
 
     def test_finalized_levels(self):
         """If this failed, a feature would be used one level too early or too late."""
-        self.state.level = 5
-        self.assertEqual([self.view.finalized(level) for level in (4, 5, 6)], [True, True, False])
+        self.state.level = NEWEST
+        self.assertEqual([self.view.finalized(level) for level in (OLDEST, NEWEST, NEWEST + 1)], [True, True, False])
 
     def test_only_a_newer_leader_behind_a_cut_replaces_the_known_one(self):
         """If this failed, clients would be sent to a former leader."""
@@ -304,7 +304,6 @@ class PeerCallTests(SynchronousTestCase):
     def test_which_commands_wait_for_the_other_nodes(self):
         """If this failed, a revoked access would be acknowledged while other nodes still allow it."""
         self.controller.propagation = Mock(wait=lambda _offset: Deferred())
-        self.controller.state.level = PROPAGATION
         for command, waits in (
             (DropCredential("ann", "SCRAM-SHA-256"), True),
             (RevokeJoinToken("id"), True),

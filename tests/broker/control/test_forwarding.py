@@ -2,7 +2,7 @@
 
 from types import SimpleNamespace
 from unittest import mock
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 from twisted.internet.defer import Deferred, fail, succeed
 from twisted.trial.unittest import SynchronousTestCase
@@ -27,7 +27,7 @@ from nebula.cluster.commands import (
     UnregisterNode,
 )
 from nebula.cluster.state import ClusterState
-from nebula.levels import FOURTH, NUMBERED_CALLS, THIRD
+from nebula.levels import NEWEST, OLDEST
 from nebula.model import START, DecodeError, NotLeading, Voter
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
@@ -69,6 +69,7 @@ class ForwardingTests(SynchronousTestCase):
 
     def test_a_command_above_the_level_is_not_sent(self):
         """If this failed, an older leader would get a command that stops every older node."""
+        self.enterContext(patch("nebula.broker.control.controller.needed_level", return_value=NEWEST))
         self.assertEqual(
             (self.successResultOf(self.controller.submit(RecordBackup(1)))["kind"], self.calls.mock_calls),
             ("OlderNodes", []),
@@ -80,11 +81,7 @@ class ForwardingTests(SynchronousTestCase):
         self.calls.is_served_by = lambda name, _call: name == "n2"
         self.calls.ask_in_term = Mock(side_effect=lambda *_: succeed({}))
         controller = Controller(self.replica, self.calls, lambda: "n2", Mock())
-        for controller.state.level, command, in_term in (
-            (NUMBERED_CALLS - 1, DeleteTopic("t"), False),
-            (NUMBERED_CALLS, RegisterNode("n1", "i", "h", 1), False),
-            (NUMBERED_CALLS, DeleteTopic("t"), True),
-        ):
+        for command, in_term in (RegisterNode("n1", "i", "h", 1), False), (DeleteTopic("t"), True):
             self.successResultOf(controller.submit(command))
             self.assertEqual(self.calls.ask_in_term.called, in_term)
 
@@ -155,25 +152,27 @@ class MemberTests(SynchronousTestCase):
 
     def test_a_new_level_is_stored(self):
         """If this failed, an earlier release could start on data that it cannot read."""
-        self.patch(cluster_formation, "NEWEST", THIRD)
+        self.patch(cluster_formation, "NEWEST", OLDEST)
         node = ManualBroker()
-        node.submit(FinalizeLevel(FOURTH))
-        self.assertEqual((node.level.now, Identity.load(node.disk, "/d", "n1", None).level), (FOURTH, FOURTH))
+        node.submit(FinalizeLevel(NEWEST))
+        self.assertEqual(Identity.load(node.disk, "/d", "n1", None).level, NEWEST)
 
     def test_a_snapshot_has_the_effects_of_its_commands(self):
         """If this failed, a node that was away would keep its old level, and replicas that have moved."""
-        self.patch(cluster_formation, "NEWEST", THIRD)
+        self.patch(cluster_formation, "NEWEST", OLDEST)
         node = ManualBroker()
         node.meet("n2")
         node.others.clear()
         node.create("t", replicas=("n1", "n2"))
         node.membership.tick()
         state, controller = ClusterState.decode(node.cluster.state.encode()), node.cluster.controller
-        for command in (FinalizeLevel(FOURTH), Reassign("t", 0, ("n2",)), FinishReassign(1, ("n2",))):
+        for command in (FinalizeLevel(NEWEST), Reassign("t", 0, ("n2",)), FinishReassign(1, ("n2",))):
             state.carry_out(command)
         controller.installed(SimpleNamespace(snapshot=state.encode(), position=controller.replica.commit))
         node.membership.tick()
-        self.assertEqual((node.level.now, node.replicas.held()), (FOURTH, [CONTROLLER]))
+        self.assertEqual(
+            (Identity.load(node.disk, "/d", "n1", None).level, node.replicas.held()), (NEWEST, [CONTROLLER])
+        )
 
     def test_an_identity_that_cannot_be_stored_stops_the_node(self):
         """If this failed, a node would take part in a cluster that it forgets at its restart."""

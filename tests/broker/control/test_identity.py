@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.control.identity import Identity, preferred_id
 from nebula.broker.disk.space import Space
-from nebula.levels import NEWEST, THIRD
+from nebula.levels import NEWEST, OLDEST
 from nebula.model import StartRefused
 from tests.support.simulator.disk import SimulatedDisk
 
@@ -38,11 +38,11 @@ class DirectoryTests(SynchronousTestCase):
 
     def test_the_name_that_earlier_releases_read(self) -> None:
         """If this fails, an older release starts with data that it misreads, once there is no way back."""
-        self.load().adopt("c", ())
+        self.load()
         self.assertEqual(json.loads(self.disk.read_file("/d/identity.json"))["node"], "n1")
-        self.load().reach(THIRD)
+        self.load().adopt("c", ())
         self.assertIn("newer release", json.loads(self.disk.read_file("/d/identity.json"))["node"])
-        self.assertEqual((self.load().node, self.load().level), ("n1", THIRD))
+        self.assertEqual((self.load().node, self.load().level), ("n1", OLDEST))
         with self.assertRaisesRegex(StartRefused, "belongs to node n1 of cluster c. Start the node with --id n1,"):
             self.load("n2")
 

@@ -5,7 +5,6 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.control.internal_replication import TICKS_PER_CHECK, InternalReplication
 from nebula.cluster.commands import Reassign, SetDrained
-from nebula.levels import SEVENTH
 from nebula.records.schedules import schedule_topic
 from tests.support.simulator.broker import ManualBroker
 
@@ -69,11 +68,6 @@ class InternalReplicationTests(SynchronousTestCase):
         self.node.submit(SetDrained("n2", True))
         self.assertEqual(self.check("n3", "n4"), ("n2",))
         self.assertEqual(self.goal("_schemas"), ("n2",))
-
-    def test_nothing_moves_before_an_upgrade_is_finalized(self):
-        """If this failed, a rolling upgrade would move data by itself."""
-        self.view.state.level = SEVENTH
-        self.assertEqual(self.check("n2", "n3"), ("n1",))
 
     def test_a_command_is_repeated_only_after_its_failure(self):
         """If this failed, a slow controller would collect copies of a command, or a lost one would never be retried."""

@@ -10,7 +10,6 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.backup.places import BackupDirectory
 from nebula.broker.queues.led_partition import LedSharePartition
 from nebula.cli import health
-from nebula.levels import NEWEST
 from nebula.model import TopicPartition
 from nebula.testing.processes import eventually
 from tests.backup.test_backup import back_up, records, restore
@@ -34,7 +33,7 @@ class MoveTests(SynchronousTestCase):
 
     def move(self, *goal, takes_offsets=False):
         """Reassign the partition, and return its end offset."""
-        earlier_level = mock.patch("nebula.cluster.state.MOVES_WITHOUT_OFFSETS", NEWEST + 1)
+        earlier_level = mock.patch("nebula.cluster.state.ClusterState.changes_members_in_markers", return_value=False)
         with earlier_level if takes_offsets else nullcontext():
             self.client.move_replicas({TP: list(goal)})
             eventually("the reassignment ends", lambda: not self.client.moving() and self.replicas() == list(goal))

@@ -4,7 +4,7 @@ from functools import partial
 from itertools import product
 from types import SimpleNamespace
 
-from twisted.internet.defer import Deferred, ensureDeferred, fail, succeed
+from twisted.internet.defer import Deferred, ensureDeferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.control.change_refusals import ClusterChangeRefused, OlderNodes, UnknownNode, UnknownTopic
@@ -14,7 +14,7 @@ from nebula.broker.control.maintenance import TERM_MARGIN, Maintenance
 from nebula.broker.lifecycle.operations import ReportAcl
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.cluster.commands import FinalizeLevel, Reassign, RecreatePartition
-from nebula.levels import BACKUP_TIME, FOURTH, NEWEST, SECOND, THIRD
+from nebula.levels import NEWEST, OLDEST
 from nebula.model import START, NebulaError, Position
 from tests.broker.control.test_cluster_formation import hello
 from tests.support.simulator.broker import ManualBroker
@@ -140,45 +140,41 @@ class MaintenanceTests(SynchronousTestCase):
             self.successResultOf(self.order("recreate", "a-b-0"))
             self.assertEqual(self.partition().term, count * TERM_MARGIN)
 
-    def test_a_refused_backup_record_is_an_error(self):
-        """If this failed, a backup would count as recorded in a cluster whose level is too low."""
-        self.view.state.level = BACKUP_TIME - 1
-        backup = LastBackup(self.view, self.node.clock)
-        self.failureResultOf(order(self.node, backup, "backup-done", "point"), OlderNodes)
-        self.assertFalse(operation(backup, "backups").build(None)["is_recorded"])
-
 
 class FinalizeTests(SynchronousTestCase):
     """Two nodes at level 2."""
 
     def setUp(self):
         self.steps, self.outcome, self.prepared = [], {}, succeed(None)
-        self.hellos = {"n2": hello("n2", level=THIRD)}
-        state = SimpleNamespace(
-            level=SECOND, nodes={"n1": SimpleNamespace(node_id=1), "n2": SimpleNamespace(node_id=2)}
+        self.hellos, self.is_current = {"n2": hello("n2", level=OLDEST)}, True
+        state = self.state = SimpleNamespace(
+            level=OLDEST, is_migrated=True, nodes={"n1": SimpleNamespace(node_id=1), "n2": SimpleNamespace(node_id=2)}
         )
         view = SimpleNamespace(
-            me=ME, state=state, submit=lambda command: self.steps.append(command) or succeed(self.outcome)
+            me=ME,
+            state=state,
+            submit=lambda command: self.steps.append(command) or succeed(self.outcome),
+            confirm_state=lambda: succeed(self.is_current),
         )
         self.level = ClusterLevel(
-            view, SimpleNamespace(hellos=lambda: self.hellos), lambda level: self.steps.append(level) or self.prepared
+            view, SimpleNamespace(hellos=lambda: self.hellos), lambda: self.steps.append("convert") or self.prepared
         )
 
     def test_levels_that_all_nodes_know(self):
-        """If this failed, an upgrade could not be finalized, or would skip the conversion of settings."""
-        for level in (SECOND, THIRD, NEWEST):
+        """If this failed, an upgrade could not be finalized."""
+        for level in (OLDEST, NEWEST):
             self.hellos["n2"]["level"] = level
             self.successResultOf(ensureDeferred(operation(self.level, "finalize").run(str(level))))
-            self.assertEqual(self.steps[-2:], [level, FinalizeLevel(level)])
+            self.assertEqual(self.steps[-1], FinalizeLevel(level))
 
     def test_older_and_unreachable_nodes(self):
         """If this failed, a node would be locked out of its cluster."""
-        for known, reason in ((THIRD, "n2 still run"), (None, "n2 cannot be reached")):
+        for known, reason in ((OLDEST, "n2 still run"), (None, "n2 cannot be reached")):
             self.assertEqual(
                 self.level.report(),
-                {"id": 1, "finalized": SECOND, "newest": NEWEST, "nodes": {"n1": NEWEST, "n2": known}},
+                {"id": 1, "finalized": OLDEST, "newest": NEWEST, "nodes": {"n1": NEWEST, "n2": known}},
             )
-            self.assertIn(reason, str(self.failureResultOf(self.level.finalize(FOURTH), OlderNodes).value))
+            self.assertIn(reason, str(self.failureResultOf(self.level.finalize(NEWEST), OlderNodes).value))
             self.hellos.clear()
         self.assertEqual(self.steps, [])
 
@@ -192,7 +188,19 @@ class FinalizeTests(SynchronousTestCase):
     def test_failures_are_reported(self):
         """If this failed, `nebula upgrade` would succeed although a step has failed."""
         self.outcome = {"error": "no", "kind": "OlderNodes"}
-        self.failureResultOf(self.level.finalize(THIRD), OlderNodes)
-        self.steps, self.prepared = [], fail(NebulaError("no registry"))
-        self.failureResultOf(self.level.finalize(THIRD), ClusterChangeRefused)
-        self.assertEqual(self.steps, [THIRD])
+        self.failureResultOf(self.level.finalize(OLDEST), OlderNodes)
+
+    def test_a_migration(self):
+        """If this failed, an old cluster would never become ready, or would lose the registry's settings."""
+        self.level.tick()
+        self.state.level, self.state.is_migrated, self.is_current = 4, False, False
+        self.level.tick()
+        self.assertEqual(self.steps, [], "a node that is replaying its log migrates nothing")
+        self.is_current, self.prepared = True, Deferred()
+        self.level.tick()
+        self.level.tick()
+        self.prepared.errback(NebulaError("no registry"))
+        self.assertEqual(self.steps, ["convert"])
+        self.prepared = succeed(None)
+        self.level.tick()
+        self.assertEqual(self.steps, ["convert", "convert", FinalizeLevel(OLDEST)])

@@ -11,8 +11,6 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.control.calls import ControllerUnreachable
 from nebula.broker.control.producer_ids import BLOCK, ProducerIds, allocate_block
 from nebula.broker.kafka.apis.transactions import TransactionApi
-from nebula.cluster.commands import AllocateProducerIds
-from nebula.levels import PRODUCER_ID_FLOOR
 from nebula.wire import errors
 
 TIER = "quick"
@@ -83,10 +81,3 @@ class FloorTests(SynchronousTestCase):
     def test_ids_fit_a_double(self) -> None:
         """If this failed, JavaScript would round every producer ID after a clock was once centuries ahead."""
         self.assertLess(self.floor(1 << 50) + 10**14, 1 << 53)
-
-    def test_no_floor_before_its_level(self):
-        """If this failed, producers would get no IDs during an upgrade."""
-        cluster = SimpleNamespace(
-            me=SimpleNamespace(node="n1"), finalized=lambda level: level < PRODUCER_ID_FLOOR, submit=succeed
-        )
-        self.assertEqual(self.successResultOf(allocate_block(cluster, int, BLOCK)), AllocateProducerIds("n1", BLOCK))

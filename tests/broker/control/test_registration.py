@@ -6,32 +6,17 @@ from twisted.internet.threads import deferToThread
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 
 from nebula import __version__
-from nebula.broker.control import cluster_formation
 from nebula.broker.lifecycle.components.housekeeping import HousekeepingService
 from nebula.client import NebulaClient
-from nebula.cluster.commands import FinalizeLevel
-from nebula.levels import NEWEST, SECOND, THIRD
+from nebula.levels import NEWEST
 from nebula.ports import Ports
 from nebula.testing.embedded import EmbeddedCluster
-from tests.support.simulator.broker import ManualBroker
 
 TIER = "quick"
 
 
 class UpgradeTests(SynchronousTestCase):
     """A node with a rack, in a cluster of an older release."""
-
-    def test_a_rack_waits_for_the_upgrade(self) -> None:
-        """If this failed, a node of the older release could not read the cluster's state,
-        or racks would stay unknown after the upgrade."""
-        self.patch(cluster_formation, "NEWEST", SECOND)
-        node = ManualBroker(rack="a")
-        self.assertEqual((node.cluster.state.level, node.cluster.state.racks), (SECOND, {}))
-        node.submit(FinalizeLevel(THIRD))
-        for _ in range(2):  # the second look has nothing left to say
-            node.membership.tick()
-            node.run()
-            self.assertEqual(node.cluster.state.racks, {"n1": "a"})
 
 
 class StartTests(TestCase):

@@ -18,7 +18,6 @@ from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.cluster.transactions.delegation import MIN_PARTITIONS, Delegation
 from nebula.cluster.transactions.records import TOPIC as TRANSACTION_STATES
 from nebula.cluster.transactions.transitions import ProducerEpoch
-from nebula.levels import TRANSACTION_PARTITIONS
 from nebula.model import NotLeading
 from nebula.records.batch import TRANSACTIONAL, read_header
 from nebula.records.record import build_batch
@@ -351,13 +350,7 @@ class RemoteCoordinatorTests(ApiTestCase):
         self.node.create(TRANSACTION_STATES, replicas=("n2",))
         self.node.cluster.hinted([(self.node.cluster.topic(TRANSACTION_STATES).partitions[0].group, 1, "n2")])
         self.patch(transaction_coordinators, "ENTER_TIMEOUT_S", 0)
-        cases = (
-            (TRANSACTION_PARTITIONS - 1, 11, calls.enter_transaction),
-            (TRANSACTION_PARTITIONS, 11, calls.verify_transaction),
-            (TRANSACTION_PARTITIONS, 12, calls.delegate_transaction),
-        )
-        for number, (level, version, call) in enumerate(cases):
-            self.state.level = level
+        for number, (version, call) in enumerate([(11, calls.verify_transaction), (12, calls.delegate_transaction)]):
             batch = build_batch(
                 [(None, b"", (), 1)], producer_id=number, producer_epoch=0, base_sequence=0, attributes=TRANSACTIONAL
             )
@@ -366,8 +359,7 @@ class RemoteCoordinatorTests(ApiTestCase):
                 (errors.PRODUCER_FENCED, errors.INVALID_PRODUCER_EPOCH),
                 (errors.NONE, errors.NONE),
             ):
-                result = given if call is calls.enter_transaction else (given, [])
-                self.node.call = Mock(return_value=fail(PeerGone("down")) if given is None else succeed(result))
+                self.node.call = Mock(return_value=fail(PeerGone("down")) if given is None else succeed((given, [])))
                 self.assert_errors(self.wait(self.send_batch(batch, version=version, transactional_id="x")), expected)
                 self.assertEqual(self.node.call.call_args.args[:2], ("n2", call.name))
             self.assertEqual(self.replica().end.offset, number + 1)

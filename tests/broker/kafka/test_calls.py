@@ -16,7 +16,6 @@ from nebula.broker.kafka.auth.request_checks import EachRow
 from nebula.broker.kafka.refusals import CallRefused
 from nebula.broker.kafka.rows import MAX_CONCURRENT_ROWS, Rows
 from nebula.cluster.configs import DEFINITIONS
-from nebula.levels import FOURTH, SECOND, THIRD
 from nebula.wire import errors
 from nebula.wire.scram import salt_password
 from tests.broker.kafka.auth.client import LoginClient
@@ -86,8 +85,6 @@ class AnswerTests(SynchronousTestCase):
         self.assertEqual(
             self.update({"kraft.version": 1, "eligible.leader.replicas.version": 1, "group.version": 1}), 0
         )
-        self.node.cluster.state.level = SECOND
-        self.assertEqual(self.update({"group.version": 1}), errors.INVALID_UPDATE_VERSION)
 
     def api_versions(self, **ids: Any) -> Any:
         return self.ask("ApiVersions", 5, {"client_software_name": "t", "client_software_version": "1", **ids})
@@ -100,8 +97,6 @@ class AnswerTests(SynchronousTestCase):
         self.assertEqual(self.update({"share.version": 2, "metadata.version": 31}), 0)
         for beyond in ({"share.version": 3}, {"metadata.version": 32}):
             self.assertEqual(self.update(beyond), errors.INVALID_UPDATE_VERSION)
-        self.node.cluster.state.level = SECOND
-        self.assertNotIn("share.version", [row["name"] for row in self.api_versions()["finalized_features"]])
 
     def test_levels_of_kafka_4_3(self) -> None:
         """If this failed, a script that upgrades to Kafka 4.3 would fail, or dead letters would be said to be off."""
@@ -141,16 +136,6 @@ class AnswerTests(SynchronousTestCase):
         """If this failed, a client that has no null for its list would see a topic without configs."""
         body = {"resources": [{"resource_type": 2, "resource_name": "t", "configuration_keys": []}]}
         self.assertEqual(len(self.ask("DescribeConfigs", 4, body)["results"][0]["configs"]), len(DEFINITIONS))
-
-    def test_configs_that_come_with_the_fourth_level(self) -> None:
-        """If this failed, topics of Kafka could not be copied,
-        or nodes of an earlier release would have other configs."""
-        for configs in ({"cleanup_policy": ""}, {"local_retention_ms": "5", "remote_log_copy_disable": "false"}):
-            self.node.cluster.state.level = THIRD
-            self.assertNotEqual(self.alter(2, "t", **configs), 0)
-            self.node.cluster.state.level = FOURTH
-            self.assertEqual(self.alter(2, "t", **configs), 0)
-            self.assertEqual(list(self.node.cluster.topic("t").own.values()), list(configs.values()))
 
     def test_all_configs_of_a_group_are_taken_back(self) -> None:
         """If this failed, AlterConfigs without configs would say that it is done, and leave them."""

@@ -13,7 +13,6 @@ from nebula.broker.kafka.pattern_topics import compile_pattern
 from nebula.cluster.commands import SetConfigs
 from nebula.cluster.groups import Committed
 from nebula.cluster.groups.records import TOPIC
-from nebula.levels import SECOND
 from nebula.model import TopicPartition
 from nebula.wire import errors
 from tests.support.simulator.broker import ManualBroker
@@ -123,13 +122,6 @@ class CallsTests(SynchronousTestCase):
         self.assertEqual(self.beat("a", 3)["error_code"], errors.GROUP_ID_NOT_FOUND)
         self.beat("a", 0, topic_partitions=None)
         self.assertEqual(self.ask("ListGroups", 5, {"states_filter": [], "types_filter": []})["groups"], [])
-
-    def test_while_a_cluster_is_upgraded(self) -> None:
-        """If this fails, nodes of an earlier release coordinate groups whose records they do not know."""
-        self.node.cluster.state.level = SECOND
-        refused = self.beat("a", 0)
-        self.assertEqual(refused["error_code"], errors.UNSUPPORTED_VERSION)
-        self.assertIn("group.protocol=classic", refused["error_message"])
 
     def test_configs_of_a_group(self) -> None:
         """If this fails, a group's own timeouts cannot be set before it exists, are not described,

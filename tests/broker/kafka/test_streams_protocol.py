@@ -11,7 +11,6 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula import wire
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.groups.records import TOPIC
-from nebula.levels import SECOND
 from nebula.wire import errors
 from tests.broker.kafka.test_authorization import ALICE, GuardedNode
 from tests.support.apis import Api
@@ -159,11 +158,6 @@ class StreamsCallsTests(SynchronousTestCase):
         self.assertEqual(self.ask("ConsumerGroupHeartbeat", 1, consumer)["error_code"], errors.GROUP_ID_NOT_FOUND)
         self.ask("ConsumerGroupHeartbeat", 1, {**consumer, "group_id": "other"})
         self.assertEqual(self.beat("a", 0, group_id="other")["error_code"], errors.GROUP_ID_NOT_FOUND)
-
-    def test_while_a_cluster_is_upgraded(self) -> None:
-        """If this fails, nodes of an earlier release coordinate groups whose records they do not know."""
-        self.node.cluster.state.level = SECOND
-        self.assertEqual(self.beat("a", 0)["error_code"], errors.UNSUPPORTED_VERSION)
 
 
 class StreamsRightsTests(SynchronousTestCase):

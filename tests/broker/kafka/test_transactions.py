@@ -579,18 +579,6 @@ class GuardTests(SynchronousTestCase):
         self.assertEqual((row["error_code"], row["node_id"]), (0, 1))
         self.assertIn(TopicPartition(STATES, 0), node.replicas.by_name)
 
-    def test_before_all_nodes_know_transactions(self) -> None:
-        """If this failed, a node that has just started would end programs permanently that use transactions."""
-        node = ManualBroker()
-        self.patch(node.cluster, "finalized", lambda _level: False)
-        for caught_up, code in ((True, errors.UNSUPPORTED_VERSION), (False, errors.COORDINATOR_NOT_AVAILABLE)):
-            node.cluster.caught_up = caught_up
-            answer = node.ask("FindCoordinator", 3, {"key_type": 1, "key": NAME})
-            for _ in range(15):
-                node.step_on()
-            response = self.successResultOf(answer) if isinstance(answer, Deferred) else answer
-            self.assertEqual(response["error_code"], code)
-
     def test_offsets_before_there_are_groups(self) -> None:
         """If this failed, the first offsets that librdkafka sends in a transaction would wait for a topic
         that nobody makes."""

@@ -176,17 +176,6 @@ class GroupConfigTests(ManualMirrorCase):
         self.next_round()
         self.assertEqual(self.state.group_configs["jobs"], {LOCK: "21000", LIMIT: "4"})
 
-    def test_a_pause_waits_for_its_level(self):
-        """If this failed, a source's pause would keep a standby of level 8 from getting the group's other configs."""
-        level, self.state.level = self.state.level, 8
-        self.source.group_configs = {"jobs": {LIMIT: "3", "nebula.paused": "true"}}
-        self.follow(groups="jobs")
-        self.assertEqual(self.state.group_configs, {"jobs": {LIMIT: "3"}})
-        self.assertIn("needs cluster level 9", self.notes())
-        self.state.level = level
-        self.next_round()
-        self.assertEqual(self.state.group_configs, self.source.group_configs)
-
     def test_configs_that_cannot_be_read_stay(self):
         """If this failed, a refusal would remove the copies, or a promotion would not try again."""
         self.source.group_configs = {"jobs": {LIMIT: "3"}}

@@ -15,7 +15,6 @@ from nebula.cluster.schedules import CONFIGS as SCHEDULE_CONFIGS
 from nebula.cluster.shares import RecordState, StoredSpan
 from nebula.cluster.shares.records import ShareKey, pack_spans
 from nebula.errors.client import NotAuthorised, TimedOut
-from nebula.levels import FIFTH, SIXTH
 from nebula.model import NotLeading, TopicPartition
 from nebula.records.retries import RetryOwner
 from nebula.wire import errors
@@ -276,31 +275,6 @@ class OffsetTests(GroupCase):
             [MIRROR, OffsetWriter.MIRRORED_RESET],
         )
 
-    def test_below_level_6(self):
-        """If this failed, offsets would be wrong during a rolling upgrade."""
-        self.state.level = FIFTH
-        self.source.commit("beyond", 9)
-        self.follow(groups=".*")
-        self.assertEqual(
-            (self.offset(), self.offset("beyond"), self.group("billing").offsets[ORDERS].writer), (2, 3, CLIENT)
-        )
-        self.commit_here(3)
-        self.group("billing").protocol_type = "consumer"  # it has had members here
-        for at_source, expected in ((2, 3), (1, 1)):
-            self.source.commit("billing", at_source)
-            self.next_round()
-            self.assertEqual(self.offset(), expected)
-        self.join_here()
-        self.source.commit("billing", 3)
-        self.next_round()
-        self.assertEqual(self.offset(), 1)
-
-    def test_below_level_6_older_offsets_are_replaced(self):
-        """If this failed, a group of an adopted topic would stay ahead of the source."""
-        self.state.level = FIFTH
-        self.follow_after_a_commit("a third cluster")
-        self.assertEqual(self.offset(), 2)
-
     def test_groups_with_several_partitions(self):
         """If this failed, one partition would decide for a whole group, or groups of a later call would be left out."""
         self.patch(group_copy, "OFFSETS_PER_CALL", 3)
@@ -451,9 +425,6 @@ class QueueTests(GroupCase):
         self.source.failures["share_states"] = NotAuthorised()
         self.next_round()
         self.assert_obstacles(r"not up to date: jobs.*\[offsets\]")
-        self.state.level = SIXTH
-        self.next_round()
-        self.assert_obstacles(r"have no position here: jobs \[offsets\]")
 
     def test_a_group_of_the_other_kind(self):
         """If this failed, a consumer group's offsets would count as copied into a share group."""

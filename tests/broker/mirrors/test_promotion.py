@@ -9,7 +9,6 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.errors.client import ClientError
-from nebula.levels import FIFTH, NEWEST
 from nebula.model import TopicPartition
 from tests.support.simulator.cluster.mirrors import TABLE, MirrorScene
 
@@ -288,19 +287,3 @@ class GroupTests(MirrorCase):
         self.follow(readopt=True)
         self.assertEqual(len(self.get(self.new.status())["partitions"]), 2)
         self.assertIn("billing (orders-0: 100 here, 40 at the source)", self.refused())
-
-    def test_before_the_level_is_finalized(self) -> None:
-        """If this failed, a mirror would stop during a rolling upgrade,
-        or store what the earlier release cannot read."""
-        state = self.scene.members["n1"].node.view.state
-        state.level = FIFTH
-        self.fill("orders", 100)
-        self.get(self.old.commit("billing", ORDERS, 40))
-        self.follow()
-        self.assertEqual(self.get(self.new.verify())["code"], "NEB-1111")
-        self.assertEqual(self.promoted(), "")
-        (shard,) = self.scene.members["n1"].node.broker.groups.shards()
-        (committed,) = shard.groups["billing"].offsets.values()
-        self.assertEqual((committed.offset, committed.source_offset, committed.writer), (40, -1, 0))
-        self.assertEqual((state.mirrors.logs, state.topics.topics["orders"].own), ({}, {}))
-        state.level = NEWEST

@@ -7,7 +7,6 @@ from twisted.internet.defer import Deferred, fail
 from nebula.broker.mirrors import promotion
 from nebula.cluster.commands import EditConfigs
 from nebula.cluster.configs import PROMOTION, UNFINISHED, UNRECONCILED, is_being_promoted
-from nebula.levels import SIXTH
 from nebula.model import NotLeading
 from nebula.records.recurrence_rules import RecurrenceRule
 from nebula.records.schedules import (
@@ -101,14 +100,6 @@ class ScheduleTests(ManualMirrorCase):
         self.assertEqual(
             [self.configs(name)[PROMOTION] for name in (SCHEDULES, "__schedules.restored")], [UNFINISHED] * 2
         )
-
-    def test_below_level_7(self):
-        """If this failed, nodes would make corrections that the command of an earlier release makes too."""
-        self.state.level = SIXTH
-        self.mark_delivered(end=4)
-        self.follow()
-        self.assertTrue(self.promote(now=True))
-        self.assertEqual(self.corrections(), [])
 
     def test_deliveries_in_several_partitions(self):
         """If this failed, a delivery in a later partition would be repeated, or a failed correction not be retried."""

@@ -12,7 +12,6 @@ from nebula.broker.mirrors.types import MirrorRefused
 from nebula.cluster.configs import FENCED, FENCED_BY
 from nebula.cluster.mirrors import MIRROR, PROMOTED, ReportMirrorLoss, SetMirror
 from nebula.errors.client import ConnectionLost, InvalidConfig, NoSuchTopic, NotAuthorised
-from nebula.levels import FIFTH
 from nebula.model import NebulaError
 from nebula.wire import errors
 from tests.broker.mirrors.manual_mirror import START_MS, ManualMirrorCase, SourceCore, batch_of
@@ -179,16 +178,6 @@ class PromotionTests(ManualMirrorCase):
         self.assert_obstacles(r"every topic.*\[topics\]", r"every group.*\[offsets\]")
         self.source.hidden.clear()
         self.assertTrue(self.promote())
-
-    def test_below_level_6(self):
-        """If this failed, a mirror would store commands that the nodes of an earlier release cannot read."""
-        self.state.level = FIFTH
-        self.follow()
-        self.assertRaises(NebulaError, self.promote, "lag")
-        self.assertRaises(NebulaError, self.verify)
-        self.assertEqual(self.state.mirrors.logs, {})
-        self.assertTrue(self.promote())
-        self.assertEqual((self.configs(), self.state.mirrors.reports, len(self.records())), ({}, {}, 3))
 
     def hold_next_round(self):
         """Make the next request for the source's metadata wait for the returned Deferred."""

@@ -6,7 +6,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.network.foreign_peers import MAX_REPORTED_PEERS, RECENT_S, START_S, ForeignPeers
-from nebula.levels import FOURTH, NEWEST, supports_level
+from nebula.levels import NEWEST, OLDEST, is_too_old, supports_level
 
 TIER = "quick"
 
@@ -94,9 +94,16 @@ class ForeignPeersTests(SynchronousTestCase):
             peers.met(stray, OWN, None)
             self.assertEqual((self.refused, peers.refusals()), ([], []))
 
+    def test_an_empty_node_beside_an_old_cluster(self):
+        """If this failed, a new node would join a cluster of an older release, and finalize it without an operator."""
+        self.assertFalse(is_too_old(hello("n2", "", level=OLDEST, finalized=1)))
+        for level in OLDEST - 1, OLDEST:
+            self.node().met(hello("n2", level=level, finalized=OLDEST - 1), hello("n1", "", finalized=1), "n2")
+            self.assertRegex(str(self.refused.pop()), "(?s)NEB-1212 n2 .*stop all nodes.*one node at a time")
+
     def test_an_older_release_is_named(self):
         """Broken: a replacement machine with an old release fails, and no node says why."""
-        peers, old = self.node(), hello("n3", "", level=FOURTH)
+        peers, old = self.node(), hello("n3", "", level=OLDEST - 1)
         self.assertEqual((supports_level(old, OWN), supports_level(OWN, old)), (False, True))
         peers.met(old, OWN, "n3")
         (problem,) = peers.problems()

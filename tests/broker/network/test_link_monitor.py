@@ -11,14 +11,14 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.calls.errors import PeerGone
 from nebula.broker.calls.transport_calls import get_applied_offset, relay_call
 from nebula.broker.network.call_order import ProcessStamp
-from nebula.broker.network.calls import NodeStatus, exchange_statuses, exchange_statuses_without_stamps
+from nebula.broker.network.calls import NodeStatus, exchange_statuses
 from nebula.broker.network.link_monitor import BULK_PROOFS, CONTROL_PROOFS, MAX_STATUS_AGE, LinkMonitor
 from nebula.broker.network.peer_frames import LENGTH
 from nebula.broker.network.peers import PeerProtocol, Peers, RaftServer
 from nebula.broker.process.limited_warnings import LimitedWarnings
 from nebula.broker.security.trust.stage import SecurityStage
-from nebula.levels import NEWEST, NODE_STATUS
-from nebula.model import NebulaError, Voter
+from nebula.levels import NEWEST
+from nebula.model import Voter
 from nebula.raft import messages as m
 from tests.broker.network.test_peers import ManyTimersReactor
 from tests.broker.network.test_secured_links import hello
@@ -202,16 +202,6 @@ class LinkTests(SynchronousTestCase):
         self.n1.peers.channels("n2")[0].protocol_now.connectionLost()
         self.failureResultOf(response, PeerGone)
         self.assertEqual(list(self.n1.peers.hellos()), ["n3"])
-
-    def test_statuses_at_each_level(self):
-        """If this failed, a cut link to an earlier release would go unnoticed, or get relayed calls without numbers."""
-        for self.n2.hello["level"], expected in ((NODE_STATUS - 1, False), (NODE_STATUS, True)):
-            self.n2.peers.greet_again()
-            self.deliver()
-            self.rounds(1)
-            self.assertEqual("n2" in self.n1.monitor.statuses, expected)
-        cut_off = self.n2.monitor.statuses["n1"]._replace(unanswered=["n2"])
-        self.failureResultOf(self.ask(exchange_statuses_without_stamps, cut_off), NebulaError)
 
     def test_one_silent_channel_is_overdue(self):
         """If this failed, a node would be safe to stop while records cannot pass between the others."""

@@ -8,7 +8,6 @@ from twisted.internet.defer import Deferred
 
 from nebula.broker.kafka.response_memory import SMALL_BYTES
 from nebula.cluster.access.acls import Filter, Operation, RemoveRules, Resource
-from nebula.levels import NEXT_JOBS_REQUEST
 from nebula.records.record import build_batch
 from nebula.wire import errors, next_jobs
 from nebula.wire.queue_restrictions import MAX_RATE, MAX_RUNNING, PAUSED
@@ -151,12 +150,6 @@ class RefusalTests(NextJobsCase):
             self.setUp()
             self.configure(name, value)
             self.assertEqual((self.next(0), self.is_offered(), self.next(0)), ([], False, []))
-
-    def test_the_cluster_level(self):
-        """If this failed, the request would be used during an upgrade."""
-        self.assertTrue(self.is_offered())
-        self.patch(self.node.cluster, "finalized", lambda level: level < NEXT_JOBS_REQUEST)
-        self.assertFalse(self.is_offered())
 
     def test_a_job_that_has_started_before(self):
         """If this failed, a job that has started before would not be marked as redelivered."""

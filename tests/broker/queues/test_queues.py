@@ -6,14 +6,8 @@ from typing import Any
 
 from twisted.internet.defer import Deferred
 
-from nebula.broker.queues import states as share_states
 from nebula.broker.queues.led_partition import LATE_ACCEPT_S
 from nebula.broker.queues.share_fetch import WITH_OTHERS
-from nebula.cluster.commands import EditConfigs
-from nebula.cluster.needed_levels import needed_level
-from nebula.cluster.shares import StoredSpan
-from nebula.cluster.shares.records import ShareState
-from nebula.levels import FOURTH, THIRD
 from nebula.wire import errors
 from tests.broker.queues.share_group_case import ShareGroupTestCase
 from tests.support.simulator.broker import ManualBroker
@@ -135,14 +129,6 @@ class DelayTests(QueueTestCase):
             self.node.step_on(1)
         self.assertEqual(self.got(self.successResultOf(waiting)), [("job", 2)])
 
-    def test_before_the_upgrade_is_finished(self) -> None:
-        """If this failed, a node of the release before would be sent a state that it cannot read."""
-        self.node.cluster.state.level = THIRD
-        self.assertEqual(self.release(60_000), errors.UNSUPPORTED_VERSION)
-        state = ShareState(1, spans=(StoredSpan(0, 1, 0, 1), StoredSpan(1, 2, 0, 1, 77)))
-        self.assertEqual([len(span) for span in share_states._encode_state(state)[5]], [4, 5])
-        self.assertEqual(share_states._decode_state(share_states._encode_state(state)), state)
-
 
 class StartTests(QueueTestCase):
     """A job is there before the first worker."""
@@ -242,16 +228,6 @@ class ConfigTests(QueueTestCase):
         self.assertEqual(late["assignment"]["topic_partitions"], [])
         self.node.step_on(6)
         self.assertTrue(self.beat("b", late["member_epoch"])["assignment"]["topic_partitions"])
-
-    def test_levels(self) -> None:
-        """If this failed, nodes of the release before would refuse a config that the others take."""
-        for scope, name, level in (
-            ("group", "share.delivery.count.limit", THIRD),
-            ("group", "consumer.assignment.interval.ms", FOURTH),
-            ("group", "share.assignment.interval.ms", FOURTH),
-            ("cluster", "group.share.max.delivery.count.limit", FOURTH),
-        ):
-            self.assertEqual(needed_level(EditConfigs(scope, "g", ((name, "set", "5"),))), level)
 
 
 class WorkerTests(QueueTestCase):

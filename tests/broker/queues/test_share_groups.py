@@ -13,7 +13,6 @@ from nebula.broker.queues import dead_letters
 from nebula.broker.queues import states as share_states
 from nebula.broker.queues.led_partition import IDLE_S
 from nebula.cluster.commands import DeleteTopic
-from nebula.levels import SECOND
 from nebula.model import TopicPartition
 from nebula.records.batch import read_header, walk
 from nebula.records.compaction import filler_batch
@@ -78,20 +77,6 @@ class CallsTests(ShareGroupTestCase):
         self.node.step_on(10)
         assigned = self.beat("a", epoch)
         self.assertEqual((assigned["member_epoch"], len(assigned["assignment"]["topic_partitions"])), (epoch + 1, 1))
-
-    def test_upgrade(self) -> None:
-        """If this fails, a share group begins while some node cannot read what it writes."""
-        self.node.cluster.state.level = SECOND
-        self.assertEqual(self.beat("a", 0, ["t"])["error_code"], errors.UNSUPPORTED_VERSION)
-        self.assertEqual(self.fetch("a", 0)["error_code"], errors.UNSUPPORTED_VERSION)
-
-    def test_a_starting_node_returns_no_fatal_error(self) -> None:
-        """Java's share consumers would exit when their coordinator restarts and does not know the
-        cluster's level yet."""
-        self.node.cluster.state.level = SECOND
-        self.node.cluster.caught_up = False
-        self.assertEqual(self.beat("a", 0, ["t"])["error_code"], errors.COORDINATOR_LOAD_IN_PROGRESS)
-        self.assertEqual(self.fetch("a", 0)["error_code"], errors.SHARE_SESSION_NOT_FOUND)
 
     # ── records ───────────────────────────────────────────────────────────────────────────────────────────────────────
 

@@ -9,7 +9,6 @@ from twisted.internet.defer import Deferred, fail
 from nebula.broker.coordinators.calls import notify_share_leader
 from nebula.broker.queues.states import DEAD_LETTER_NOTICE_INTERVAL_S, REPLACED
 from nebula.cluster.shares.records import ShareKey
-from nebula.levels import SHARE_NOTICES
 from nebula.model import NebulaError
 from nebula.wire import errors
 from tests.broker.queues.share_group_case import ShareGroupTestCase
@@ -112,8 +111,7 @@ class NoticeTests(ShareGroupTestCase):
         self.assertEqual(self.node.shares.states.shard_with(self.key).with_dead_letters, {})
 
     def test_another_leader(self) -> None:
-        """If this failed, a leader on another node would get no notice,
-        or would get one that its release does not know."""
+        """If this failed, a leader on another node would get no notice."""
         calls: list[tuple[str, str, Any]] = []
 
         def call(node: str, method: str, params: Any) -> Deferred[Any]:
@@ -122,8 +120,6 @@ class NoticeTests(ShareGroupTestCase):
 
         self.patch(self.node, "call", call)
         self.patch(self.node.cluster, "live_leader", lambda _group: ("n2", 1))
-        for level in (SHARE_NOTICES - 1, SHARE_NOTICES):
-            self.node.cluster.state.level = level
-            self.node.shares.states.serve_locally("end" if level == SHARE_NOTICES else "begin", [[*self.key, 0, 0]])
-            self.node.run()
+        self.node.shares.states.serve_locally("end", [[*self.key, 0, 0]])
+        self.node.run()
         self.assertEqual(calls, [("n2", notify_share_leader.name, (REPLACED, [self.key]))])

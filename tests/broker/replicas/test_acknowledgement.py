@@ -2,7 +2,6 @@
 
 import errno
 from functools import partial
-from itertools import product
 from types import SimpleNamespace
 from unittest import mock
 from unittest.mock import Mock
@@ -19,7 +18,6 @@ from nebula.broker.replicas.host import HAND_OVER_S
 from nebula.broker.replicas.replica_state import ReplicaState
 from nebula.broker.replicas.requested_markers import RequestedMarkers
 from nebula.broker.replicas.tail_reader import TailReader
-from nebula.levels import FOURTH, NEWEST
 from nebula.model import START, DiskFull, InvariantBroken, NebulaError, NotLeading, Position, TopicPartition, Voter
 from nebula.raft import messages as m
 from nebula.records.batch import read_header, stamp, walk
@@ -285,9 +283,8 @@ class LeaderTests(SynchronousTestCase):
 class DurabilityTests(SynchronousTestCase):
     def test_acknowledged_records_survive_a_power_cut(self):
         """If this failed, a sync round would omit a segment or its name."""
-        for level, count in product((FOURTH, NEWEST), range(1, 7)):
+        for count in range(1, 7):
             node = ManualHost()
-            node.level.now = level
             replica = node.open(1, 200)
             for sequence in range(count):
                 done = append(replica, sequence)

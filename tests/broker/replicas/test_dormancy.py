@@ -15,7 +15,6 @@ from nebula.broker.replicas.appends import ReplicasLost
 from nebula.broker.replicas.confirmation import CONFIRM_TIMEOUT_S
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replica_manager import MANY_GROUPS, MANY_GROUPS_HEARTBEAT_FACTOR
-from nebula.levels import FOURTH, NEWEST, STEADY_GROUPS, Level
 from nebula.model import DecodeError, InvariantBroken, NebulaError, NotLeading, Voter
 from nebula.raft.messages import PreVote
 from nebula.records.batch import read_header
@@ -40,7 +39,6 @@ class Node(ManualHost):
     def __init__(self, world: World, me: Voter, disk: SimulatedDisk) -> None:
         self.world, self.me = world, me
         super().__init__(disk, me)
-        self.level.now = world.level
         self.serve_peers(self.peer_calls)
         for group in range(world.groups):
             self.replicas.open(group, f"t-{group}", VOTERS, None, 1 << 20)
@@ -81,8 +79,7 @@ class Node(ManualHost):
 class World:
     """Three nodes and a clock that only the test moves."""
 
-    def __init__(self, groups: int = 3, level: Level = NEWEST) -> None:
-        self.level = level
+    def __init__(self, groups: int = 3) -> None:
         self.now = 100.0
         self.groups = groups
         self.cut: set[str] = set()
@@ -168,14 +165,10 @@ class World:
 
 
 class DormancyTests(SynchronousTestCase):
-    """Three nodes, group 0 and two others, at level 4."""
-
-    level = FOURTH
-    question = "rest"
-    """The call with which a dormant leader confirms reads."""
+    """Three nodes, group 0 and two others."""
 
     def setUp(self) -> None:
-        self.world = World(level=self.level)
+        self.world = World()
         self.world.run(3)
 
     def dormant(self, group: int) -> list[bool]:
@@ -200,7 +193,7 @@ class DormancyTests(SynchronousTestCase):
         """If this failed, a publish to an idle topic would wait for ever, or depose its leader."""
         leader, term = self.world.leader(1), self.world.leader(1).raft.term
         self.assertEqual(self.successResultOf(self.world.publish(1)), 0)
-        self.assertEqual([self.dormant(1), self.dormant(2)], [[self.level >= STEADY_GROUPS] * 3, [True] * 3])
+        self.assertEqual([self.dormant(1), self.dormant(2)], [[True] * 3, [True] * 3])
         self.world.run(0.5)
         self.assertEqual([p.high_watermark for p in self.world.of(1)], [1, 1, 1])
         self.world.run(5)
@@ -220,7 +213,7 @@ class DormancyTests(SynchronousTestCase):
         self.assertEqual([self.dormant(1), self.dormant(2)], [[True] * 3] * 2)
         self.assertEqual({*self.world.delivered}, {0} & {*self.world.delivered})
         leaders = {self.world.leader(group).raft.me.node for group in (1, 2)}
-        self.assertEqual(calls[self.question], 2 * len(leaders))
+        self.assertEqual(calls["steady"], 2 * len(leaders))
 
     def test_a_read_of_a_leader_that_was_replaced(self) -> None:
         """If this failed, a leader that was cut off would tell an old end of the log, and consumers would jump back."""
@@ -252,7 +245,7 @@ class DormancyTests(SynchronousTestCase):
             replica = node.replicas.groups[1]
             if replica is not leader:
                 replica.began(replica.log.start())  # retention has written its log's start
-        self.assertEqual(sorted(self.dormant(1)), [self.level >= STEADY_GROUPS] * 2 + [True])
+        self.assertEqual(sorted(self.dormant(1)), [True] * 3)
         self.world.kinds.clear()
         self.world.run(6)
         self.assertEqual(self.world.kinds[PreVote], 0)
@@ -470,13 +463,6 @@ class DormancyTests(SynchronousTestCase):
             self.assertEqual(follower.term, leader.term)
         row = [1, leader.term, [leader.end().term, leader.end().offset], leader.start_goal]
         self.assertEqual(self.successResultOf(calls.answer("rest", [list(leader.me), [row]])), [])
-
-
-class SteadyDormancyTests(DormancyTests):
-    """The same at the level of steady groups."""
-
-    level = STEADY_GROUPS
-    question = "steady"
 
 
 class LotsTests(SynchronousTestCase):

@@ -14,7 +14,6 @@ from nebula.broker.replicas.activity import RECENT_S
 from nebula.broker.replicas.appends import ReplicasUnreachable
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.steady import CHECKS_PER_S, SteadyGroups
-from nebula.levels import FOURTH, STEADY_GROUPS
 from nebula.model import DecodeError, NotLeading, Position
 from nebula.raft import Ballot
 from nebula.raft import messages as m
@@ -26,9 +25,9 @@ from tests.support.tiers import in_tier
 TIER = "quick"
 
 
-def led_by_n1(groups: int, level: int = STEADY_GROUPS) -> World:
+def led_by_n1(groups: int) -> World:
     """Return a world in which n1 leads all groups, and all but group 0 are dormant."""
-    world = World(groups + 1, level)
+    world = World(groups + 1)
     for replica in world.nodes["n1"].replicas.groups.values():
         replica.raft.campaign()
     world.run(1)
@@ -468,22 +467,3 @@ class ManyGroupsTests(SynchronousTestCase):
 
 class LevelTests(SynchronousTestCase):
     """A cluster in which nodes of older releases may run."""
-
-    def test_no_new_calls_until_finalized(self) -> None:
-        """If this failed, a follower of an older release would get calls that it does not know, or miss heartbeats."""
-        self.patch(steady, "AUDIT_S", 1.0)
-        world = led_by_n1(1, FOURTH)
-        for _ in range(50):
-            self.successResultOf(world.publish(1))
-            world.run(TICK)
-            self.assertFalse(any(replica.dormant for replica in world.of(1)))
-        world.leader(1).step_down()
-        world.run(4)
-        self.assertEqual(set(world.calls), {"rest"})
-        term = world.leader(1).term
-        for node in sorted(world.nodes.values(), key=lambda node: not node.replicas.groups[1].leads):
-            node.level.now = STEADY_GROUPS  # the leader hears of it first
-            for _ in range(10):
-                self.successResultOf(world.publish(1))
-                world.run(0.3)
-        self.assertEqual({(replica.steady, replica.term) for replica in world.of(1)}, {(True, term)})

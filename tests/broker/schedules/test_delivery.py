@@ -21,7 +21,6 @@ from nebula.client.core.records.committed_batches import committed_between
 from nebula.cluster.access.acls import Operation
 from nebula.cluster.configs import FENCED, PROMOTION, RESTORING, UNFINISHED, UNRECONCILED
 from nebula.cluster.transactions import TransactionRefused
-from nebula.levels import SCHEDULES
 from nebula.model import InvalidBatch, NebulaError, NotLeading
 from nebula.records.batch import TRANSACTIONAL
 from nebula.records.partitioner import partition_of
@@ -356,7 +355,7 @@ class HindranceTests(ScheduleCase):
             self.node.now_ms += 2000
             self.wait()
             self.assertEqual([value for *_, value in self.service.samples()], [1, 0, 1, 2.0])
-            self.node.cluster.state.level = SCHEDULES - 1
+            self.node.cluster.caught_up = False
             self.wait()
             self.assertEqual([value for *_, value in self.service.samples()], [1, 0])
         self.assertRegex("\n".join(map(formatEvent, events)), "^.* are waiting: .*\n.* no longer waiting$")
@@ -424,7 +423,6 @@ class HindranceTests(ScheduleCase):
         self.add(schedule(b"a"))
         self.assertEqual(self.delivered(), [])
         self.node.configure(OWN, **{PROMOTION: None})
-        self.node.cluster.state.level = SCHEDULES
         self.assertEqual(self.delivered(), [b"a"])
 
     def test_a_partition_without_a_leader(self):

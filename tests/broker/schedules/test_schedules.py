@@ -17,7 +17,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.backup import schedule_cut
 from nebula.backup.cluster_access import ClusterAccess
-from nebula.broker.control import cluster_formation, creation
+from nebula.broker.control import creation
 from nebula.broker.security.trust.certificate_files import trusting_context
 from nebula.broker.security.trust.client_trust import client_authorities
 from nebula.broker.security.trust.secret import admin_password, read_secrets
@@ -33,9 +33,8 @@ from nebula.errors.client import (
     NoSuchTopic,
     NotAuthorised,
     RecordRefused,
-    UnsupportedByBroker,
 )
-from nebula.levels import FIFTH, NEWEST, SIXTH
+from nebula.levels import NEWEST
 from nebula.model import TopicPartition
 from nebula.testing import Broker
 from nebula.testing.directories import new_directory, remove_directory
@@ -325,35 +324,19 @@ class ScheduleTopicTests(ScheduleTopicCase):
         self.assertNotIn("mistyped", self.client.topics())
 
 
-class LevelTests(SynchronousTestCase):
-    def test_schedules_wait_for_the_upgrade(self):
-        """If this failed, a schedule topic could be led by a node of an earlier release, which delivers nothing."""
-        self.patch(cluster_formation, "NEWEST", FIFTH)
-        client = self.enterContext(Broker()).client()
-        client.create_topic("jobs", 1)
-        for refused in (
-            self.assertRaises(UnsupportedByBroker, client.publish, "jobs", "k", "v", at=HOUR),
-            self.assertRaises(InvalidTopic, client.create_topic, SCHEDULES),
-        ):
-            self.assertIn("nebula upgrade", str(refused))
-        self.assertEqual(client.topics(), ["jobs"])
-
-
 class OrdinaryTopicTests(SynchronousTestCase):
     """Topics of earlier releases that have the names of schedule topics."""
 
     def test_a_users_topic_stays_with_its_owner(self):
         """If this failed, an upgrade would refuse the topic's records, give it another topic's ACLs,
         or deliver from it."""
-        self.patch(cluster_formation, "NEWEST", FIFTH)
         broker = self.enterContext(Broker())
         client = broker.client()
         client.create_topic("jobs", 1)
-        with mock.patch.object(creation, "target_of", return_value=""):
+        as_ordinary = mock.patch("nebula.cluster.state.is_created_ordinary", return_value=True)
+        with mock.patch.object(creation, "target_of", return_value=""), as_ordinary:
             client.create_topic(SCHEDULES, 1, configs={"cleanup.policy": "compact"})
         client.publish(SCHEDULES, "before", "before")
-        self.assertEqual(nebula("upgrade", "--yes", "-b", broker.bootstrap).code, 0)
-        client = broker.client()
         client.publish(SCHEDULES, "after", "after")
         client.alter_topic_configs(SCHEDULES, {"cleanup.policy": "delete"})
         refused = self.assertRaises(RecordRefused, client.publish, "jobs", "k", "v", at=HOUR)
@@ -372,9 +355,9 @@ class OrdinaryTopicTests(SynchronousTestCase):
             replicas = ((0, ("n1",)),) * partitions
             state.carry_out(CreateTopic(f"__schedules.{name}", name * 32, replicas, {"cleanup.policy": policy}))
 
-        for levels, is_restarted in product(((SIXTH,), (SIXTH, NEWEST), (NEWEST,)), (False, True)):
+        for levels, is_restarted in product(((6,), (6, NEWEST), (NEWEST,)), (False, True)):
             state = ClusterState()
-            state.carry_out(RegisterNode("n1", "i", "h", 1, founded=FIFTH))
+            state.carry_out(RegisterNode("n1", "i", "h", 1, founded=5))
             for topic in (("a", 3, "compact"), ("b", 1, "delete"), ("c", 1, "compact")):
                 create(state, *topic)
             for level, name in zip(levels, "de", strict=False):
@@ -382,7 +365,7 @@ class OrdinaryTopicTests(SynchronousTestCase):
                 create(state, name, 1, "compact")
                 state = ClusterState.decode(state.encode()) if is_restarted else state
             names = "".join(name[-1] for name, topic in sorted(state.topics.topics.items()) if topic.holds_schedules)
-            self.assertEqual(names, {(SIXTH,): "cd", (SIXTH, NEWEST): "cde", (NEWEST,): "d"}[levels])
+            self.assertEqual(names, {(6,): "cd", (6, NEWEST): "cde", (NEWEST,): "d"}[levels])
             self.assertEqual(b'"ordinary"' in state.encode(), levels[-1] == NEWEST)
 
 

@@ -10,7 +10,6 @@ from nebula.broker.tiers.id_object import TierRefused
 from nebula.broker.tiers.lease import LEASE_S
 from nebula.broker.tiers.partition import LATE_UPLOAD_S
 from nebula.cluster.commands import DeleteTopic
-from nebula.levels import TIER_LEASE
 from nebula.model import InvariantBroken
 from nebula.records.tier_metadata import deletion_times, deletions_prefix, lease_path, parse_final_ends
 from tests.broker.tiers.node import TierCase
@@ -141,7 +140,6 @@ class LeaseTests(UploadedCase):
 
     def test_a_lease_that_cannot_be_read(self):
         """If this failed, a node would delete objects without knowing whether a copy of its cluster uses them."""
-        self.node.cluster.state.level = TIER_LEASE
         self.bucket.failing = {"get": lease_path(self.cluster_id)}
         self.restart(self.bucket)
         self.report("tier/check")  # verifies the store

@@ -6,7 +6,6 @@ from twisted.internet.defer import fail
 
 from nebula.broker.tiers.calls import check_tier_store
 from nebula.broker.tiers.id_object import TierRefused
-from nebula.levels import FIFTH, SIXTH
 from nebula.model import NebulaError
 from nebula.records.tier_metadata import id_object_path
 from tests.broker.tiers.node import TierCase
@@ -102,15 +101,6 @@ class StoreIdentityTests(TierCase):
         self.assertIn("is not the cluster's", self.report("tier/check")["problems"][0])
         self.probe()
         self.assertEqual(self.bucket.objects, {})
-
-    def test_earlier_levels(self):
-        """If this failed, tiering would stop during an upgrade, or would write what earlier releases cannot read."""
-        self.node.create("_schemas")
-        for self.node.cluster.state.level, metadata in (FIFTH, 0), (SIXTH, 2):
-            self.probe()
-            self.upload(0, 0)
-            self.trim(self.replica.high_watermark - 2)
-            self.assertEqual((len(self.stored()), len(self.bucket.names("metadata"))), (1, metadata))
 
     def test_one_objection_among_several_peers(self):
         """If this failed, a store would be recorded although it lacks the records of one node."""

@@ -97,7 +97,7 @@ class PassTests(SynchronousTestCase):
         """If this failed, a snapshot or another replica could be left with a transaction that never ends."""
         self.world.append(record(7, 0))
         replica = mock.Mock(producers=self.world.replica.producers)
-        replica.log.start_producers.return_value = replica.producers.state.encode(replica.producers.level.now)
+        replica.log.start_producers.return_value = replica.producers.state.encode()
         self.patch(passes, "EndedTransactions", lambda _aborted, kept, settled: (list(kept), settled))
         for others, own, snapshot in (3, 5, 5), (5, 3, 5), (5, 5, 3), (3, 5, None):
             replica.log.compacted, replica.log.snapshots.oldest_offset.return_value = own, snapshot

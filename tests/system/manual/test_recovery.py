@@ -10,7 +10,6 @@ from nebula.backup.cluster_access import ClusterAccess, StoredOffset
 from nebula.backup.making import BackupWriter
 from nebula.backup.places import place_at
 from nebula.client import NebulaClient
-from nebula.levels import FIFTH, THIRD
 from nebula.testing import Broker
 from nebula.testing.processes import START_S, ClusterFailed, ProcessCluster, eventually
 from tests.backup.test_backup import records
@@ -169,10 +168,6 @@ class UpgradeTests(RecoveryCase):
         self.assert_recovered(2)
         return cluster
 
-    def test_roll_back_to_nodes_without_status(self) -> None:
-        """If this failed, `doctor` would be wrong about nodes of 0.3.0, which do not report their fitness."""
-        self.upgrade_one_and_roll_back(next(release for release in RELEASES if release.level == FIFTH))
-
     def test_upgrade_and_roll_back(self) -> None:
         """If this failed, the manual's steps would lose records,
         or `doctor` would be wrong about an upgrade or after its way back."""
@@ -189,7 +184,7 @@ class UpgradeTests(RecoveryCase):
     def test_backups_of_earlier_releases(self) -> None:
         """If this failed, the backup that somebody made before an upgrade could not be restored or
         continued after it."""
-        for release in (each for each in RELEASES if each.level >= THIRD):
+        for release in (each for each in RELEASES if each.level >= 3):
             location = str(self.terminal.folder / release.commit)
             with Broker() as old, Broker() as new:
                 self.bootstrap = old.bootstrap

@@ -15,7 +15,7 @@ from io import BytesIO
 from pathlib import Path
 from typing import NamedTuple
 
-from nebula.levels import EIGHTH, FIFTH, FIRST, FOURTH, NINTH, SECOND, SEVENTH, SIXTH, THIRD, Level
+from nebula.levels import Level
 from nebula.testing.processes import ClusterFailed, ProcessCluster
 from tests.support import ROOT
 
@@ -37,16 +37,20 @@ class Release(NamedTuple):
 
 
 RELEASES = (
-    Release("91cf5a8", FIRST),
-    Release("7701cec", SECOND),
-    Release("ba3bc095", THIRD),
-    Release("0c14fc6f", FOURTH),
-    Release("31015ad4", FIFTH),
-    Release("9f7c0977", SIXTH),
-    Release("7adb52a2", SEVENTH),
-    Release("add1c293", EIGHTH),
-    Release("6f3c00bf", NINTH),
+    Release("91cf5a8", 1),
+    Release("7701cec", 2),
+    Release("ba3bc095", 3),
+    Release("0c14fc6f", 4),
+    Release("31015ad4", 5),
+    Release("9f7c0977", 6),
+    Release("7adb52a2", 7),
+    Release("add1c293", 8),
+    Release("6f3c00bf", 9),
 )
+
+
+def of_level(level: Level) -> Release:
+    return RELEASES[level - 1]
 
 
 @cache

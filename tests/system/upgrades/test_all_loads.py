@@ -1,4 +1,4 @@
-"""Three nodes are upgraded while transactions, a share group, a tiered topic, a mirror and, from 0.4.0 on,
+"""Three nodes are upgraded while transactions, a share group, a tiered topic, a mirror,
 schedules, Celery and waiting retries are all in use."""
 
 from __future__ import annotations
@@ -16,7 +16,6 @@ from pathlib import Path
 from nebula import NebulaClient
 from nebula.client import Message, Retry
 from nebula.errors import CommitFailed, TransactionAborted
-from nebula.levels import SCHEDULES, TIERS
 from nebula.storage.layout import NodeLayout
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
@@ -288,28 +287,6 @@ class AllLoadsTests(UpgradeCase):
         self.assertTrue(os.path.exists(layout.journal_size))
         os.remove(layout.ballots)
         self.change(name, release)
-
-    def test_from_the_fifth_release(self) -> None:
-        """If this failed, an upgrade from 0.3.0 would stop a feature that is in use, change its records,
-        or make a backup useless."""
-        release = next(each for each in RELEASES if each.level == TIERS)
-        self.start(release)
-        with contextlib.ExitStack() as stack:
-            loads = Loads(self.cluster.bootstrap, self.source.bootstrap, stack)
-            self.advance(loads)
-            self.back_up(release)
-            for name in self.cluster.names:
-                self.change(name, None)
-                self.advance(loads)
-            self.finish()
-            self.advance(loads)
-            loads.stop()
-        self.assert_records(loads)
-
-    def test_from_the_sixth_release_and_back(self) -> None:
-        """If this failed, an upgrade from 0.4.0 or its rollback would lose or repeat records, schedules,
-        votes or a mirror's state, lose a Celery task or a retry, or end an open transaction."""
-        self.upgrade_with_rollback(next(each for each in RELEASES if each.level == SCHEDULES))
 
     def test_from_the_latest_release_and_back(self) -> None:
         """If this failed, an upgrade from the latest release or its rollback would harm a feature that is in use."""

@@ -1,4 +1,4 @@
-"""A cluster of each earlier release is upgraded one node at a time,
+"""A cluster of the latest release is upgraded one node at a time,
 while a program of that release publishes and reads."""
 
 from __future__ import annotations
@@ -6,12 +6,12 @@ from __future__ import annotations
 import json
 
 from nebula.cluster.needed_levels import level_of_configs
-from tests.support.tiers import in_tier
+from nebula.levels import OLDEST
 from tests.system.upgrades.programs import CONFIGS, READ, WRITE, of_manual
 from tests.system.upgrades.releases import RELEASES, MixedCluster, Release, run
 from tests.system.upgrades.upgrade_case import LONG_S, Load, UpgradeCase
 
-TIER = "full"
+TIER = "gate"
 
 
 class RollingTests(UpgradeCase):
@@ -48,12 +48,11 @@ class RollingTests(UpgradeCase):
         self.assertIn("used by a newer release of Nebula", self.cluster.log("n3"))
         self.change("n3", None)
 
-    @in_tier("gate")
     def test_what_each_release_knows(self) -> None:
         """Broken: a new config is taken while an older node refuses it.
         The topic is then there for some nodes only, for good."""
         today = json.loads(run(None, CONFIGS))
-        for release in RELEASES:
+        for release in RELEASES[OLDEST - 1 :]:
             then = json.loads(run(release, CONFIGS))
             for scope, names in today.items():
                 early = [
@@ -63,35 +62,6 @@ class RollingTests(UpgradeCase):
                     early, [], f"{scope} configs of {release.commit}: correct `since` in their definitions"
                 )
 
-    def test_from_the_first_release(self) -> None:
-        """Broken: whoever runs the first release has to stop the whole cluster, or loses records on the way."""
-        self.upgrade(RELEASES[0])
-
-    def test_from_the_second_release(self) -> None:
-        """Broken: the same for the second release."""
-        self.upgrade(RELEASES[1])
-
-    def test_from_the_third_release(self) -> None:
-        """Broken: the same for the third release."""
-        self.upgrade(RELEASES[2])
-
-    def test_from_the_fourth_release(self) -> None:
-        """If this failed, a cluster of 0.2.0 could not be upgraded one node at a time."""
-        self.upgrade(RELEASES[3])
-
-    def test_from_the_fifth_release(self) -> None:
-        """If this failed, a cluster of 0.3.0 could not be upgraded one node at a time."""
-        self.upgrade(RELEASES[4])
-
-    def test_from_the_sixth_release(self) -> None:
-        """If this failed, a cluster of 0.4.0 could not be upgraded one node at a time."""
-        self.upgrade(RELEASES[5])
-
-    def test_from_the_seventh_release(self) -> None:
-        """If this failed, a cluster of 0.5.0 could not be upgraded one node at a time."""
-        self.upgrade(RELEASES[6])
-
-    @in_tier("gate")
     def test_from_the_latest_release(self) -> None:
         """If this failed, a cluster of the latest release could not be upgraded one node at a time."""
         self.upgrade(RELEASES[-1])

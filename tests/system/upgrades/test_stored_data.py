@@ -1,12 +1,14 @@
-"""One node of each release stores what it can, and stops. The checkout must find all of it in that data directory."""
+"""One node of each release stores what it can, and is killed.
+The checkout must find all of it in that data directory, although its first starts crash too."""
 
 from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import NebulaClient
-from nebula.levels import HTTP_DATA, NEWEST, SCHEDULES, SECOND, SHARE_GROUPS, TRANSACTIONS
+from nebula.levels import HTTP_DATA, NEWEST, OLDEST, SCHEDULES, SECOND, SHARE_GROUPS, TRANSACTIONS
 from tests.cli.running import nebula
+from tests.system.upgrades.crashes import migrate_with_crashes
 from tests.system.upgrades.releases import RELEASES, Release
 from tests.system.upgrades.values.comparison import differences
 from tests.system.upgrades.values.runs import GateNode, Observations, observation, stored
@@ -57,15 +59,17 @@ class StoredDataTests(SynchronousTestCase):
         self.fill(node)
         before = contents(node)
         self.assertEqual(len(before["records of bills"]), 12)
-        for level in (release.level, NEWEST):
-            node.stop("n1")
+        node.kill("n1")
+        self.assertGreater(migrate_with_crashes(node.data_dir("n1"), seed=release.level), 10)
+        for level in (OLDEST, NEWEST):
             node.run_with(None)
             self.assertEqual(dict(differences(before, contents(node), f"{release.commit} at level {level}")), {})
             finalized = nebula("upgrade", "--yes", "-b", node.bootstrap)
             self.assertEqual(finalized.code, 0, finalized.err)
-        with NebulaClient(node.bootstrap, timeout=60) as client:
-            self.assertEqual(client.publish("orders", "k", "v")["offset"], len(before["records of orders"]))
-        node.stop("n1")
+            if level == NEWEST:
+                with NebulaClient(node.bootstrap, timeout=60) as client:
+                    self.assertEqual(client.publish("orders", "k", "v")["offset"], len(before["records of orders"]))
+            node.stop("n1")
         self.assertEqual(node.surprises(), [])
 
     def test_latest_release(self) -> None:

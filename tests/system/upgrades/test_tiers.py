@@ -5,13 +5,12 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import NebulaClient
-from nebula.levels import SEVENTH, TIER_METADATA, TIERS
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.backup.test_backup import records
 from tests.cli.running import SCRIPT, nebula
 from tests.support.s3_server import shared_server
-from tests.system.upgrades.releases import RELEASES, MixedCluster, Release, run
+from tests.system.upgrades.releases import RELEASES, MixedCluster, Release, of_level, run
 
 TIER = "full"
 NEEDS = ("s3",)
@@ -67,7 +66,7 @@ class TierUpgradeTests(SynchronousTestCase):
         before = self.store.list("tiers")
         self.assertEqual(nebula("upgrade", "--yes", "-b", self.cluster.bootstrap).code, 0)
         advice = nebula("doctor", "-b", self.cluster.bootstrap).out
-        self.assertEqual("`nebula tier grace 1d -b " in advice, self.release.level < SEVENTH, advice)
+        self.assertEqual("`nebula tier grace 1d -b " in advice, self.release.level < 7, advice)
         self.metadata()
         self.archive()
         self.assertEqual(self.store.list("tiers")[: len(before)], before)
@@ -87,31 +86,30 @@ class TierUpgradeTests(SynchronousTestCase):
             self.assertEqual(records(new.client(), "clicks"), records(self.client, "clicks"))
 
     def test_the_bucket_is_adopted(self) -> None:
-        """If this failed, an upgrade from 0.3.0 would stop uploads, prevent a rollback,
-        or leave the old objects without a description."""
-        release = next(each for each in RELEASES if each.level == TIERS)
+        """If this failed, an upgrade from 0.3.0 would stop uploads, or leave the old objects without a description."""
+        release = of_level(5)
         self.start(release)
-        self.change(None, release, None)
         self.assertEqual(self.store.folders(""), ["tiers"])
+        self.change(None)
         self.finalize()
         self.assert_restorable(None)
 
     def test_the_id_object_and_description_are_kept(self) -> None:
-        """If this failed, the checkout would refuse a bucket of 0.4.0,
-        or write what 0.4.0 cannot use after a rollback."""
-        self.upgrade_with_rollback(next(each for each in RELEASES if each.level == TIER_METADATA))
+        """If this failed, the checkout would refuse a bucket of 0.4.0 to 0.6.0, or could not restore from it."""
+        for level in 6, 7, 8:
+            self.upgrade(of_level(level))
 
     def test_a_bucket_of_the_latest_release(self) -> None:
         """If this failed, the checkout and the latest release could not continue or restore each other's buckets."""
-        self.upgrade_with_rollback(RELEASES[-1])
+        self.upgrade(RELEASES[-1], RELEASES[-1], None)
 
-    def upgrade_with_rollback(self, release: Release) -> None:
+    def upgrade(self, release: Release, *later: Release | None) -> None:
         self.start(release)
         metadata = self.metadata()
         self.assert_restorable(None)
         self.change(None)
         self.assert_restorable(release)
-        self.change(release, None)
+        self.change(*later)
         self.finalize()
         self.assertEqual(self.metadata(), metadata)
         self.assert_restorable(None)

@@ -8,17 +8,16 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import NebulaClient
 from nebula.client import Acl
-from nebula.levels import EIGHTH
 from nebula.records.retries import GROUP_CONFIG
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.cli.running import nebula
-from tests.system.upgrades.releases import RELEASES, MixedCluster, run
+from tests.system.upgrades.releases import MixedCluster, of_level, run
 
 TIER = "full"
 ALSO_TESTS = ("broker/queues/retries",)
 
-(RELEASE,) = (each for each in RELEASES if each.level == EIGHTH)
+RELEASE = of_level(8)
 POSTPONE = """
 import sys
 from nebula.client import NebulaClient, Retry
@@ -65,7 +64,6 @@ class WaitingRetryTests(SynchronousTestCase):
         cluster.change(cluster.names[0], None)
         cluster.wait_ready(cluster.names[0])
         self.assertEqual(run(None, POSTPONE, address), "6 6 True\n")
-        self.assertEqual(nebula("upgrade", "--yes", "-b", address).code, 0)
         eventually("the group owns the topic", lambda: client.topic_configs("retry.mailers")[GROUP_CONFIG].value)
         self.assertEqual(run(RELEASE, POSTPONE, address), "9 9 True\n")
         self.assertIn("would discard 9 jobs", nebula("group", "delete", "mailers", "-b", address).err)

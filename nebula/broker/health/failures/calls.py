@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from nebula.broker.calls.declaration import READ_ONLY, peer_call
-from nebula.levels import FAILURE_COUNTS
 from nebula.model import NotLeading, Offset
 
 CALL_S = 1.0
@@ -26,23 +25,23 @@ class LetterCount(NamedTuple):
     """The error of the newest letter."""
 
 
-@peer_call("dead_letters", READ_ONLY, since=FAILURE_COUNTS, timeout_s=CALL_S)
+@peer_call("dead_letters", READ_ONLY, timeout_s=CALL_S)
 def count_dead_letters(group: str | None, max_age_s: float, /) -> tuple[list[LetterCount], list[tuple[str, int]]]:
     """The dead letters in the partitions that the receiver leads, and the partitions that are completely counted.
     With a group, only its letters are returned, by error."""
 
 
-@peer_call("waiting_retries", READ_ONLY, since=FAILURE_COUNTS, timeout_s=CALL_S)
+@peer_call("waiting_retries", READ_ONLY, timeout_s=CALL_S)
 def count_waiting_retries(max_age_s: float, /) -> list[tuple[str, int | None]]:
     """The waiting retries of the groups that the receiver coordinates; null if they are unknown.
     Consumer groups without any are left out."""
 
 
-@peer_call("committed_retries", READ_ONLY, NotLeading, since=FAILURE_COUNTS, timeout_s=CALL_S)
+@peer_call("committed_retries", READ_ONLY, NotLeading, timeout_s=CALL_S)
 def count_committed_retries(group: str, /) -> int:
     """The waiting retries of one consumer group, from its coordinator."""
 
 
-@peer_call("resent_offsets", READ_ONLY, NotLeading, since=FAILURE_COUNTS, timeout_s=CALL_S)
+@peer_call("resent_offsets", READ_ONLY, NotLeading, timeout_s=CALL_S)
 def get_resent_offsets(topic: str, /) -> list[tuple[int, Offset, str]]:
     """The offset and metadata that resends have committed for each partition of a dead letter topic."""

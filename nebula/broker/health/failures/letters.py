@@ -98,7 +98,7 @@ class LedLetters:
         if (location := self._groups.locate(resend_group(topic))) is None:
             return {}
         leader = self._cluster.live_leader(location[1])[0]
-        if leader is None or not self._calls.is_served_by(leader, get_resent_offsets):
+        if leader is None:
             return None
         try:
             offsets = await self._calls.ask(leader, get_resent_offsets, topic)

@@ -106,9 +106,9 @@ class FailureCounts(NodeService):
         return list(self._retries.counts.items())
 
     def _leaders(self, topics: list[Topic]) -> list[NodeName]:
-        """The nodes that lead partitions of these topics, and whose release supports the counting calls."""
+        """The nodes that lead partitions of these topics."""
         leaders = {self._cluster.live_leader(each.group)[0] for topic in topics for each in topic.partitions}
-        return sorted(node for node in leaders if node and self._calls.is_served_by(node, count_dead_letters))
+        return sorted(node for node in leaders if node)
 
     async def dead_letters(self, group: str | None, max_age_s: float) -> ClusterLetters:
         """One group's letters by topic and error, or those of all groups by topic."""

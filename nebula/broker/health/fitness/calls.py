@@ -5,13 +5,12 @@ from __future__ import annotations
 from typing import Annotated
 
 from nebula.broker.calls.declaration import CONNECTION_ORDER, peer_call
-from nebula.levels import NODE_STATUS
 from nebula.model import NodeName
 
 Port = Annotated[int, range(1, 1 << 16)]
 
 
-@peer_call("probe_ports", CONNECTION_ORDER, since=NODE_STATUS, is_relayed=False)
+@peer_call("probe_ports", CONNECTION_ORDER, is_relayed=False)
 def probe_client_ports(sender: NodeName, bound: list[tuple[str, Port]], /) -> list[tuple[int, int]]:
     """Probe the caller's client ports.
     Returns each port that the receiver has ever reached, with its failures since."""

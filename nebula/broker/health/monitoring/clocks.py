@@ -8,7 +8,6 @@ time when its own wall clock jumps, or while they are down.
 2. Without a majority, as with two machines, the correct time is unknown. Expiry is postponed by the difference between
    the clocks.
 3. The worker nodes of one machine share one clock and one vote.
-   Nodes of the first release do not report their time and have no vote.
 """
 
 from __future__ import annotations
@@ -20,16 +19,15 @@ from collections.abc import Callable, Collection
 from twisted.internet.defer import Deferred
 
 from nebula.broker.control.links import Links
-from nebula.broker.health.monitoring.calls import get_node_report, read_wall_clock
+from nebula.broker.health.monitoring.calls import read_wall_clock
 from nebula.broker.process.clock import Clock, NodeClock
-from nebula.levels import CLOCK_CHECKS, FIRST, level_of
 from nebula.model import NebulaError, NodeName
 from nebula.supervisor.names import machine_of
 
 MAX_SKEW_S = 5.0
 """The largest difference at which two clocks still agree."""
-POLL_INTERVAL_S, REPORT_BACKOFF_S = 10.0, 50.0
-"""Seconds between requests to a node, and the additional seconds if it must send a whole node report."""
+POLL_INTERVAL_S = 10.0
+"""Seconds between requests to a node."""
 RESPONSE_TIMEOUT_S = 4.0
 """The maximum round-trip time of a usable response. A slower one makes the offset too uncertain."""
 UNKNOWN_MS = 1 << 42
@@ -98,16 +96,11 @@ class ClusterClock(NodeClock):
                 Deferred.fromCoroutine(self._measure(links, name))
 
     async def _measure(self, links: Links, name: NodeName) -> None:
-        """Read a node's own clock. Releases without the peer call "time" include it in their report for the console."""
-        level, sent_at = level_of(links.hellos().get(name, {})), self._uptime_s()
+        """Read a node's own clock."""
+        sent_at = self._uptime_s()
         peer_time: float | None = None
         try:
-            if level >= CLOCK_CHECKS:
-                peer_time = await links.peer_calls.ask(name, read_wall_clock)
-            elif level > FIRST:
-                self._next_poll_at[name] += REPORT_BACKOFF_S
-                report = await links.peer_calls.ask(name, get_node_report, "", 0, 0, 0, 0)
-                peer_time = report["now"]["at"] + report["age"]
+            peer_time = await links.peer_calls.ask(name, read_wall_clock)
         except NebulaError:
             sent_at = -math.inf
         received_at = self._uptime_s()

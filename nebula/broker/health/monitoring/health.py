@@ -150,6 +150,9 @@ class Health:
         if not self._cluster.formed:
             return [f"the node has not joined a cluster yet: {self._awaited()}"]
         if not self._cluster.caught_up:
+            state = self._cluster.state
+            if state.nodes and not state.is_migrated:
+                return [self.without_controller() or "the cluster is being migrated from an older release"]
             return [self.without_controller() or "the node is not registered with the cluster yet"]
         high_watermarks, reasons = await self._leader_high_watermarks()
         if findings := self._findings():

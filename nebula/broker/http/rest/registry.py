@@ -237,7 +237,6 @@ class SchemaRegistry(NodeService):
             self._parse,
             CallerPermissions(self._authorizer, caller),
             request,
-            self._cluster.state.level,
             self._turns.next,
         )
 

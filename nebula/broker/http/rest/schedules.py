@@ -52,7 +52,7 @@ class HttpSchedules:
         if not self._cluster.finalized(SCHEDULES):
             raise RecordRequestRefused(501, f"Scheduled records need cluster level {SCHEDULES}. Run `nebula upgrade`.")
         try:
-            validate_new(schedule_topic(target), SCHEDULES)
+            validate_new(schedule_topic(target))
         except BadTopicName as error:
             raise RecordRequestRefused(400, str(error)) from None
         handler = {"GET": self._list, "POST": self._schedule, "DELETE": self._cancel}[call.method]

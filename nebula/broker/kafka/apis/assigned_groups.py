@@ -19,7 +19,7 @@ from nebula.broker.kafka.auth.authorizer import NOT_ASKED, Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.pattern_topics import PatternTopics, compile_pattern
 from nebula.broker.kafka.quotas import ClientQuotas
-from nebula.broker.kafka.refusals import CallRefused, code_of, message_of, unsupported_code
+from nebula.broker.kafka.refusals import CallRefused, code_of, message_of
 from nebula.broker.process.clock import Clock
 from nebula.broker.queues.partition_manager import LedSharePartitions
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
@@ -53,7 +53,6 @@ from nebula.cluster.groups.streams.topology import (
 )
 from nebula.cluster.shares.records import TOPIC
 from nebula.cluster.topics import INTERNAL, BadTopicName, validate_name
-from nebula.levels import CONSUMER_PROTOCOL, SHARE_GROUPS
 from nebula.model import NebulaError
 from nebula.records.retries import retry_topic
 from nebula.wire import bodies, errors
@@ -65,10 +64,6 @@ TASK_ASSIGNOR = "sticky"
 """Kafka's name for the only assignor of streams groups."""
 NOT_REQUESTED, NOT_STORED = 0, 1
 """Statuses of a topology description (KIP-1331). Nebula stores none, like a Kafka broker without a plug-in for them."""
-NOT_YET = (
-    "Not all nodes of this cluster support the {} group protocol yet. "
-    "Finish the upgrade, or set group.protocol=classic."
-)
 GroupOfKind = TypeVar("GroupOfKind", bound=AssignedGroup[Any, Any, Any])
 
 
@@ -115,8 +110,6 @@ class AssignedGroupApi:
         self, body: bodies.ConsumerGroupHeartbeatRequest, version: int, caller: Caller
     ) -> ConsumerHeartbeat:
         """Convert the request to the group's heartbeat type. :raises GroupError: it cannot be served."""
-        if not self.cluster.finalized(CONSUMER_PROTOCOL):
-            raise GroupError(unsupported_code(self.cluster.caught_up), NOT_YET.format("consumer"))
         names, owned = body["subscribed_topic_names"], body["topic_partitions"]
         self.authorizer.require(caller, Operation.DESCRIBE, Resource.TOPIC, *names or ())
         member_id = body["member_id"]
@@ -204,9 +197,6 @@ class AssignedGroupApi:
 
     def _share_asks(self, body: bodies.ShareGroupHeartbeatRequest, caller: Caller) -> ShareHeartbeat:
         """Convert the request to the group's heartbeat type. :raises GroupError: it cannot be served."""
-        if not self.cluster.finalized(SHARE_GROUPS):
-            text = "Not all nodes of this cluster support share groups yet. Finish the upgrade first."
-            raise GroupError(unsupported_code(self.cluster.caught_up), text)
         # A worker adds its retry topic by itself. It must not fail if that is deleted, or gets others' jobs.
         names, own = body["subscribed_topic_names"], retry_topic(body["group_id"])
         topic, may_read = self.cluster.topic(own), self.authorizer.may(caller, Operation.READ, Resource.TOPIC, own)
@@ -267,8 +257,6 @@ class AssignedGroupApi:
 
         :raises GroupError: it cannot be served.
         """
-        if not self.cluster.finalized(CONSUMER_PROTOCOL):
-            raise GroupError(unsupported_code(self.cluster.caught_up), NOT_YET.format("streams"))
         topology = self._topology(body, caller)
         endpoint, tags = body["user_endpoint"], body["client_tags"]
         ask = StreamsHeartbeat(

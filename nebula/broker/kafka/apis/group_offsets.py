@@ -37,7 +37,6 @@ from nebula.cluster.groups.share import ShareGroup
 from nebula.cluster.mirrors import MIRROR
 from nebula.cluster.topics import Topic
 from nebula.cluster.transactions import ProducerEpoch
-from nebula.levels import CHECKED_MIRRORS, FIRST_POSITIONS
 from nebula.model import NebulaError, NotLeading, TopicPartition
 from nebula.wire import bodies, errors
 
@@ -141,7 +140,7 @@ class OffsetApi:
     def _is_first_reset(self, body: bodies.OffsetCommitRequest) -> bool:
         """Whether the Python client resets a group that no consumer has used."""
         rows, name = body["topics"][0]["partitions"] if body["topics"] else [], body["group_id"]
-        if not rows or rows[0].get("writer") != OffsetWriter.FIRST_RESET or not self.cluster.finalized(FIRST_POSITIONS):
+        if not rows or rows[0].get("writer") != OffsetWriter.FIRST_RESET:
             return False
         try:
             return self.groups.shard(name).is_undecided(name)
@@ -150,7 +149,7 @@ class OffsetApi:
 
     def _takes_origin(self, topic: Topic, writer: int) -> bool:
         """Whether a commit may say who wrote its offset. A restore does that before the mirror adopts the topic."""
-        return MIRROR not in topic.own and writer in list(OffsetWriter) and self.cluster.finalized(CHECKED_MIRRORS)
+        return MIRROR not in topic.own and writer in list(OffsetWriter)
 
     def _add_origins(self, group: AnyGroup, topics: list[bodies.OffsetFetchResponseGroupsTopics]) -> None:
         """Add who wrote the offsets of mirrored topics, and which offsets are first resets, to a response."""

@@ -21,14 +21,13 @@ from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.partition_servers import PartitionServers
 from nebula.broker.kafka.pattern_topics import compile_pattern
-from nebula.broker.kafka.refusals import code_of, unsupported_code
+from nebula.broker.kafka.refusals import code_of
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.records import TOPIC as GROUPS_TOPIC
 from nebula.cluster.topics import INTERNAL
 from nebula.cluster.transactions import ProducerEpoch, Transaction, TransactionPartition, TransactionStatus
 from nebula.cluster.transactions.transitions import by_topic
-from nebula.levels import TRANSACTIONS
 from nebula.model import NebulaError
 from nebula.wire import bodies, errors
 
@@ -294,8 +293,6 @@ class TransactionApi:
 
     def _refusal(self, row: MarkerRow) -> int:
         """The error code that prevents writing a marker; 0 if it may be written."""
-        if not self.cluster.finalized(TRANSACTIONS):
-            return unsupported_code(self.cluster.caught_up, errors.NOT_LEADER_OR_FOLLOWER)
         if row[2] < 0 or row[3] < 0:
             return errors.INVALID_REQUEST
         topic = self.cluster.topic(row[0])

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
+from socket import socket
 from typing import Any
 
 from cryptography import x509
@@ -106,6 +107,12 @@ class NodeTrust:
         """Create the server side of a TLS connection. `believes` later checks the peer's certificate, if it has one."""
         self._renew_if_due()
         return self._server_options.serverConnectionForTLS(protocol)
+
+    def wrap_client(self, connected: socket) -> Connection:
+        """Create the client side of a TLS connection to any node of the cluster, on a blocking socket."""
+        connection = Connection(self._server_options.getContext(), connected)
+        connection.set_connect_state()
+        return connection
 
     def believes(self, connection: Connection, node: NodeName) -> bool:
         """Whether the peer presented a certificate for `node` from an authority that is still trusted,

@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.calls.errors import PeerGone
 from nebula.broker.health.monitoring.clocks import POLL_INTERVAL_S, UNKNOWN_MS, ClusterClock
-from nebula.levels import FIRST, FOURTH, THIRD
+from nebula.levels import FOURTH, THIRD
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
 from tests.support.simulator.calls import calls_through
@@ -77,14 +77,6 @@ class ClockTests(SynchronousTestCase):
         ):
             self.begin(own, **others)
             self.assertEqual(self.clock_error(), expected, (own, others))
-
-    def test_earlier_releases(self) -> None:
-        """If this failed, a wrong clock would count during an upgrade,
-        or retention would stand still beside the first release."""
-        self.begin(DAY, THIRD, n2=0, n3=0)
-        self.assertEqual(self.clock_error(), (0, 0))
-        self.begin(DAY, FIRST, n2=0, n3=0)
-        self.assertEqual(self.clock_error(), (DAY, 0))
 
     def test_a_jump(self) -> None:
         """If this failed, a clock that jumps would count until the others are asked again, or while they are away."""

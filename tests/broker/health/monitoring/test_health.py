@@ -60,7 +60,7 @@ class StandIn(SynchronousTestCase):
             formed=True,
             caught_up=True,
             live_leader=lambda group: (self.leaders[group], 1),
-            state=SimpleNamespace(topics=SimpleNamespace(topics={"t": topic}), nodes=both),
+            state=SimpleNamespace(topics=SimpleNamespace(topics={"t": topic}), nodes=both, is_migrated=True),
             topic={"t": topic}.get,
             partition=lambda _group: SimpleNamespace(hosts=both, leaving=()),
             is_there=lambda name: name == "n1" or name in self.others,
@@ -258,6 +258,8 @@ class ReadinessTests(StandIn):
         """If this fails, a node is given work before it has joined, while it stops, or after its disk died."""
         self.cluster.caught_up = False
         self.assertIn("registered", self.missing())
+        self.cluster.state.is_migrated = False
+        self.assertIn("being migrated", self.missing())
         self.cluster.formed = False
         self.assertIn("not joined a cluster yet: n2 is not there", self.missing())
         self.assertEqual(self.health.alive(), "")

@@ -12,7 +12,6 @@ from nebula.broker.admin.console_users import CredentialsRequired
 from nebula.broker.admin.source import EVENTS, RecordRequestRefused
 from nebula.broker.http.rest import records, table_process
 from nebula.cluster.commands import AddPartitions, CreateTopic, DeleteTopic
-from nebula.levels import TAGGED_EVENT_IDS
 from nebula.model import NebulaError
 from nebula.schemas.store import SCHEMAS_TOPIC, SchemaStore
 from tests.broker.http.nodes import SECURED, allow_only, append, end_transaction, finish
@@ -182,8 +181,6 @@ class StreamTests(ReadingCase):
         self.patch(records, "MAX_PARTITIONS_WITH_EVENT_IDS", 1)
         wide = self.body_of(self.reply(f"{GET}?from=earliest&limit=2&topic_tag=false", accept=EVENTS))
         self.assertEqual(re.findall(b"^id: (.*)", wide, re.M)[:2], [b"0:0,1:0", b"0:2,1:0"])
-        self.node.cluster.state.level = TAGGED_EVENT_IDS - 1
-        self.assertIn("id: 0:3,1:1\n", self.next_piece(self.reply(GET, accept=EVENTS)))
 
     def test_a_stream_follows_new_records_and_partitions(self):
         """If this failed, a stream would begin with old records, miss a new partition, or be closed as idle."""

@@ -12,7 +12,6 @@ from nebula.cluster.access.acls import Operation
 from nebula.cluster.admission import CODECS, RecordsRefused, recompressed
 from nebula.cluster.commands import DeleteTopic, SetConfigs
 from nebula.cluster.groups.records import TOPIC as OFFSETS
-from nebula.levels import CONTEXT_SETTINGS
 from nebula.model import NotLeading
 from nebula.records.batch import CONTROL, TRANSACTIONAL, read_header
 from nebula.records.record import build_batch
@@ -208,16 +207,15 @@ class SchemaValidationTests(ApiTestCase):
         self.patch(schema_topic, "PIECE", 1)
         self.assertEqual((self.wait(self.schemas.catch_up()), self.schemas.offset), (True, 3))
 
-    def test_settings_are_rewritten_only_for_the_level_that_needs_it(self):
+    def test_settings_are_rewritten_only_for_a_level_that_needs_it(self):
         """If this failed, an upgrade would be finalized without the registry's settings in their new form."""
         self.wait(self.schemas.catch_up())
         self.patch(type(self.schemas.store), "globalizing_records", lambda _store: [(b"key", b"value")])
-        before, level = CONTEXT_SETTINGS - 1, CONTEXT_SETTINGS
-        for self.state.level, goal, end in ((before, before, 3), (level, level, 3), (before, level, 4)):
-            self.wait(Deferred.fromCoroutine(self.schemas.prepare_level(goal)))
+        for self.state.level, end in (5, 3), (4, 4):
+            self.wait(Deferred.fromCoroutine(self.schemas.convert_settings()))
             self.assertEqual(self.replica(SCHEMAS_TOPIC).high_watermark, end)
         self.schemas.catch_up = lambda: succeed(False)
-        self.failureResultOf(self.schemas.prepare_level(level), NotLeading)
+        self.failureResultOf(self.schemas.convert_settings(), NotLeading)
 
 
 class RestoreTests(ApiTestCase):

@@ -14,6 +14,7 @@ from nebula.broker.replicas import election_queue, steady
 from nebula.broker.replicas.replica import Replica
 from nebula.cluster.commands import CreateTopic, RegisterNode
 from nebula.cluster.state import ClusterState
+from nebula.levels import NEWEST
 from nebula.model import InvariantBroken, NotLeading
 from nebula.raft import ChangeRefused
 from nebula.raft import messages as m
@@ -31,7 +32,7 @@ class TimedGroup:
         self.scenario = scenario
         self._check = check
         self._patches = patches
-        self.world = World(max((GROUP, *scenario.other_groups)) + 1, scenario.level)
+        self.world = World(max((GROUP, *scenario.other_groups)) + 1)
         for replica in self.world.nodes["n1"].replicas.groups.values():
             replica.raft.campaign()
         self.world.run(TIMEOUT)
@@ -265,7 +266,7 @@ class TimedGroup:
         self.world.replace_disk(name)
         self.goal = tuple(self.world.nodes[voter.node].me for voter in self.goal)
         for voter in self.goal:
-            self._controller.carry_out(RegisterNode(*voter, "127.0.0.1", 5001, founded=self.scenario.level))
+            self._controller.carry_out(RegisterNode(*voter, "127.0.0.1", 5001, founded=NEWEST))
         partition = GROUP, tuple(voter.node for voter in self.goal)
         self._controller.carry_out(
             CreateTopic("t", "t", (partition,), {"nebula.restoring": str(self.in_markers).lower()})

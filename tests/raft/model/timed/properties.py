@@ -6,7 +6,6 @@ from collections.abc import Iterator
 
 from nebula.broker.replicas.dormancy import IDLE_CHECK_INTERVAL_S
 from nebula.broker.replicas.replica import Replica
-from nebula.levels import STEADY_GROUPS
 from nebula.model import InvariantBroken
 from tests.broker.replicas.test_dormancy import TIMEOUT, VOTERS
 from tests.raft.model.timed.group import TimedGroup
@@ -59,8 +58,6 @@ def _of_group(group: TimedGroup) -> Findings:
         yield "a healthy leader fails a producer's request", NEVER
     if group.waiting:
         yield "a producer gets no response", 2.5 * TIMEOUT
-    if group.scenario.level < STEADY_GROUPS and group.world.calls.keys() - {"rest"}:
-        yield "a node makes a call that its level does not have", NEVER
     if group.scenario.other_groups and not _elects_in_order(group):
         yield "a group holds its election before one with a later append", NEVER
     for replica in group.running:
@@ -81,7 +78,7 @@ def _of_replica(group: TimedGroup, replica: Replica) -> Findings:
         yield "a follower commits records that no leader has committed", NEVER
     if not group.faulty and replica.raft.elector.campaign is not None and replica.raft.me != VOTERS[0]:
         yield "a follower stands against a healthy leader", NEVER
-    if not (replica.dormant or group.may_wake) and group.scenario.level >= STEADY_GROUPS:
+    if not (replica.dormant or group.may_wake):
         yield "a steady replica wakes without a reason", NEVER
 
 

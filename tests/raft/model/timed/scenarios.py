@@ -6,8 +6,6 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import product
 
-from nebula.levels import FOURTH, NEWEST, Level
-
 
 @dataclass(frozen=True, kw_only=True)
 class TimedScenario:
@@ -24,7 +22,6 @@ class TimedScenario:
     """The maximum number of events after the start."""
     failover_s: float = 4.0
     """The maximum time for which the group has no leader."""
-    level: Level = NEWEST
     other_groups: tuple[int, ...] = ()
     """Groups that compete with the modeled one for a single election at a time.
     Odd numbers have the same first candidate."""
@@ -59,7 +56,6 @@ TIMED_SCENARIOS = {scenario.name: scenario for scenario in (
     TimedScenario(name="unnoticed faults", start=("audit_often",), events=("wait",),
         faults=("forget n1", "raise_term n3")),
     TimedScenario(name="strict topics", start=("configure 3",), events=("publish", "traffic", "wait")),
-    TimedScenario(name="an earlier level", level=FOURTH, events=("traffic", "wait"), faults=("restart n1",)),
     TimedScenario(name="moves", start=("shrink entries", "move"), events=("move", "wait", "publish"),
         faults=("isolate n2",), length=3),
     TimedScenario(name="moves in markers", start=("publish", "shrink markers", "move"), events=("move", "publish"),

@@ -4,15 +4,13 @@ from __future__ import annotations
 
 import random
 from itertools import count
-from unittest import mock
 
 from nebula.broker.admin.calls import transfer_leaderships
-from nebula.broker.control.identity import Identity
+from nebula.broker.kafka.calls import globalize_schema_settings
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.client.core.connections.apis import ALTER_SHARE_OFFSETS
 from nebula.cluster.groups.records import TOPIC as OFFSETS_TOPIC
 from nebula.errors.client import ClientError
-from nebula.levels import FIFTH, FOURTH
 from nebula.model import TopicPartition
 from nebula.schemas.api import RegistryRequest
 from nebula.schemas.store import GLOBAL, SCHEMAS_TOPIC
@@ -169,8 +167,8 @@ class LateTieredWorld(WithLateCalls, TieredWorld):
 
 
 class LateUpgradeScene(MirrorScene):
-    """Every call is repeated while a cluster of level 4 takes back a removed node, is raised to 5,
-    and promotes a mirror."""
+    """Every call is repeated while a cluster takes back a removed node, converts the registry's settings as a migration
+    does, and promotes a mirror."""
 
     def __init__(self, seed: int) -> None:
         super().__init__(size=4, seed=seed)
@@ -178,16 +176,11 @@ class LateUpgradeScene(MirrorScene):
         self.late.repeat_chance, self.late.delay_chance = 1.0, 0.0
 
     def run(self) -> str:
-        adopt = Identity.adopt
-
-        def adopt_at_fourth(identity, cluster, voters, _level=0):
-            adopt(identity, cluster, voters, FOURTH)
-
-        with self.late.running(), mock.patch.object(Identity, "adopt", adopt_at_fourth), self:
+        with self.late.running(), self:
             self._remove_node()
             self._transact()
             self._break_dormant_replica()
-            self._finalize_fifth()
+            self._convert_settings()
             self._promote_mirror()
             self.run_for(10.0)
         return self.trace.hexdigest()
@@ -212,7 +205,7 @@ class LateUpgradeScene(MirrorScene):
         leader.machine.process.later(0.0, lambda: replica.read_failed(CorruptLog("by this scene")))
         self.run_for(4.0)
 
-    def _finalize_fifth(self) -> None:
+    def _convert_settings(self) -> None:
         member = self.members["n1"]
         request = RegistryRequest("PUT", ["config"], {}, '{"compatibility": "FULL"}')
         member.machine.process.later(
@@ -220,8 +213,9 @@ class LateUpgradeScene(MirrorScene):
         )
         self.wait("the registry has a setting", lambda: member.node.broker.schemas.offset and not self.operator.works)
         leader = self.leader(SCHEMAS_TOPIC).raft.me.node
-        asked = next(info for name, info in member.node.view.state.nodes.items() if name != leader)
-        self.do(self.admin.order(asked.node_id, "finalize", str(FIFTH)))
+        other = next(each for name, each in self.members.items() if name != leader and each.node is not None)
+        view, group = other.node.view, member.node.broker.schemas.topic.partitions[0].group
+        other.machine.process.later(0.0, lambda: view.ask_leader(group, globalize_schema_settings).addErrback(str))
         self.wait("the setting is global", lambda: ("CONFIG", GLOBAL) in member.node.broker.schemas.store.settings)
 
     def _promote_mirror(self) -> None:
