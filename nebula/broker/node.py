@@ -20,6 +20,7 @@ from nebula.addresses import text_of
 from nebula.broker.control.cluster_formation import build_hello
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.membership import ClusterMembership, configured_members
+from nebula.broker.control.securing import beyond_loopback, why_not_to_found
 from nebula.broker.disk.data_directory import refuse_start_on_disk_error
 from nebula.broker.disk.system import SYSTEM, System
 from nebula.broker.health.fitness.service import NodeFitness
@@ -259,8 +260,13 @@ class NebulaNode(MultiService):
             caught_up=self._caught_up,
             look_within=self._housekeeping.tick_within,
             is_expected=lambda: self.trust is not None and self.trust.was_dialled,
+            why_not_to_found=self._why_not_to_found,
             may_take_over=lambda replica, voter: self.fitness.handover.may_take_over(replica, voter),
         )
+
+    def _why_not_to_found(self) -> str:
+        public = beyond_loopback(self.settings) or self.listeners.public_host
+        return why_not_to_found(self.settings, public) if self.trust is not None else ""
 
     def _create_fitness(self) -> NodeFitness:
         return NodeFitness(

@@ -159,6 +159,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "secret": ("nebula secret rotate --yes", "nebula secret certificate > ca.pem"),
     "secret rotate": ("nebula secret rotate --yes",),
     "secret certificate": ("nebula secret certificate > ca.pem",),
+    "init": ("nebula init data_n1",),
     "token": ("nebula token create", "nebula token list"),
     "token create": ("nebula token create",),
     "token list": ("nebula token list",),

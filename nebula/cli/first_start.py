@@ -37,6 +37,10 @@ class FirstStart(NodeService):
             "127.0.0.1" if settings.host in ("0.0.0.0", "::") else settings.host,
             Ports.of(settings.port).clients,
         )
+        if settings.admin_password_file:
+            # The operator has the password, and the one that is derived from the secret would be refused.
+            self.log.info("{node} has generated the cluster secret in {path}", node=settings.node, path=path)
+            return
         try:
             former = _back_up_admin_context()
             context_path = login.save_login(read_secrets(path), (text_of(address),))

@@ -34,6 +34,7 @@ COMMANDS = {
     "log": ("nebula.cli.commands.logs:log", "Inspect the data files of a running or stopped node."),
     "bench": ("nebula.cli.commands.bench:bench", "Measure throughput and latency."),
     "node": ("nebula.cli.commands.node:node", "Run one node (the same as `twistd -n nebula`)."),
+    "init": ("nebula.cli.commands.node:init", "Prepare the data directory of a new secured cluster's first node."),
     "members": ("nebula.cli.commands.members:members", "List, drain, balance and remove nodes."),
     "apply": ("nebula.cli.apply.command:apply", "Make topics, configs, users, ACLs and quotas match a file."),
     "upgrade": ("nebula.cli.commands.upgrade:upgrade", "Finalize a rolling upgrade, and enable the new features."),

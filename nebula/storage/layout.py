@@ -3,6 +3,7 @@
     DATA_DIRECTORY/
         lock                                        held by the process that runs on this directory
         identity.json                               node, incarnation, cluster id, and how the cluster was founded
+        new-cluster                                 an empty file from `nebula init`: a node may found a cluster here
         ballots, ballots.copy                       terms and votes of all groups; see `ballots.py`
         marks                                       how far each log is known to be synced; see `durability.py`
         journal                                     recent writes of all logs; see `journal.py`
@@ -81,6 +82,7 @@ class NodeLayout:
         self.root = root = directory.rstrip("/")
         self.lock = f"{root}/lock"
         self.identity = f"{root}/identity.json"
+        self.new_cluster = f"{root}/new-cluster"
         self.ballots = f"{root}/ballots"
         self.ballots_copy = f"{root}/ballots.copy"
         self.marks = f"{root}/marks"

@@ -22,7 +22,7 @@ SECRET = "0123456789abcdef" * 4
 class FirstStartTests(SynchronousTestCase):
     """A node on all addresses of a machine, started for the first time."""
 
-    def begin(self, home: str) -> str:
+    def begin(self, home: str, **settings: Any) -> str:
         """All that it logs."""
         directory = self.mktemp()
         os.makedirs(directory)
@@ -37,7 +37,9 @@ class FirstStartTests(SynchronousTestCase):
         globalLogPublisher.addObserver(observer)
         self.addCleanup(globalLogPublisher.removeObserver, observer)
         with mock.patch.dict(os.environ, {"XDG_CONFIG_HOME": home}):
-            FirstStart(SimpleNamespace(settings=NodeSettings(node="n1", host="0.0.0.0", data_dir=directory))).ready()
+            FirstStart(
+                SimpleNamespace(settings=NodeSettings(node="n1", host="0.0.0.0", data_dir=directory, **settings))
+            ).ready()
             self.context = context_files.load(context_files.ADMIN)
         return " ".join(said)
 
@@ -76,6 +78,11 @@ class FirstStartTests(SynchronousTestCase):
             self.begin(home)
             authorities = [os.path.basename(context_files.load(name).ca) for name in context_files.names()]
         self.assertEqual(authorities, ["admin.pem", "system", "admin-2.pem"])
+
+    def test_a_chosen_password_saves_no_context(self) -> None:
+        """If this failed, the `nebula` command would send a password that `admin` does not have."""
+        self.begin(os.path.abspath(self.mktemp()), admin_password_file="password")
+        self.assertIsNone(self.context)
 
     def test_no_home(self) -> None:
         """Broken: a system user without a home directory ends the node at its first start,

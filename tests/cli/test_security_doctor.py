@@ -35,7 +35,7 @@ class SecurityDoctorTests(SynchronousTestCase):
         for told, status, todo in (
             ({"n1": node(0)}, "ok", None),
             ({"n1": node(0, reached_at="10.0.0.1")}, "warn", "docs/security.md"),
-            ({"n1": node(0, guarded=True)}, "warn", "--secret-file"),
+            ({"n1": node(0, guarded=True)}, "warn", "the same secret"),
             ({"n1": half, "n2": node(0)}, "warn", "Restart n2 with --secret-file"),
             ({"n1": half, "n2": node(1, secret="another", without=["n1"])}, "warn", "the same secret file"),
             ({"n1": node(1, without=["n3"]), "n2": node(1, without=["n3"])}, "warn", "nebula members remove n3"),

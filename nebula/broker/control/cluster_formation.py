@@ -7,7 +7,7 @@ their own incarnation in it. A node that meets an existing cluster joins it as a
 A node without peers may be the first node of a grown cluster, restarted after the loss of its disk. The other nodes
 dial it twice a second. So if other machines can reach it, it listens for `LISTEN_S` before it founds a cluster, and
 joins one that names it as a member. On loopback it founds at once, and `network/foreign_peers.py` ends it if another
-cluster then claims it.
+cluster then claims it. A node with a secret keeps listening, unless `securing.why_not_to_found` lets it found.
 """
 
 from __future__ import annotations
@@ -140,6 +140,8 @@ class ClusterFormation:
     _rng: random.Random
     _is_expected: Callable[[], bool] = lambda: False
     """Returns whether a node of another machine has dialled this one by name over TLS, with whatever secret."""
+    _why_not_to_found: Callable[[], str] = lambda: ""
+    """Returns why this node must not found a cluster alone; empty if it may."""
 
     def __attrs_post_init__(self) -> None:
         self.is_listening = False
@@ -184,4 +186,6 @@ class ClusterFormation:
                 "To found a new cluster instead, stop the other cluster's nodes, and restart this one"
             )
             return FormationDecision(FormationStep.WAIT, why=why)
+        if why := self._why_not_to_found():
+            return FormationDecision(FormationStep.WAIT, why=why.replace("\n", " "))
         return decision

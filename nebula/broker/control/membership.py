@@ -81,10 +81,11 @@ class ClusterMembership(NodeService, ReplicaListener):
         look_within: Callable[[float], None],
         may_take_over: Callable[[Replica, Voter], bool] = lambda _replica, _voter: True,
         is_expected: Callable[[], bool] = lambda: False,
+        why_not_to_found: Callable[[], str] = lambda: "",
     ) -> None:
         """`joined` is called when this formerly empty node has a cluster, and `caught_up`
         when it is ready. `look_within` is called with the seconds within which the next tick is needed. For
-        `may_take_over`, see `ReplicaMover`, and for `is_expected`, `ClusterFormation`.
+        `may_take_over`, see `ReplicaMover`, and for the last two, `ClusterFormation`.
         """
         self._identity = identity
         self._host = host
@@ -97,7 +98,9 @@ class ClusterMembership(NodeService, ReplicaListener):
         replicas = host.replicas
         self.view = ClusterView(identity.me, replicas, host.presence, links, clock)
         host.level.now = self.view.state.level
-        self.formation = ClusterFormation(identity, configured_members(settings), links.hellos, rng, is_expected)
+        self.formation = ClusterFormation(
+            identity, configured_members(settings), links.hellos, rng, is_expected, why_not_to_found
+        )
         self.formation.is_listening = not settings.peers and bool(beyond_loopback(settings))
         self.assignment = AssignedReplicas(identity.node, replicas, self._opened, self._later, clock.seconds)
         self.registration = Registration(

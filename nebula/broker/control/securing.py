@@ -1,8 +1,11 @@
 """Determines whether a starting node belongs to a secured cluster, and its cluster secret.
 
-On loopback, a cluster is open unless it is given a secret. On other addresses, a node needs a secret unless it is
-explicitly configured as open; otherwise anyone who reaches its ports could read, change and erase everything. A node
-that founds a cluster alone generates the secret.
+On loopback, a cluster is open unless it is given a secret or `--auth on`. On other addresses, a node needs a secret
+unless it is explicitly configured as open; otherwise anyone who reaches its ports could read, change and erase
+everything. A node that founds a cluster alone generates the secret.
+
+An empty directory may be a replaced disk, a missing volume or another working directory. So a node founds a secured
+cluster alone only in a directory that `nebula init` has prepared.
 """
 
 from __future__ import annotations
@@ -15,6 +18,7 @@ import socket
 import ssl
 from collections.abc import Mapping
 from datetime import UTC, datetime
+from shlex import quote
 from struct import Struct
 
 from cryptography import x509
@@ -30,6 +34,7 @@ from nebula.broker.security.trust.token import KIND, JoinToken, NoToken
 from nebula.broker.settings import NodeSettings
 from nebula.model import NebulaError, NodeName, StartRefused
 from nebula.ports import Ports
+from nebula.storage.layout import NodeLayout
 from nebula.text_files import UnclearText, decode_text
 
 OWN = "secret"
@@ -76,7 +81,7 @@ def find_secrets(settings: NodeSettings, identity: Identity) -> tuple[Secret, ..
             "Add --secret-file with the "
             "same secret as the other nodes."
         )
-    if settings.insecure or not public:
+    if settings.insecure or not (public or (settings.auth == "on" and not identity.cluster)):
         return ()
     if identity.cluster:
         raise StartRefused(
@@ -85,14 +90,41 @@ def find_secrets(settings: NodeSettings, identity: Identity) -> tuple[Secret, ..
             "records.\nSecure the cluster (see docs/security.md), or add --insecure if you trust that network."
         )
     if settings.peers:
+        who = f"anyone who reaches it on {public}" if public else "despite --auth on, any user of this machine"
         raise StartRefused(
-            f"NEB-1209 the node has no secret, so anyone who reaches it on {public} could read and delete all "
-            "records.\nTo join a "
-            "cluster, add --join with a token (run `nebula token create` on one of its nodes). "
+            f"NEB-1209 the node has no secret, so {who} could read and delete all records.\n"
+            "To join a cluster, add --join with a token (run `nebula token create` on one of its nodes). "
             "For a new cluster, add --secret-file to all nodes (openssl rand -hex 32 > secret; chmod 600 secret). "
-            "Or add --insecure if you trust that network."
+            f"Or add --insecure if you trust {'that network' if public else 'them'}."
         )
-    return (_make(os.path.join(settings.data_dir, OWN)),)
+    if why := why_not_to_found(settings, public):
+        raise StartRefused(f"NEB-1209 {settings.node} does not found a cluster: {why}.")
+    return (_generate(os.path.join(settings.data_dir, OWN)),)
+
+
+def why_not_to_found(settings: NodeSettings, public: str) -> str:
+    """Why an empty node without peers must not found a secured cluster, with the remedy; empty if it may.
+
+    :param public: an address on which other machines reach it. Without one, it needs no `nebula init` if the working
+        directory cannot be the wrong one: the data directory does not depend on it, or a file was found in it.
+    """
+    files = filter(None, (settings.secret_file, settings.admin_password_file))
+    is_in_place = os.path.isabs(settings.data_dir) or not all(map(os.path.isabs, files))
+    if (is_in_place and not public) or os.path.exists(NodeLayout(settings.data_dir).new_cluster):
+        return ""
+    directory = os.path.abspath(settings.data_dir)
+    return (
+        f"{directory} has no data, and the node has no --peers.\n"
+        f"For a new cluster, run `nebula init {quote(directory)}`, and start the node again. Otherwise correct "
+        "--data-dir or the working directory, or after the loss of a disk, add --peers with --join or --secret-file"
+    )
+
+
+def takes_local_plaintext(settings: NodeSettings) -> bool:
+    """Whether clients that must authenticate may do so without TLS: the node is on loopback, and has generated or
+    fetched its secret, so nobody has asked for TLS."""
+    has_own_secret = not settings.secret_file or (settings.worker > 1 and "secret_file" not in settings.given)
+    return has_own_secret and not beyond_loopback(settings)
 
 
 def check_secret_settings(settings: NodeSettings) -> None:
@@ -157,14 +189,11 @@ def _token_text(text: str) -> str:
         return decode_text(file.read(4000))
 
 
-def _make(path: str) -> Secret:
+def _generate(path: str) -> Secret:
     """Write a new secret to a file that only this node's user can read."""
-    text = secrets.token_hex(32)
-    with open(path, "x", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
-        file.write(text + "\n")
-        file.flush()
-        os.fsync(file.fileno())
-    return Secret(text.encode())
+    secret = Secret(secrets.token_hex(32).encode())
+    write_secrets(path, [secret])
+    return secret
 
 
 # Joining: before it starts, a new node exchanges a token for the cluster secret at the peer port of one of its

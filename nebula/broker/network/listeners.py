@@ -241,6 +241,12 @@ class Listeners:
         for each in self.clients:
             each.secure(self.trust, plain_too)
 
+    def limit_plaintext(self, is_allowed: Callable[[], bool]) -> None:
+        """Let the client listeners that have both TLS and plaintext accept the latter only while `is_allowed`."""
+        for each in self.clients:
+            if each.takes_plain is not None:
+                each.takes_plain = lambda _transport: is_allowed()
+
     def stay_on_loopback(self) -> None:
         """Refuse every address that other machines can reach, also that of a socket which systemd passes."""
         for each in (*self.clients, self.raft):

@@ -1,12 +1,15 @@
-"""`nebula node`: `twistd -n nebula` under a name that is easier to find."""
+"""`nebula node`, which is `twistd -n nebula` under a name that is easier to find, and `nebula init`."""
 
 from __future__ import annotations
 
+import os
 import sys
+from pathlib import Path
 
 import click
 
 from nebula.platforms import require_posix
+from nebula.storage.layout import NodeLayout
 
 
 @click.command(context_settings={"ignore_unknown_options": True, "help_option_names": []}, add_help_option=False)
@@ -18,3 +21,22 @@ def node(arguments: tuple[str, ...]) -> None:
 
     sys.argv = ["twistd", "-n", "nebula", *(("--help",) if arguments[:1] == ("-h",) else arguments)]
     run()
+
+
+@click.command()
+@click.argument("directory", metavar="DATA_DIR", type=click.Path(file_okay=False))
+def init(directory: str) -> None:
+    """Let the node that starts in DATA_DIR found a new secured cluster alone.
+
+    Run it once, for the first node. Do not put it into a start script: after the loss of its disk, the node would found
+    a second cluster. Nodes with --peers do not need it.
+    """
+    layout = NodeLayout(os.path.abspath(directory))
+    try:
+        if os.path.isdir(layout.partitions) and os.listdir(layout.partitions):
+            raise click.ClickException(f"{directory} already belongs to a cluster; start its node")
+        os.makedirs(directory, mode=0o700, exist_ok=True)
+        Path(layout.new_cluster).touch()
+    except OSError as error:
+        raise click.ClickException(f"cannot prepare {directory}: {error.strerror}") from error
+    click.echo(f"the node that starts in {layout.root} will found a new cluster", err=True)

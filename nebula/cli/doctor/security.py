@@ -73,7 +73,7 @@ def _unsecured_finding(reports: Mapping[str, SecurityReport]) -> Finding:
         return _warn(text, f"To secure the cluster without downtime, see {MANUAL_PAGE}")
     if any(each["guarded"] for each in reports.values()):
         text = "clients must authenticate, but any user of this machine has full access through the inter-node port"
-        return _warn(text, "Restart each node with --secret-file, one at a time.")
+        return _warn(text, f"Give each node the same secret, and restart one at a time; see {MANUAL_PAGE}")
     return Finding("ok", "security", None, "not secured, but reachable only from this machine")
 
 

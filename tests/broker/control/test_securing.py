@@ -10,11 +10,12 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.control.identity import Identity
-from nebula.broker.control.securing import beyond_loopback, find_secrets, secret_path
+from nebula.broker.control.securing import beyond_loopback, find_secrets, secret_path, why_not_to_found
 from nebula.broker.disk.descriptors import Descriptors
 from nebula.broker.disk.files import RealDisk
 from nebula.broker.settings import NodeSettings
 from nebula.model import StartRefused
+from tests.cli.running import nebula
 
 TIER = "quick"
 
@@ -54,6 +55,8 @@ class SecuringTests(SynchronousTestCase):
 
     def test_alone_beyond_loopback(self) -> None:
         """If this fails, a new node on a network is open to everybody, or forgets its secret at the next start."""
+        self.assertIn(f"nebula init {os.path.abspath(self.directory)}", self.refused(host=OUTSIDE))
+        self.assertEqual(nebula("init", self.directory).code, 0)
         self.assertEqual(self.begin(host=OUTSIDE), 1)
         own = os.path.join(self.directory, "secret")
         self.assertEqual(stat.S_IMODE(os.stat(own).st_mode), 0o600)
@@ -75,6 +78,9 @@ class SecuringTests(SynchronousTestCase):
             ({"host": "::1"}, ""),
             ({"host": "0.0.0.0"}, "0.0.0.0"),
             ({"listen_clients": ("tcp:7001:interface=127.0.0.1", "tcp:7002:interface=0.0.0.0")}, "0.0.0.0"),
+            ({"listen_clients": ("tcp:7001:interface=",)}, "0.0.0.0"),
+            ({"listen_http": "tcp:8001:interface=10.0.0.1"}, ""),
+            ({"listen_http": "tcp:8001:interface=10.0.0.1", "insecure": True}, "10.0.0.1"),
             ({"listen_raft": "tcp:6001:interface=\\:\\:"}, "::"),
             ({"listen_gossip": "udp:5001:interface=10.0.0.1"}, "10.0.0.1"),
         ):
@@ -88,6 +94,35 @@ class SecuringTests(SynchronousTestCase):
 
     def test_the_given_file_comes_first(self):
         """If this failed, a node would keep using an outdated secret from its data directory."""
+        nebula("init", self.directory)
         self.begin(host=OUTSIDE)
         settings = NodeSettings(node="n1", data_dir=self.directory, secret_file=self.given)
         self.assertEqual(secret_path(settings), self.given)
+
+    def test_authentication_brings_a_secret(self):
+        """If this failed, any local user could add a node without authentication, and read all records through it."""
+        self.assertIn("--join", self.refused(auth="on", peers={"n2": ("127.0.0.1", 5002)}))
+        self.assertEqual(self.begin(auth="on", admin_password_file="password"), 1)
+
+    def test_authentication_in_an_existing_cluster(self):
+        """If this failed, an upgrade would give each node a secret of its own, or stop it."""
+        self.begin()
+        self.assertEqual([self.begin(auth="on"), self.begin(auth="on", peers={"n2": ("127.0.0.1", 5002)})], [0, 0])
+
+    def test_who_may_found_without_init(self):
+        """If this failed, an empty disk or another working directory would found a second secured cluster."""
+        for settings, public, may_found in (
+            ({"data_dir": "/missing", "secret_file": "/secret"}, OUTSIDE, False),
+            ({"data_dir": "missing", "secret_file": "secret"}, OUTSIDE, False),
+            ({"data_dir": "missing", "secret_file": "/secret"}, "", False),
+            ({"data_dir": "missing"}, "", False),
+            ({"data_dir": "missing", "admin_password_file": "password"}, "", True),
+            ({"data_dir": "/missing", "secret_file": "/secret"}, "", True),
+        ):
+            self.assertEqual(not why_not_to_found(NodeSettings(node="n1", **settings), public), may_found, settings)
+
+    def test_init_refuses_a_directory_with_data(self):
+        """If this failed, the command would promise a new cluster, and the node would resume its old one."""
+        os.makedirs(os.path.join(self.directory, "partitions", "00000000-controller-0"))
+        self.assertIn("already belongs", nebula("init", self.directory).err)
+        self.assertNotIn("new-cluster", os.listdir(self.directory))

@@ -13,7 +13,7 @@ from twisted.logger import Logger
 
 from nebula.broker.control.change_refusals import ConfigRefused
 from nebula.broker.control.identity import Identity
-from nebula.broker.control.securing import beyond_loopback, find_secrets, open_to, secret_path
+from nebula.broker.control.securing import beyond_loopback, find_secrets, open_to, secret_path, takes_local_plaintext
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.auth.authentication import Authenticator
 from nebula.broker.kafka.connection import Caller
@@ -88,9 +88,14 @@ def _start_secured(
     trust = NodeTrust(settings.node, secrets, stage=stage)
     if settings.client_tls == "auto":
         chain_path = os.path.join(settings.data_dir, FORMER)
-        listeners.secure(
-            secrets, settings.host, settings.client_ca, plain_too=not identity.auth_required, kept=chain_path
-        )
+        is_local = takes_local_plaintext(settings)
+
+        def takes_plaintext() -> bool:
+            return not identity.auth_required or (is_local and not listeners.public_host)
+
+        plain_too = is_local or not identity.auth_required
+        listeners.secure(secrets, settings.host, settings.client_ca, plain_too=plain_too, kept=chain_path)
+        listeners.limit_plaintext(takes_plaintext)
     return SecuredStart(trust, admin_password(secrets[0]))
 
 
@@ -110,7 +115,7 @@ def _warn_if_open(settings: NodeSettings, identity: Identity, trust: NodeTrust |
         text = (
             "clients of {node} must authenticate, but any user of this machine can read, change and delete all data "
             "through the "
-            "inter-node port. Add --secret-file to secure it"
+            "inter-node port. Run `nebula doctor`"
         )
         log.warn(text, node=settings.node)
 

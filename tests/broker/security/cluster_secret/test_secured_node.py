@@ -173,7 +173,7 @@ class StartTests(SecuredCase):
             ({"secret_file": ""}, ""),
             ({"host": "0.0.0.0", "cluster": "c"}, "has full access"),
             ({"host": "0.0.0.0", "secret_file": "", "insecure": True}, "is not secured"),
-            ({"secret_file": "", "auth": "on"}, "any user of this machine"),
+            ({"secret_file": "", "auth": "on", "cluster": "c"}, "any user of this machine"),
         ):
             with capturedLogs() as events:
                 self.start(**changes)
