@@ -178,6 +178,8 @@ QUEUE_LIMITS: Level = NINTH
 DEFAULT_LETTERS: Level = TENTH
 """A dead letter topic lists the topics whose records it has copies of, and the peer calls that turn retries into
 letters. Below it, only the groups that ask for copies get them."""
+COUNTED_JOINS: Level = TENTH
+"""A join token admits a number of nodes, which the controller counts."""
 
 
 class FinalizedLevel:

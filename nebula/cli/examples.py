@@ -161,7 +161,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "secret certificate": ("nebula secret certificate > ca.pem",),
     "init": ("nebula init data_n1",),
     "token": ("nebula token create", "nebula token list"),
-    "token create": ("nebula token create",),
+    "token create": ("nebula token create > token", "nebula token create --nodes 3 > token"),
     "token list": ("nebula token list",),
     "token revoke": ("nebula token revoke 1f0c9a3e",),
     "context": ("nebula context add prod 10.0.0.1:7001,10.0.0.2:7001", "nebula context use prod"),

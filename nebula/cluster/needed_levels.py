@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from typing import assert_never
 
 from nebula.cluster.access.register import AccessCommand
-from nebula.cluster.access.tokens import JoinTokenCommand
+from nebula.cluster.access.tokens import AddCountedJoinToken, JoinTokenCommand, UseJoinToken
 from nebula.cluster.access.users import SetCredential
 from nebula.cluster.commands import (
     AddPartitions,
@@ -40,6 +40,7 @@ from nebula.levels import (
     BACKUP_TIME,
     CHECKED_MIRRORS,
     CONSUMER_PROTOCOL,
+    COUNTED_JOINS,
     FIFTH,
     FIRST,
     FOURTH,
@@ -63,6 +64,8 @@ AnyLevelCommand = (
 
 def needed_level(command: Command) -> Level:
     """The lowest level at which all nodes carry out this command in the same way."""
+    if isinstance(command, AddCountedJoinToken | UseJoinToken):
+        return COUNTED_JOINS
     if isinstance(command, AllocateProducerIdsFrom):
         return PRODUCER_ID_FLOOR
     if isinstance(command, MarkMirrorCopies) or (isinstance(command, SetMirror) and command.users):

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from nebula.addresses import text_of
-from nebula.errors.client import ClientError
 from nebula.operations import report_paths
 from nebula.operations.errors import OperationFailed
 from nebula.operations.feedback import Feedback
@@ -13,13 +12,21 @@ from nebula.operations.nodes import list_nodes
 from nebula.operations.reports import reports_by_node
 
 if TYPE_CHECKING:
-    from nebula.broker.security.cluster_secret.report_types import SecurityReport
+    from nebula.broker.security.cluster_secret.report_types import JoinTokenRow, SecurityReport
     from nebula.broker.security.trust.token import JoinToken
     from nebula.client import NebulaClient, Node
 
 
-def create_token(client: NebulaClient, feedback: Feedback) -> tuple[JoinToken, str]:
-    """Register a new token with each node that responds. Return it, and the value of `--peers` for the new node.
+class Invitation(NamedTuple):
+    token: JoinToken
+    peers: str
+    """The value of `--peers` for a new node."""
+    is_counted: bool
+    """Whether the token is limited to its number of nodes. That needs a finalized upgrade."""
+
+
+def create_token(client: NebulaClient, feedback: Feedback, nodes: int = 1) -> Invitation:
+    """Create a token that admits this many nodes.
 
     :raises OperationFailed: the nodes do not share one secret.
     """
@@ -32,35 +39,28 @@ def create_token(client: NebulaClient, feedback: Feedback) -> tuple[JoinToken, s
     [authority] = authorities
     if authority is None:
         raise OperationFailed("the cluster is not secured, so new nodes need no token")
-    token, errors = JoinToken.make(authority), []
-    for node, _report in reports:
-        try:
-            client.order(node.id, f"invite/{token.id}", token.digest)
-        except ClientError as error:
-            errors.append(error)
-            feedback.note_left_out(f"node {node.id}, which will not accept the token", error)
-    if len(errors) == len(reports):
-        raise errors[0]
+    token = JoinToken.make(authority)
+    counting = [node for node, report in reports if report.get("counts_joins")]
+    value = f"{token.digest} {nodes}" if counting and nodes > 1 else token.digest
+    client.order((counting or [reports[0][0]])[0].id, f"invite/{token.id}", value)
     names = {node.id: node.name for node in list_nodes(client, feedback)}
     peers = (f"{names.get(node.id, node.id)}:{text_of((node.host, report['port']))}" for node, report in reports)
-    return token, ",".join(peers)
+    return Invitation(token, ",".join(peers), bool(counting))
 
 
-def list_tokens(client: NebulaClient, feedback: Feedback) -> dict[str, int]:
-    """Return the remaining seconds of each valid token, by its ID."""
-    return {
-        row["id"]: row["left_s"] for _node, report in _security_reports(client, feedback) for row in report["tokens"]
-    }
+def list_tokens(client: NebulaClient, feedback: Feedback) -> list[JoinTokenRow]:
+    """Return the valid tokens."""
+    reports = _security_reports(client, feedback)
+    return list({row["id"]: row for _node, report in reports for row in report["tokens"]}.values())
 
 
 def revoke_token(client: NebulaClient, token_id: str, feedback: Feedback) -> None:
-    """Revoke a token on each node that has it. :raises OperationFailed: no node has it."""
+    """Revoke a token. :raises OperationFailed: no node has it."""
     reports = _security_reports(client, feedback)
     holders = [node for node, report in reports if any(row["id"] == token_id for row in report["tokens"])]
     if not holders:
         raise OperationFailed(f"there is no token {token_id!r}; `nebula token list` lists the valid tokens")
-    for node in holders:
-        client.order(node.id, f"revoke/{token_id}")
+    client.order(holders[0].id, f"revoke/{token_id}")
 
 
 def _security_reports(client: NebulaClient, feedback: Feedback) -> list[tuple[Node, SecurityReport]]:

@@ -300,7 +300,8 @@ class SecuredNodeTests(LifecycleCase):
         """If this failed, links or gossip would stay open, or admin would not get the operator's password."""
         node = self.node
         self.assertEqual((node.peers.trust.stage, node.peers.hello()["secured"]), (SecurityStage.CLOSED,) * 2)
-        self.assertIn("token has expired", node.peers.invited({"id": "a", "secret": "b", "node": "n2"})["error"])
+        response = self.successResultOf(node.peers.invited({"id": "a", "secret": "b", "node": "n2"}))
+        self.assertIn("token has expired", response["error"])
         node.gossip.cluster.receive = Mock()
         node.gossip.datagramReceived(b"plain", ("127.0.0.2", 1))
         node.gossip.cluster.receive.assert_not_called()

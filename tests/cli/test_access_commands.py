@@ -223,19 +223,26 @@ class TokenTests(FakeClusterCase):
         self.security = {node: {"authority": "A" * 44, "port": 11560 + node, "tokens": []} for node in self.nodes}
         self.reports["security"] = self.security.get
 
-    def test_each_node_gets_only_the_digest(self):
+    def test_the_cluster_gets_only_the_digest(self):
         """If this failed, a token would not work, or its secret would be disclosed."""
         restricted = []
         self.patch(tokens, "keep_private", restricted.append)
         token = JoinToken.parse(self.expect(0, "token create", "--peers n1:127.0.0.1:11561,n2", changes=None).out)
-        self.assertEqual(self.client.changes, [("order", n, f"invite/{token.id}", token.digest) for n in self.nodes])
+        self.assertEqual(self.client.changes, [("order", 1, f"invite/{token.id}", token.digest)])
         self.assertEqual(len(restricted), 1)
 
-    def test_one_node_must_accept_the_token(self):
+    def test_the_cluster_must_accept_the_token(self):
         """If this failed, a token would be printed that no node knows."""
-        self.responses["order"] = in_turn(TimedOut(), None, NotAuthorised())
-        self.expect(0, "token create", "left out: node 1", "left out: node 3", changes=None)
+        self.responses["order"] = in_turn(NotAuthorised())
         self.assertEqual(self.expect(1, "token create", changes=None).out, "")
+
+    def test_the_number_of_nodes(self):
+        """If this failed, the command would promise a limit that the cluster lacks, or advise a visible token."""
+        self.expect(0, "token create --nodes 3", "any number of nodes", changes=None)
+        self.security[2]["counts_joins"] = True
+        ran = self.expect(0, "token create --nodes 3", "admits 3 nodes", "--join FILE", changes=None)
+        token = JoinToken.parse(ran.out)
+        self.assertEqual(self.client.changes[-1], ("order", 2, f"invite/{token.id}", f"{token.digest} 3"))
 
     def test_the_nodes_must_share_one_secret(self):
         """If this failed, a token would name an authority that some nodes do not have."""
@@ -246,15 +253,15 @@ class TokenTests(FakeClusterCase):
         self.reports["security"] = None
         self.expect(1, "token list", "not Nebula")
 
-    def test_revoke_reaches_every_node_with_the_token(self):
+    def test_revoke_reaches_a_node_with_the_token(self):
         """If this failed, a revoked token would still admit a node."""
         token = JoinToken.make("A" * 44)
         self.security[1]["tokens"] = self.security[3]["tokens"] = [{"id": token.id, "left_s": 61}]
         self.assertEqual(self.columns(0, "token list", "token", "minutes_left"), [(token.id, 2)])
         for text in (token, token.id):
-            self.expect(0, f"token revoke {text}", changes=[("order", node, f"revoke/{token.id}") for node in (1, 3)])
+            self.expect(0, f"token revoke {text}", changes=[("order", 1, f"revoke/{token.id}")])
         self.expect(1, "token revoke unknown")
-        self.responses["order"] = in_turn(None, TimedOut())
+        self.responses["order"] = in_turn(TimedOut())
         self.expect(3, f"token revoke {token}", without=["revoked"], changes=None)
 
     def test_one_node_without_a_secret(self):

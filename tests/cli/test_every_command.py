@@ -130,6 +130,7 @@ ELSEWHERE = {
     "members drain": "It moves all replicas; `tests.cli.test_moving` has it",
     "log rescue": "It needs the files of a lost cluster",
     "context add": "It changes only this machine",
+    "init": "It changes only this machine",
     "login": "It changes only this machine",
 }
 HIDES = {(Operation.DESCRIBE, kind) for kind in (Resource.TOPIC, Resource.GROUP, Resource.TRANSACTIONAL_ID)}

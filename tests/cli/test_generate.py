@@ -61,6 +61,13 @@ class CommandTests(SynchronousTestCase):
         code, text = self.run_it("prometheus", "a:1", "--ca", "/n.pem", "--user", "me", "--password-file", "/p")
         self.assertEqual(code, 0, text)
         self.assertIn('    basic_auth: {"username": "me", "password_file": "/p"}\n    static_configs:\n', text)
+        login = "--user", "me", "--password-file", "/p"
+        self.assertEqual([self.run_it("prometheus", each, *login)[0] for each in ("a:1", "[::1]:1")], [2, 0])
+
+    def test_no_token_in_a_unit(self) -> None:
+        """If this failed, every user of the machine could read a join token, and obtain the cluster secret."""
+        for words, code in ((("--join", "neb1.a.b.c"), 2), (("--join=neb1.a.b.c",), 2), (("--join", "/token"), 0)):
+            self.assertEqual(self.run_it("systemd", "--id", "n1", *words)[0], code, words)
         self.assertEqual(self.run_it("systemd", "--id", "n\n1")[0], 2)
 
     def test_a_python_in_a_home_directory(self) -> None:

@@ -9,7 +9,15 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.cluster import commands as c
 from nebula.cluster.access.acls import AddRules, Filter, Operation, Pattern, RemoveRules, Resource, Rule
 from nebula.cluster.access.quotas import AlterQuotas
-from nebula.cluster.access.tokens import AddJoinToken, DelegationToken, EndToken, MakeToken, RevokeJoinToken
+from nebula.cluster.access.tokens import (
+    AddCountedJoinToken,
+    AddJoinToken,
+    DelegationToken,
+    EndToken,
+    MakeToken,
+    RevokeJoinToken,
+    UseJoinToken,
+)
 from nebula.cluster.access.users import DropCredential, SetCredential
 from nebula.cluster.mirrors import (
     ClaimMirroredLogs,
@@ -55,6 +63,9 @@ WRITTEN = {
         "s")),
     '"EndToken","ends_ms":2,"now_ms":1,"token_id":"i"': EndToken("i", 2, 1),
     '"AddJoinToken","digest":"d","expires_ms":1,"secret":"s","token_id":"i"': AddJoinToken("i", "d", "s", 1),
+    '"AddCountedJoinToken","claims":["c"],"digest":"d","expires_ms":1,"nodes":2,"secret":"s","token_id":"i"':
+        AddCountedJoinToken("i", "d", "s", 1, 2, ("c",)),
+    '"UseJoinToken","claim":"c","token_id":"i"': UseJoinToken("i", "c"),
     '"RevokeJoinToken","token_id":"i"': RevokeJoinToken("i"),
     '"SetDrained","drained":true,"name":"n"': c.SetDrained("n", True),
     '"RecreatePartition","group":1,"hosts":["n1"],"term":7': c.RecreatePartition(1, ("n1",), 7),

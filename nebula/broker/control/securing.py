@@ -39,6 +39,8 @@ from nebula.text_files import UnclearText, decode_text
 
 OWN = "secret"
 """The file in the data directory with the secret that a node has made."""
+CLAIM = "join-claim"
+"""The file with the random value by which the cluster recognizes a node that repeats its join, as after a crash."""
 INTERFACE = re.compile(r"interface=((?:\\:|[^:\s])*)")
 
 
@@ -158,23 +160,27 @@ def _join(settings: NodeSettings, identity: Identity) -> None:
 
     :raises StartRefused: no peer gives it, and the node has none.
     """
+    own, claim_path = (os.path.join(settings.data_dir, name) for name in (OWN, CLAIM))
+    if os.path.exists(own) and not settings.join.startswith(KIND) and not os.path.exists(settings.join):
+        return  # the token's file may be deleted once it is used
     token = join_token(settings.join)
     if token.id == identity.token:
         return
-    own = os.path.join(settings.data_dir, OWN)
+    claim = read_secrets(claim_path)[0] if os.path.exists(claim_path) else _generate(claim_path)
     try:
-        write_secrets(own, ask(token, settings.node, settings.peers))
+        write_secrets(own, ask(token, settings.node, settings.peers, claim.reveal()))
     except NotJoined as refused:
         if os.path.exists(own):
             return  # an old token on its command line keeps no member from starting
         raise StartRefused(
             f"NEB-1209 {settings.node} could not join: {refused}.\n"
-            "Check that one of these nodes is running, and that the token is less "
+            "Check that one of these nodes is running, and that the token is unused and less "
             "than an hour old; `nebula token create` creates a new one. "
             "If the cluster uses --listen-raft with another port, use --secret-file instead."
         ) from refused
     identity.token = token.id
     identity.save()
+    os.remove(claim_path)
 
 
 def _token_text(text: str) -> str:
@@ -211,7 +217,7 @@ class NotJoined(NebulaError):
     """This peer gives no secret."""
 
 
-def ask(token: JoinToken, me: NodeName, peers: Mapping[NodeName, tuple[str, int]]) -> tuple[Secret, ...]:
+def ask(token: JoinToken, me: NodeName, peers: Mapping[NodeName, tuple[str, int]], claim: str) -> tuple[Secret, ...]:
     """Fetch the cluster's secrets from the first peer that provides them. Blocks.
 
     :raises NotJoined: no peer does; the message gives each peer's reason.
@@ -219,20 +225,22 @@ def ask(token: JoinToken, me: NodeName, peers: Mapping[NodeName, tuple[str, int]
     reasons = []
     for name, (host, port) in peers.items():
         try:
-            return _ask_one(token, me, name, (host, Ports.of(port).raft))
+            return _ask_one(token, me, name, (host, Ports.of(port).raft), claim)
         except (NotJoined, OSError, ValueError) as error:
             reason = error.strerror if isinstance(error, OSError) and error.strerror else error
             reasons.append(f"{name} ({text_of((host, Ports.of(port).raft))}): {reason}")
     raise NotJoined("; ".join(reasons) or "--peers must name a node of the cluster")
 
 
-def _ask_one(token: JoinToken, me: NodeName, peer: NodeName, address: tuple[str, int]) -> tuple[Secret, ...]:
+def _ask_one(
+    token: JoinToken, me: NodeName, peer: NodeName, address: tuple[str, int], claim: str
+) -> tuple[Secret, ...]:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # `_check` does it, by the token
     with socket.create_connection(address, STEP_TIMEOUT_S) as plain, context.wrap_socket(plain) as tls:
         _check(tls.getpeercert(binary_form=True) or b"", token, peer)
-        body = b"J" + json.dumps({"id": token.id, "secret": token.secret, "node": me}).encode()
+        body = b"J" + json.dumps({"id": token.id, "secret": token.secret, "node": me, "claim": claim}).encode()
         tls.sendall(_LENGTH.pack(len(body)) + body)
         response = json.loads(_frame(tls)[1:])
     if "error" in response:

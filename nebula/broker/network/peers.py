@@ -131,9 +131,7 @@ class Peers:
         is_member: Callable[[NodeName], bool],
         on_met: Callable[[Hello], None],
         on_dead: Callable[[NodeName], None],
-        invited: Callable[[dict[str, Any]], dict[str, Any]] = lambda _token: {
-            "error": "this node does not accept join requests"
-        },
+        invited: Callable[[dict[str, Any]], Any] = lambda _token: {"error": "this node does not accept join requests"},
     ) -> None:
         """`trust` authenticates the nodes of a secured cluster. In an open cluster, every peer is accepted.
 
@@ -544,8 +542,8 @@ class PeerProtocol(FramedProtocol):
         if kind == 0x48:
             self._hello(cast(Hello, body_of(frame, HELLO)))
         elif kind == 0x4A and self.remote is None and self.link is None and self.is_encrypted:
-            self.send_json(b"J", self.peers.invited(body_of(frame, INVITATION)))
-            self.transport.loseConnection()
+            response = maybeDeferred(self.peers.invited, body_of(frame, INVITATION))
+            response.addCallback(partial(self.send_json, b"J")).addCallback(lambda _: self.transport.loseConnection())
         elif self.remote is None:
             raise DecodeError("it sent data before its hello; this port is for Raft between nodes")
         elif kind == 0x51:

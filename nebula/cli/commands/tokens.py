@@ -9,13 +9,13 @@ import click
 
 from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
-from nebula.cli.output import keep_private, output_option, show
+from nebula.cli.output import format_count, keep_private, output_option, show
 from nebula.cli.terminal import TERMINAL
 from nebula.operations.join_tokens import create_token, list_tokens, revoke_token
 
 AT = "nebula.cli.commands.tokens:"
 COMMANDS = {
-    "create": (AT + "create", "Create a join token that is valid for one hour."),
+    "create": (AT + "create", "Create a token with which one node can join within an hour."),
     "list": (AT + "list_", "List the valid tokens."),
     "revoke": (AT + "revoke", "Revoke a token before it expires."),
 }
@@ -28,13 +28,17 @@ def token() -> None:
 
 
 @click.command()
+@click.option(
+    "--nodes", default=1, show_default=True, type=click.IntRange(1, 1000), help="How many nodes may join with it."
+)
 @brokers_option
-def create(brokers: BrokerList) -> None:
-    """Create a join token. Keep it confidential: anyone who has it can add a node, and so read and change all data."""
+def create(nodes: int, brokers: BrokerList) -> None:
+    """Print a join token; redirect it to a file. Until it is used, whoever has it can read and change all data."""
     with connect(brokers) as client:
-        join_token, peers = create_token(client, TERMINAL)
-    click.echo("Within one hour, run this on the new machine:", err=True)
-    click.echo(f"  twistd -n nebula --id NAME --host ADDRESS --peers {peers} --join TOKEN", err=True)
+        join_token, peers, is_counted = create_token(client, TERMINAL, nodes)
+    admits = format_count(nodes, "node") if is_counted else "any number of nodes, because `nebula upgrade` has not run"
+    click.echo(f"The token admits {admits}. Copy it into a FILE on the new machine, and run within one hour:", err=True)
+    click.echo(f"  twistd -n nebula --id NAME --host ADDRESS --peers {peers} --join FILE", err=True)
     keep_private(sys.stdout)
     click.echo(join_token)
 
@@ -45,8 +49,11 @@ def create(brokers: BrokerList) -> None:
 def list_(brokers: BrokerList, output: str) -> None:
     """List the valid tokens. A full token is shown only when it is created."""
     with connect(brokers) as client:
-        seconds_left = list_tokens(client, TERMINAL)
-    rows = [{"token": token_id, "minutes_left": math.ceil(seconds / 60)} for token_id, seconds in seconds_left.items()]
+        tokens = list_tokens(client, TERMINAL)
+    rows = [
+        {"token": each["id"], "minutes_left": math.ceil(each["left_s"] / 60), "nodes_left": each.get("nodes_left")}
+        for each in tokens
+    ]
     show(rows, output, "no tokens; create one with `nebula token create`")
 
 

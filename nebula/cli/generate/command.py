@@ -9,6 +9,7 @@ import sys
 
 import click
 
+from nebula.addresses import bare_host, is_loopback
 from nebula.cli.command_groups import SuggestingGroup
 from nebula.cli.generate import alert_rules, dashboard, scrape_config, unit
 from nebula.cli.generate.systemd import HOMES
@@ -32,6 +33,10 @@ def generate() -> None:
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 def systemd(node: str, user: str | None, data_dir: str | None, workers: int, arguments: tuple[str, ...]) -> None:
     """Print a systemd unit for one node. Any other flags, such as --peers and --config, are passed to the node."""
+    from nebula.broker.security.trust.token import KIND
+
+    if any(word.removeprefix("--join=").startswith(f"{KIND}.") for word in arguments):
+        raise click.UsageError("Every user can read a unit. Put the join token into a file, and name that with --join.")
     beside = os.path.join(os.path.dirname(sys.executable), "twistd")
     twistd = beside if os.path.exists(beside) else shutil.which("twistd") or beside
     directory = os.path.abspath(data_dir) if data_dir else f"/var/lib/nebula/{node}"
@@ -76,6 +81,8 @@ def prometheus(
         raise click.UsageError("Name at least one target, such as 127.0.0.1:8001.")
     if bool(user) != bool(password_file):
         raise click.UsageError("--user and --password-file must be given together.")
+    if user and not ca and not all(is_loopback(bare_host(each.rpartition(":")[0])) for each in targets):
+        raise click.UsageError("Prometheus would send the password in plaintext. Add --ca.")
     login = (user, password_file) if user and password_file else None
     click.echo(alert_rules() if alerts else scrape_config(targets, ca=ca, login=login, cluster=cluster), nl=False)
 

@@ -9,7 +9,7 @@ Join tokens, with which a new node gets the cluster's secret, are at the end of 
 from __future__ import annotations
 
 from collections import Counter
-from dataclasses import astuple, dataclass, field
+from dataclasses import astuple, dataclass, field, fields, replace
 from math import inf
 from typing import Any, NamedTuple
 
@@ -141,11 +141,32 @@ class AddJoinToken:
 
 
 @dataclass(frozen=True, slots=True)
+class AddCountedJoinToken(AddJoinToken):
+    """A join token that admits only a number of nodes."""
+
+    nodes: int
+    claims: tuple[str, ...] = field(default=(), repr=False)
+    """For each admitted node, the digest of a random value that only this node has."""
+
+    def admits(self, claim: str) -> bool:
+        """Whether there is room for this node, or it is trying again."""
+        return claim in self.claims or len(self.claims) < self.nodes
+
+
+@dataclass(frozen=True, slots=True)
+class UseJoinToken:
+    """Count a node that joins with a token, unless the token has admitted enough others."""
+
+    token_id: str
+    claim: str = field(repr=False)
+
+
+@dataclass(frozen=True, slots=True)
 class RevokeJoinToken:
     token_id: str
 
 
-JoinTokenCommand = AddJoinToken | RevokeJoinToken
+JoinTokenCommand = AddJoinToken | AddCountedJoinToken | UseJoinToken | RevokeJoinToken
 
 
 class JoinTokens:
@@ -155,11 +176,21 @@ class JoinTokens:
         self.rows: dict[str, AddJoinToken] = {}
 
     def apply(self, command: JoinTokenCommand) -> Result:
+        if isinstance(command, UseJoinToken):
+            return self._use(command)
         self.rows.pop(command.token_id, None)
         if isinstance(command, AddJoinToken):
             if len(self.rows) >= MAX_JOIN_TOKENS:
                 del self.rows[next(iter(self.rows))]
             self.rows[command.token_id] = command
+        return {}
+
+    def _use(self, command: UseJoinToken) -> Result:
+        token = self.rows.get(command.token_id)
+        if not isinstance(token, AddCountedJoinToken) or not token.admits(command.claim):
+            return refused_result("token", "the join token was used or revoked")
+        if command.claim not in token.claims:
+            self.rows[token.token_id] = replace(token, claims=(*token.claims, command.claim))
         return {}
 
     def to_json(self) -> Any:
@@ -169,5 +200,5 @@ class JoinTokens:
     def from_json(cls, rows: Any) -> JoinTokens:
         tokens = cls()
         for row in rows:
-            tokens.apply(from_json(AddJoinToken, row))
+            tokens.apply(from_json(AddJoinToken if len(row) == len(fields(AddJoinToken)) else AddCountedJoinToken, row))
         return tokens

@@ -8,6 +8,7 @@ from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import ANY
 
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
@@ -71,9 +72,8 @@ class JoinTests(SynchronousTestCase):
         first, second = Peer(), Peer()
         for peer in (first, second):
             self.assertEqual([authority_of(each) for each in self.start(peer)], [self.token.authority])
-        self.assertEqual(
-            json.loads(first.received[5:]), {"id": self.token.id, "secret": self.token.secret, "node": "n1"}
-        )
+        request = json.loads(first.received[5:])
+        self.assertEqual(request, {"id": self.token.id, "secret": self.token.secret, "node": "n1", "claim": ANY})
         self.assertEqual(second.received, b"")
 
     def test_only_the_named_node_gets_the_token(self):
@@ -85,7 +85,7 @@ class JoinTests(SynchronousTestCase):
             (Peer(days=-5000), "not currently valid"),
         ):
             self.assertIn(reason, str(self.assertRaises(StartRefused, self.start, peer)))
-            self.assertEqual((peer.received, list(self.directory.iterdir())), (b"", []))
+            self.assertEqual((peer.received, (self.directory / "secret").exists()), (b"", False))
 
     def test_a_refusal_stops_only_a_new_node(self):
         """If this failed, a node would start without a secret, or an old token would stop a member."""
@@ -110,9 +110,21 @@ class JoinTests(SynchronousTestCase):
             self.assertEqual(peer.received, b"")
 
     def test_a_token_in_a_file(self):
-        """If this failed, a token would have to be on the command line."""
+        """If this failed, a token would have to be on the command line, or its file would have to stay."""
         (self.directory / "token").write_text(f"{self.token}\n")
         self.assertEqual(join_token(str(self.directory / "token")), self.token)
+        self.start(Peer(), join=str(self.directory / "token"))
+        (self.directory / "token").unlink()
+        self.assertEqual(len(self.start(join=str(self.directory / "token"))), 1)
+
+    def test_a_repeated_join_has_the_same_claim(self):
+        """If this failed, a node that has lost the response would count as a second one, and be refused."""
+        cut, second = Peer(), Peer()
+        cut.unread = cut.unread[:-1]
+        self.assertRaises(StartRefused, self.start, cut)
+        self.start(second)
+        self.assertEqual(cut.received, second.received)
+        self.assertEqual([each.name for each in self.directory.iterdir()], ["secret"])
 
 
 class StoredSecurityTests(SynchronousTestCase):

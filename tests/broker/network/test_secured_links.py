@@ -177,16 +177,16 @@ class SecuredLinksTests(TestCase):
         self.peers.invited = invited  # type: ignore[assignment]
         raft, ours = Ports.of(5001).raft - 5001, JoinToken.make(authority_of(OURS[0]))
         peers = {"n1": ("127.0.0.1", self.port - raft)}
-        self.assertEqual(await deferToThread(ask, ours, "n2", peers), (Secret(b"s" * 32),))
+        self.assertEqual(await deferToThread(ask, ours, "n2", peers, "claim"), (Secret(b"s" * 32),))
         self.assertEqual(shown, [ours.secret])
         for token, name in ((JoinToken.make(authority_of(THEIRS[0])), "n1"), (ours, "n7")):
             with self.assertRaises(NotJoined):
-                await deferToThread(ask, token, "n2", {name: peers["n1"]})
+                await deferToThread(ask, token, "n2", {name: peers["n1"]}, "claim")
         self.assertEqual(shown, [ours.secret], "it was shown to somebody else")
         with socket.socket() as closed, self.assertRaises(NotJoined) as refused:
             closed.bind(("127.0.0.1", 0))  # nobody listens
             port = closed.getsockname()[1]
-            await deferToThread(ask, ours, "n2", {"n1": ("127.0.0.1", port - raft)})
+            await deferToThread(ask, ours, "n2", {"n1": ("127.0.0.1", port - raft)}, "claim")
         self.assertEqual(str(refused.exception), f"n1 (127.0.0.1:{port}): Connection refused")
 
     async def test_a_secret_that_is_gone(self) -> None:

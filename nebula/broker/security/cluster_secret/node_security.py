@@ -5,6 +5,7 @@ for clients, and the administrator's credentials.
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterator, Sequence
 from time import monotonic
 from typing import Any, NamedTuple
@@ -42,8 +43,8 @@ from nebula.broker.security.cluster_secret.security_report import security_repor
 from nebula.broker.security.trust.node_trust import NodeTrust
 from nebula.broker.security.trust.secret import Secret, admin_password
 from nebula.broker.security.trust.stage import SecurityStage
-from nebula.broker.security.trust.token import digest_of
 from nebula.broker.settings import NodeSettings
+from nebula.model import NebulaError
 
 FORMER = "former.pem"
 """The file in the data directory with the cross-signed certificates that keep clients working if they trust a
@@ -120,8 +121,8 @@ def _warn_if_open(settings: NodeSettings, identity: Identity, trust: NodeTrust |
         log.warn(text, node=settings.node)
 
 
-DIGEST_LENGTH = 64
-"""The length of a token's digest, in characters."""
+INVITATION = re.compile(r"([0-9a-f]{64})(?: ([1-9][0-9]{0,3}))?")
+"""The value of the order `invite`: a token's digest, and the number of nodes unless that is one."""
 
 
 class NodeSecurity(NodeService):
@@ -213,11 +214,12 @@ class NodeSecurity(NodeService):
 
     async def _invite(self, request: OrderRequest) -> None:
         assert self.trust is not None
-        if len(request.value) != DIGEST_LENGTH:
+        invitation = INVITATION.fullmatch(request.value)
+        if invitation is None:
             raise ConfigRefused("this is not the digest of a join token")
         if len(self.trust.secrets) > 1:
             raise ConfigRefused("a secret rotation is in progress; try again in a minute")
-        await self.tokens.add(request.argument, request.value)
+        await self.tokens.add(request.argument, invitation[1], int(invitation[2] or 1))
 
     async def _revoke(self, request: OrderRequest) -> None:
         await self.tokens.revoke(request.argument)
@@ -240,17 +242,21 @@ class NodeSecurity(NodeService):
             raise ConfigRefused(f"{expelled} is not the id of another node in this cluster")
         await self._rotation_order.run(new_secret, self._other_nodes(), expelled_names)
 
-    def invited(self, request: dict[str, Any]) -> dict[str, Any]:
+    async def invited(self, request: dict[str, Any]) -> dict[str, Any]:
         """Respond to a joining node's token with the cluster secret. The error is the same for every invalid token."""
         if self.trust is None:
             return {"error": "this node does not accept join requests"}
-        digest = digest_of(request["secret"])
-        if len(self.trust.secrets) > 1 or not self.tokens.admits(request["id"], digest):
+        secrets, claim = self.trust.secrets, str(request.get("claim", ""))
+        try:
+            is_admitted = len(secrets) == 1 and await self.tokens.admit(request["id"], request["secret"], claim)
+        except NebulaError:
+            return {"error": "it cannot reach the controller, which counts the uses of a token"}
+        if not is_admitted:
             text = "rejected a node that tried to join with the token {id!r}"
             self._warnings.warn(self.log, "token", text, id=request["id"][:8])
-            return {"error": "the token has expired, was revoked, or is unknown to this node"}
+            return {"error": "the token has expired, was used or revoked, or is unknown to this node"}
         self.log.info("{name!r} is joining with the token {id}", name=request["node"][:64], id=request["id"])
-        return {"secrets": [secret.reveal() for secret in self.trust.secrets]}
+        return {"secrets": [secret.reveal() for secret in secrets]}
 
     def tick(self) -> None:
         """Reload changed files, and advance a rotation or a changeover. Called about once a second."""
@@ -302,6 +308,7 @@ class NodeSecurity(NodeService):
             **report,
             "port": self._listeners.gossip[1],
             "tokens": self.tokens.rows(),
+            "counts_joins": self.tokens.counts_joins,
             "waits": self._unfinished_nodes(),
             "first_login": self.trust is not None and self._first_credentials.has_derived_password(self.trust.secrets),
         }

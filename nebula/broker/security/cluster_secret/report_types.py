@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 from nebula.broker.security.trust.stage import SecurityStage
 from nebula.model import NodeName
@@ -30,12 +30,16 @@ class JoinTokenRow(TypedDict):
 
     id: str
     left_s: int
+    nodes_left: NotRequired[int | None]
+    """How many more nodes it admits; None for any number."""
 
 
 class SecurityReport(TrustReport):
     port: int
     """The gossip port."""
     tokens: list[JoinTokenRow]
+    counts_joins: NotRequired[bool]
+    """Whether a new token is limited to a number of nodes."""
     waits: dict[str, str]
     """The nodes that have not finished a secret rotation, with the reasons."""
     first_login: bool

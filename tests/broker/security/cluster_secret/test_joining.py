@@ -34,7 +34,7 @@ class JoiningTests(SynchronousTestCase):
 
     def test_a_token(self) -> None:
         """If this failed, a new node could not join by a token,
-        or one could with a token that was revoked or changed."""
+        or one could with a token that was used or changed."""
         cluster = self.cluster
         token = nebula("token", "create").out.strip()
         number = token.split(".")[2]
@@ -45,14 +45,14 @@ class JoiningTests(SynchronousTestCase):
         self.assertIn(number, nebula("token", "list").out)
         with open(os.path.join(cluster.data_dir("n2"), "secret")) as actual_file, open(self.secret) as expected_file:
             self.assertEqual(actual_file.read().strip(), expected_file.read().strip())
-        self.assertEqual(nebula("token", "revoke", token).code, 0)
         cluster.stop("n2")
         cluster.restart("n2")  # the old token stays on its command line
         cluster.names = ["n1", "n2", "n3"]
         cluster.flags["n3"] = ["--join", token]
         cluster.spawn("n3")
-        self.wait_for_log("n3", "the token has expired, was revoked, or is unknown to this node")
+        self.wait_for_log("n3", "the token has expired, was used or revoked, or is unknown to this node")
         self.assertEqual(cluster.processes["n3"].wait(90), 1)
+        self.assertEqual(nebula("token", "revoke", token).code, 0)
         other = token.split(".")
         other[1] = other[1][:10] + ("A" if other[1][10] != "A" else "B") + other[1][11:]
         cluster.flags["n3"] = ["--join", ".".join(other)]

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 from unittest import mock
 from unittest.mock import Mock
 
-from twisted.internet.defer import Deferred, fail
+from twisted.internet.defer import Deferred, fail, succeed
 from twisted.internet.task import Clock
 from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
@@ -69,7 +69,8 @@ class SecuredCase(SynchronousTestCase):
             caught_up=True,
             state=SimpleNamespace(nodes=nodes, access=ClusterState().access),
             leader=lambda _group: (self.leader, 1),
-            finalized=lambda _level: False,
+            finalized=lambda _level: True,
+            submit=lambda command: succeed(self.view.state.access.apply(command)),
         )
         self.authenticator = Mock(
             wall_ms=int,
@@ -133,7 +134,7 @@ class StartTests(SecuredCase):
         self.start(secret_file="")
         self.assertEqual(self.report("stage", "guarded", "first_login"), [OPEN, False, False])
         self.assertRaises(ConfigRefused, self.order, "revoke", "id")
-        self.assertEqual(list(self.security.invited({})), ["error"])
+        self.assertEqual(list(self.successResultOf(self.security.invited({}))), ["error"])
 
     def test_the_changeover_waits_for_all_nodes(self):
         """If this failed, a node would reject a peer that has no secret yet, or stay open indefinitely."""
@@ -196,8 +197,18 @@ class StartTests(SecuredCase):
 
 
 class OrderTests(SecuredCase):
-    def join(self, token_id="id", secret="token"):
-        return self.security.invited({"id": token_id, "secret": secret, "node": "n4"}).get("secrets")
+    def join(self, token_id="id", secret="token", claim="own"):
+        request = {"id": token_id, "secret": secret, "node": "n4", "claim": claim}
+        return self.successResultOf(self.security.invited(request)).get("secrets")
+
+    def test_the_order_names_the_number_of_nodes(self):
+        """If this failed, a token would admit more nodes than its creator has asked for, or fewer."""
+        self.start()
+        for suffix, expected in (("", 1), (" 2", 2)):
+            self.successResultOf(self.order("invite", "id", digest_of("token") + suffix))
+            self.assertEqual(sum(bool(self.join(claim=claim)) for claim in "abc"), expected)
+        self.view.submit = lambda _command: fail(PeerGone())
+        self.assertIsNone(self.join(claim="a"))
 
     def test_only_a_valid_token_gets_the_secret(self):
         """If this failed, anyone could join, also with a revoked token or with the digest that nodes store."""
