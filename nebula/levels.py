@@ -178,6 +178,8 @@ QUEUE_LIMITS: Level = NINTH
 DEFAULT_LETTERS: Level = TENTH
 """A dead letter topic lists the topics whose records it has copies of, and the peer calls that turn retries into
 letters. Below it, only the groups that ask for copies get them."""
+CLUSTER_AUTH: Level = TENTH
+"""The cluster's state says whether clients must authenticate, and every node follows it."""
 COUNTED_JOINS: Level = TENTH
 """A join token admits a number of nodes, which the controller counts."""
 

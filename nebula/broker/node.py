@@ -417,6 +417,7 @@ class NebulaNode(MultiService):
         self.observer.events.emit("node", "ready")
         self.health_checks.tick()
         self._clients.create_admin()
+        self._clients.cluster_auth.start()
         self.membership.become_current()
         for service in self._node_services():
             service.ready()

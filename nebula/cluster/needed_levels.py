@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import assert_never
 
+from nebula.cluster.access.auth_modes import SetAuthMode
 from nebula.cluster.access.register import AccessCommand
 from nebula.cluster.access.tokens import AddCountedJoinToken, JoinTokenCommand, UseJoinToken
 from nebula.cluster.access.users import SetCredential
@@ -39,6 +40,7 @@ from nebula.cluster.mirrors import CheckedMirrorCommand, MarkMirrorCopies, Mirro
 from nebula.levels import (
     BACKUP_TIME,
     CHECKED_MIRRORS,
+    CLUSTER_AUTH,
     CONSUMER_PROTOCOL,
     COUNTED_JOINS,
     FIFTH,
@@ -64,6 +66,8 @@ AnyLevelCommand = (
 
 def needed_level(command: Command) -> Level:
     """The lowest level at which all nodes carry out this command in the same way."""
+    if isinstance(command, SetAuthMode):
+        return CLUSTER_AUTH
     if isinstance(command, AddCountedJoinToken | UseJoinToken):
         return COUNTED_JOINS
     if isinstance(command, AllocateProducerIdsFrom):

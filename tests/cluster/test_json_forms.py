@@ -8,6 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cluster import commands as c
 from nebula.cluster.access.acls import AddRules, Filter, Operation, Pattern, RemoveRules, Resource, Rule
+from nebula.cluster.access.auth_modes import AuthMode, SetAuthMode
 from nebula.cluster.access.quotas import AlterQuotas
 from nebula.cluster.access.tokens import (
     AddCountedJoinToken,
@@ -66,6 +67,7 @@ WRITTEN = {
     '"AddCountedJoinToken","claims":["c"],"digest":"d","expires_ms":1,"nodes":2,"secret":"s","token_id":"i"':
         AddCountedJoinToken("i", "d", "s", 1, 2, ("c",)),
     '"UseJoinToken","claim":"c","token_id":"i"': UseJoinToken("i", "c"),
+    '"SetAuthMode","mode":2,"node":"n"': SetAuthMode("n", AuthMode.DEMANDED),
     '"RevokeJoinToken","token_id":"i"': RevokeJoinToken("i"),
     '"SetDrained","drained":true,"name":"n"': c.SetDrained("n", True),
     '"RecreatePartition","group":1,"hosts":["n1"],"term":7': c.RecreatePartition(1, ("n1",), 7),

@@ -14,7 +14,7 @@ class ClusterListener:
         A starting or lagging node learns this late, so another topic may have the name by then."""
 
     def credentials_changed(self) -> None:
-        """Called when a password or token is changed or removed."""
+        """Called when a password or token is changed or removed, or a node's mode of authentication changes."""
 
     def restored(self) -> None:
         """The cluster's state was replaced as a whole: anything may have changed.

@@ -49,7 +49,9 @@ class Identity:
         """Whether clients must authenticate, unless a setting overrides it. In a cluster that was first open, this must
         be requested.
         """
-
+        self.cluster_requires_auth = False
+        """What the cluster's state said last, for the time until a restarted node has caught up.
+        No setting overrides it."""
         self.token = ""
         """The id of the token by which the node has joined."""
         self.level: Level = 1
@@ -110,6 +112,7 @@ class Identity:
         identity.secured = bool(stored["secured"])
         identity.token = str(stored["token"])
         identity.auth_required = bool(stored["guarded"])
+        identity.cluster_requires_auth = bool(stored.get("cluster_requires_auth", False))
         identity.founded = int(stored["founded"])
         identity.level = int(stored["level"])
         identity.keeps_http_data = bool(stored.get("keeps_http_data", False))
@@ -128,6 +131,7 @@ class Identity:
             "voters": [list(v) for v in self.voters],
             "secured": self.secured,
             "guarded": self.auth_required,
+            "cluster_requires_auth": self.cluster_requires_auth,
             "token": self.token,
             "founded": self.founded,
             "level": self.level,
@@ -150,6 +154,12 @@ class Identity:
         """Require clients to authenticate from now on."""
         if not self.auth_required:
             self.auth_required = True
+            self.save()
+
+    def follow_cluster_auth(self, is_required: bool) -> None:
+        """Remember whether the cluster requires authentication."""
+        if self.cluster_requires_auth != is_required:
+            self.cluster_requires_auth = is_required
             self.save()
 
     def keep_http_data(self) -> None:

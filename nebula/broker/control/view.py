@@ -25,6 +25,7 @@ from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.presence import Presence
 from nebula.broker.replicas.replica import Replica, ReplicaListener
 from nebula.broker.replicas.replica_manager import Replicas
+from nebula.cluster.access.auth_modes import SetAuthMode
 from nebula.cluster.access.tokens import TokenCommand
 from nebula.cluster.access.users import UserCommand
 from nebula.cluster.commands import Command, DeleteTopic, RecreatePartition
@@ -160,7 +161,7 @@ class ClusterView(ReplicaListener):
             self._hints.pop(command.group, None)
             self._unled.pop(command.group, None)
             self._hint_changed(outcome["group"])
-        if isinstance(command, UserCommand | TokenCommand):
+        if isinstance(command, UserCommand | TokenCommand | SetAuthMode):
             for listener in self._listeners:
                 listener.credentials_changed()
         self._waits.changed()

@@ -34,7 +34,7 @@ NAME = click.argument("name", shell_complete=names.users)
 
 @click.group(cls=LazyGroup, commands_at=COMMANDS, aliases=ALIASES)
 def user() -> None:
-    """Manage the users of a secured cluster, or of nodes with `--auth on`.
+    """Manage the users of a secured cluster, or of one with `--auth on`.
     The manual's page "Authentication" shows how to configure clients.
 
     A password is entered at a prompt, read from a file or generated.

@@ -91,8 +91,7 @@ def _clients_finding(reports: Mapping[str, SecurityReport]) -> Finding:
         )
         return _warn(
             text,
-            f"Configure TLS and credentials on these clients ({MANUAL_PAGE}), then restart the nodes with --auth on, "
-            "one at a time.",
+            f"Configure TLS and credentials on these clients ({MANUAL_PAGE}), then restart a node with --auth on.",
         )
     return _warn(
         "the nodes are secured, but clients do not have to authenticate", f"Restart {without_auth[0]} with --auth on."

@@ -6,6 +6,7 @@ combines the registers.
 - `users`: the stored credentials of users.
 - `acls`: ACLs and their evaluation. `retry_topics`: the permissions that a retry topic has from its group.
 - `letter_topics`: the permission to read the copies in a dead letter topic.
+- `auth_modes`: whether the cluster requires authentication.
 - `quotas`: limits for users, client IDs and addresses.
 - `tokens`: delegation tokens, with which programs authenticate as a user.
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from nebula.cluster.access.acls import AclCommand, Acls, AddRules, RemoveRules
+from nebula.cluster.access.auth_modes import AuthMode, SetAuthMode
 from nebula.cluster.access.quotas import AlterQuotas, Quotas
 from nebula.cluster.access.tokens import (
     DelegationTokens,
@@ -16,9 +17,10 @@ from nebula.cluster.access.tokens import (
 )
 from nebula.cluster.access.users import DropCredential, UserCommand, Users
 from nebula.cluster.results import Result
+from nebula.model import NodeName
 
-AccessCommand = UserCommand | AclCommand | AlterQuotas | TokenCommand | JoinTokenCommand
-"""The commands that change users, ACLs, quotas or tokens."""
+AccessCommand = UserCommand | AclCommand | AlterQuotas | TokenCommand | JoinTokenCommand | SetAuthMode
+"""The commands that change users, ACLs, quotas, tokens or the need to authenticate."""
 
 
 class Access:
@@ -30,6 +32,7 @@ class Access:
         self.quotas = Quotas()
         self.tokens = DelegationTokens()
         self.join_tokens = JoinTokens()
+        self.auth_modes: dict[NodeName, AuthMode] = {}
         self.version = 0
         """Increases with every change, which invalidates cached decisions."""
 
@@ -38,6 +41,9 @@ class Access:
             return self.tokens.apply(command)  # tokens change no permissions, and any user may create them
         if isinstance(command, JoinTokenCommand):
             return self.join_tokens.apply(command)
+        if isinstance(command, SetAuthMode):
+            self.auth_modes[command.node] = command.mode
+            return {}
         self.version += 1
         if isinstance(command, AddRules | RemoveRules):
             return self.acls.apply(command)
@@ -57,6 +63,7 @@ class Access:
             "quotas": self.quotas.to_json(),
             "tokens": self.tokens.to_json(),
             **({"join_tokens": self.join_tokens.to_json()} if self.join_tokens.rows else {}),
+            **({"auth_modes": dict(sorted(self.auth_modes.items()))} if self.auth_modes else {}),
         }
 
     @classmethod
@@ -69,4 +76,5 @@ class Access:
         access.quotas = Quotas.from_json(fields.get("quotas", []))
         access.tokens = DelegationTokens.from_json(fields.get("tokens", []))
         access.join_tokens = JoinTokens.from_json(fields.get("join_tokens", []))
+        access.auth_modes = {name: AuthMode(mode) for name, mode in fields.get("auth_modes", {}).items()}
         return access

@@ -2,6 +2,7 @@
 
 - `authentication`: each connection's state machine, the mechanisms and credentials that connections share, and the
   lockout after repeated failures. Start here.
+- `cluster_auth`: makes every node require authentication if its cluster does.
 - `passwords`: the stored form of passwords. `stored_credentials`: exports and restores that for backups.
 - `exchange`: the interface of a SASL mechanism. `scram` is the recommended mechanism.
 - `plain`: SASL/PLAIN, and the queue of password checks.

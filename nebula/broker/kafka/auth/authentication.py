@@ -274,6 +274,11 @@ class Authenticator(ClusterListener):
         return SetCredential(user, mechanism, ITERATIONS, salt.hex(), stored.hex(), server.hex())
 
     @property
+    def is_required(self) -> bool:
+        """Whether clients must authenticate."""
+        return self._authorizer.enabled
+
+    @property
     def lacks_acls(self) -> bool:
         """Whether ACLs are enforced, but this node has not yet applied those that were committed before its start."""
         return self._authorizer.enabled and not self._cluster.caught_up

@@ -82,7 +82,8 @@ class Authorizer:
     @property
     def enabled(self) -> bool:
         """Whether authentication is required and ACLs are enforced."""
-        return self._auth == "on" or (self._auth == "auto" and self._identity.auth_required)
+        identity = self._identity
+        return self._auth == "on" or identity.cluster_requires_auth or (identity.auth_required and self._auth == "auto")
 
     @property
     def auto_create(self) -> bool:

@@ -12,6 +12,8 @@ from nebula.broker.control.identity import Identity
 from nebula.broker.control.view import ClusterView
 from nebula.broker.disk.system import StoppableJobRunner
 from nebula.broker.health.monitoring.restricted_queues import RestrictedQueuesReport, restricted_queues
+from nebula.broker.kafka.auth.cluster_auth import ClusterAuth
+from nebula.broker.kafka.connection import ANONYMOUS
 from nebula.broker.kafka.connection_limits import close_connections
 from nebula.broker.kafka.host import ServiceHost
 from nebula.broker.lifecycle.components.environment import NodeEnvironment
@@ -70,6 +72,13 @@ class ClientService(NodeService):
         )
         self.http_users = ConsoleUsers(self.broker.authorizer, self.broker.authenticator)
         """Authenticates HTTP requests with the same users."""
+        self.cluster_auth = ClusterAuth(
+            view, identity, env.settings.auth, self.broker.authorizer, self._close_anonymous
+        )
+
+    def _close_anonymous(self) -> None:
+        for connection in [each for each in self.broker.server.connections if each.principal == ANONYMOUS]:
+            connection.abort()
 
     def _new_thread(self) -> StoppableJobRunner:
         self._threads.append(self._env.new_thread())
@@ -85,6 +94,7 @@ class ClientService(NodeService):
 
     def tick(self) -> None:
         self.broker.expire()
+        self.cluster_auth.tick()
 
     def disk_failed(self) -> None:
         self.broker.server.close_all()

@@ -85,6 +85,8 @@ def _start_secured(
         identity.secure()
     if settings.auth == "on" or not identity.cluster:
         identity.require_auth()
+    if settings.auth == "off" and not identity.cluster:
+        identity.follow_cluster_auth(True)  # until the node knows its cluster's state
     stage = SecurityStage.READY if identity.born_open else SecurityStage.CLOSED
     trust = NodeTrust(settings.node, secrets, stage=stage)
     if settings.client_tls == "auto":
@@ -301,7 +303,7 @@ class NodeSecurity(NodeService):
             self.trust,
             {name: self._peers.stage_of(name) for name in self._other_nodes()},
             clients,
-            auth_required=self._identity.auth_required or self._settings.auth == "on",
+            auth_required=self._authenticator.is_required,
             reached_at=beyond_loopback(self._settings),
         )
         return {

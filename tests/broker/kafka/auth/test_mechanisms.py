@@ -181,7 +181,7 @@ class TokenTests(SynchronousTestCase):
             "oauth_keys": self.path,
             "oauth_issuer": CLAIMS["iss"],
             "oauth_audience": CLAIMS["aud"],
-            "login": "on",
+            "auth": "on",
         }
 
     def test_each_way_to_forge(self) -> None:

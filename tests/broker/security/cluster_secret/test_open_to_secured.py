@@ -1,4 +1,4 @@
-"""An open cluster becomes secured by two rolling restarts, while programs publish."""
+"""An open cluster becomes secured by restarts, while programs publish."""
 
 from __future__ import annotations
 
@@ -70,13 +70,13 @@ class OpenToSecuredTests(SynchronousTestCase):
     def restart_all(self, flags: list[str], next_step: str) -> None:
         """Restart the nodes one at a time. `next_step` is doctor's expected advice for the next node."""
         for name, following in zip(self.cluster.names, [*self.cluster.names[1:], ""], strict=True):
-            self.cluster.flags[name] = flags
+            self.cluster.flags[name] = [*flags]
             self.cluster.stop(name)
             self.cluster.restart(name)
             if following and next_step:
                 eventually("doctor names the next node", partial(self.doctor_reports, next_step.format(following)))
 
-    def test_two_rolling_restarts(self) -> None:
+    def test_rolling_restarts(self) -> None:
         """If this failed, a cluster that began open could be secured only by a full stop,
         or would lock out clients by surprise."""
         cluster = self.cluster
@@ -107,7 +107,12 @@ class OpenToSecuredTests(SynchronousTestCase):
         self.addCleanup(new.end)
         self.assertEqual(set(old.end()), {None})
         eventually("nobody is missing", lambda: "Restart n1 with --auth on" in self.doctor_results())
-        self.restart_all(["--secret-file", self.secret, "--auth", "on"], "")
+        cluster.flags["n1"] += ["--auth", "on"]
+        cluster.stop("n1")
+        cluster.restart("n1")
+        for name in ("n2", "n3"):
+            eventually(f"{name} follows", lambda name=name: "clients must authenticate" in cluster.log(name))
+        self.assertNotEqual(nebula("topic", "list", "-b", cluster.bootstrap).code, 0)
         self.assertEqual(set(new.end()), {None})
         self.assertEqual((len(old.errors), len(new.errors)), (old.sent, new.sent))
         for name in cluster.names:

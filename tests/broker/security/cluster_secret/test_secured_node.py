@@ -13,6 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.calls.errors import PeerGone
 from nebula.broker.control.change_refusals import ConfigRefused
 from nebula.broker.control.identity import Identity
+from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import ANONYMOUS
 from nebula.broker.lifecycle.operations import OrderRequest
 from nebula.broker.security.cluster_secret import calls, node_security
@@ -74,6 +75,7 @@ class SecuredCase(SynchronousTestCase):
         )
         self.authenticator = Mock(
             wall_ms=int,
+            is_required=Authorizer(self.view, settings, self.identity, None).enabled,
             first_with=lambda passwords: self.password in passwords,
             replace_first=lambda _found, new: setattr(self, "password", new),
         )
@@ -126,6 +128,8 @@ class StartTests(SecuredCase):
             self.assertEqual(self.report("stage", "guarded", "first_login"), [stage, is_required, True])
             self.assertEqual((self.identity.secured, self.password), (stage is CLOSED, admin_password(OLD)))
             self.assertEqual(self.listeners.secure.call_args.kwargs["plain_too"], not is_required)
+        self.start(auth="off")
+        self.assertTrue(self.identity.cluster_requires_auth, "a new node does not know its cluster's state yet")
         self.start(client_tls="off")
         self.listeners.secure.assert_not_called()
 
