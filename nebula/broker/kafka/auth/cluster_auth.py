@@ -60,9 +60,9 @@ class ClusterAuth(ClusterListener):
                 identity.follow_cluster_auth(False)
             return
         identity.follow_cluster_auth(True)
-        if identity.secured and self._setting == "auto":
-            identity.require_auth()  # this also ends plaintext
         if not was_enabled:
+            if identity.secured and self._setting == "auto":
+                identity.require_auth()  # the last step of securing a cluster, which also ends plaintext
             self.log.warn("clients must authenticate, because another node of this cluster requires that")
             self._close()
 

@@ -49,7 +49,7 @@ class ModeTests(SynchronousTestCase):
         authorizer, close = Authorizer(view, NodeSettings(node=name, auth=setting), identity, None), Mock()
         auth = ClusterAuth(view, identity, setting, authorizer, close)
         self.state.nodes[name] = None
-        self.nodes[name] = SimpleNamespace(auth=auth, authorizer=authorizer, close=close)
+        self.nodes[name] = SimpleNamespace(auth=auth, authorizer=authorizer, close=close, identity=identity)
         if catches_up:
             auth.start()
 
@@ -100,6 +100,16 @@ class ModeTests(SynchronousTestCase):
         self.requiring()
         self.start("n2", "off", is_founder=False)
         self.assertEqual(self.requiring(), {"n1", "n2"})
+
+    def test_when_plaintext_ends(self):
+        """If this failed, a secured cluster would keep plaintext, or end it while its SASL clients migrate to TLS."""
+        self.start("n1")
+        self.start("n2")
+        self.nodes["n1"].identity.secure()
+        self.start("n3", "on")
+        self.nodes["n2"].identity.secure()
+        self.requiring()
+        self.assertEqual([self.nodes[name].identity.auth_required for name in ("n1", "n2")], [True, False])
 
     def test_an_upgrade(self):
         """If this failed, an upgrade would stop older nodes, open a node, or leave one open afterwards."""
