@@ -12,7 +12,9 @@ import json
 import os
 import re
 import tomllib
+from collections.abc import Callable
 from contextlib import suppress
+from itertools import count
 from typing import Any, NamedTuple
 
 from nebula.addresses import text_of
@@ -164,6 +166,31 @@ def authority_path(name: str) -> str:
 def password_path(name: str) -> str:
     """Where a login saves the password of `admin`."""
     return os.path.join(folder(), f"{name}.password")
+
+
+def set_aside(name: str) -> Context | None:
+    """Copy a context, which is about to be replaced, to a free name, and move its own files there.
+    Return the copy; None if there is no such context."""
+    try:
+        context = load(name)
+    except ValueError:
+        return None
+    if context is None:
+        return None
+    taken = names()
+    free = next(each for number in count(1) if (each := f"{name}-{number}") not in taken)
+
+    def move(path: str | None, path_of: Callable[[str], str]) -> str | None:
+        if path != path_of(name) or not os.path.exists(path_of(name)):
+            return path
+        os.replace(path_of(name), path_of(free))
+        return path_of(free)
+
+    copy = context._replace(
+        name=free, ca=move(context.ca, authority_path), password_file=move(context.password_file, password_path)
+    )
+    save(copy)
+    return copy
 
 
 def login_name(password_file: str) -> str | None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-from itertools import count
 from typing import TYPE_CHECKING
 
 from twisted.logger import Logger
@@ -42,35 +41,11 @@ class FirstStart(NodeService):
             self.log.info("{node} has generated the cluster secret in {path}", node=settings.node, path=path)
             return
         try:
-            former = _back_up_admin_context()
+            former = context_files.set_aside(context_files.ADMIN)
             context_path = login.save_login(read_secrets(path), (text_of(address),))
             hint = f"Credentials for the nebula command were saved in {context_path}."
-            hint += f" The former ones are now the context {former}." if former else ""
+            hint += f" The former ones are now the context {former.name}." if former else ""
         except OSError:
             hint = f"To connect to it, run `nebula login {path} -b {text_of(address)}`."
         self.log.warn("{node} is secured. {hint}", node=settings.node, hint=hint)
         self.log.warn("To add a node, run `nebula token create`. It prints the command to run on the new machine.")
-
-
-def _back_up_admin_context() -> str:
-    """Copy the context `admin`, which belongs to another cluster, to a free name.
-    Return that name; empty if there is no context."""
-    try:
-        context = context_files.load(context_files.ADMIN)
-    except ValueError:
-        return ""
-    if context is None:
-        return ""
-    taken = context_files.names()
-    name = next(name for number in count(1) if (name := f"{context_files.ADMIN}-{number}") not in taken)
-
-    def move(path: str | None, suffix: str) -> str | None:
-        old, new = (os.path.join(context_files.folder(), each + suffix) for each in (context_files.ADMIN, name))
-        if path != old or not os.path.exists(old):
-            return path
-        os.replace(old, new)
-        return new
-
-    ca, password_file = move(context.ca, ".pem"), move(context.password_file, ".password")
-    context_files.save(context._replace(name=name, ca=ca, password_file=password_file))
-    return name

@@ -156,12 +156,14 @@ class ContextTests(SynchronousTestCase):
         (first, old), (second, new) = self.serve(), self.serve()
         first.close()
         second.close()
-        self.assertNotIn("replaced", nebula("login", secret, "-b", old).err)
+        self.assertNotIn("is now", nebula("login", secret, "-b", old).err)
         with mock.patch.dict(os.environ, {"NEBULA_CA": os.path.join(self.folder, "admin.pem")}):
-            self.assertNotIn("replaced", nebula("login", secret, "-b", new, "--context", "new").err)
+            self.assertNotIn("is now", nebula("login", secret, "-b", new, "--context", "new").err)
         self.assertEqual((context_files.current_name(), context_files.load("admin").brokers), ("new", (old,)))
         self.assertEqual(context_files.load("new").ca, os.path.join(self.folder, "new.pem"))
-        self.assertIn(f"replaced the context for {old}", nebula("login", secret, "-b", new).err)
+        self.assertIn(f"the context for {old} is now admin-1", nebula("login", secret, "-b", new).err)
+        kept = context_files.load("admin-1")
+        self.assertEqual((kept.brokers, context_files.login_name(kept.password_file)), ((old,), "admin-1"))
         self.assertEqual(nebula("login", secret, "-b", new, "--context", "a/b").code, 2)
 
     def test_bad_words(self) -> None:

@@ -216,12 +216,12 @@ class LoginTests(CommandCase):
 
     def test_the_context_is_saved_and_chosen(self):
         """If this failed, commands would use another cluster, or an untested login would look tested."""
-        self.log_in(0, "id", options="--context prod", without=["failed", "replaced"])
+        self.log_in(0, "id", options="--context prod", without=["failed", "is now"])
         context = context_files.load(context_files.current_name())
         self.assertEqual((context.name, context.brokers, context.user), ("prod", (ADDRESS,), "admin"))
         self.assertEqual(context_files.passwords(context.password_file)[0], admin_password(OLD))
-        self.log_in(0, ConnectionRefused(), "credentials failed", options="--context prod", without=["replaced"])
-        self.log_in(0, "id", f"replaced the context for {ADDRESS}", options="--context prod -b 127.0.0.1:11551")
+        self.log_in(0, ConnectionRefused(), "credentials failed", options="--context prod", without=["is now"])
+        self.log_in(0, "id", f"the context for {ADDRESS} is now prod-1", options="--context prod -b 127.0.0.1:11551")
 
     def test_the_current_context_can_stay(self):
         """If this failed, a drill's login would send the nightly backup to another cluster, or do so silently."""

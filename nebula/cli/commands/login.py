@@ -68,6 +68,8 @@ def login(secret_file: str, name: str, no_switch: bool, brokers: BrokerList) -> 
     with suppress(ValueError):
         before = context_files.load(name)
     current = context_files.current_name()
+    if before is not None and not set(before.brokers) & set(addresses):
+        ca = _keep_former(before, ca)
     path = save_login(secrets, addresses, ca, name)
     if no_switch and context_files.current_name() != name:
         click.echo(f"saved {path}; commands use it with -b {name}", err=True)
@@ -77,11 +79,18 @@ def login(secret_file: str, name: str, no_switch: bool, brokers: BrokerList) -> 
         if current not in (None, name):
             switch_back = f"To switch back, run `nebula context use {current}`"
             click.echo(f"that includes scripts without -b, which used the context {current}. {switch_back}", err=True)
-    if before is not None and not set(before.brokers) & set(addresses):
-        replaced = f"this has replaced the context for {', '.join(before.brokers)}"
-        click.echo(f"{replaced}. To keep one for each cluster, log in with --context NAME", err=True)
     if problem:
         click.echo(f"but connecting to the cluster with these credentials failed: {problem}", err=True)
+
+
+def _keep_former(former: context_files.Context, ca: str) -> str:
+    """Keep another cluster's context under a new name. Return the path of the CA file `ca`, which may have moved."""
+    password = context_files.password_path(former.name)
+    if os.path.lexists(password) and context_files.login_name(password) is None:
+        return ca  # `save_login` refuses to touch the user's file
+    kept = context_files.set_aside(former.name) or former
+    click.echo(f"the context for {', '.join(former.brokers)} is now {kept.name}", err=True)
+    return (kept.ca or ca) if ca == former.ca else ca
 
 
 def _connection_problem(secrets: tuple[Secret, ...], brokers: BrokerList, ca: str) -> str:
