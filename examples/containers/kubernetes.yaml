@@ -1,6 +1,6 @@
 # Three nodes in Kubernetes. Make their secret once, and then the rest:
 #
-#   kubectl create secret generic nebula --from-literal=secret="$(openssl rand -hex 32)"
+#   openssl rand -hex 32 | kubectl create secret generic nebula --from-file=secret=/dev/stdin
 #   kubectl apply -f kubernetes.yaml
 #
 # In the namespace `default`, clients connect to nebula-0.nebula.default.svc:7001, and likewise to nebula-1 and nebula-2: the nodes'

@@ -112,7 +112,7 @@ class KubernetesTests(SynchronousTestCase):
         plane = self.enterContext(ControlPlane())
         plane.start()
         page = (ROOT / "docs" / "containers.md").read_text().splitlines()
-        typed = [line for line in page if line.startswith(("kubectl create", "kubectl apply"))]
+        typed = [line for line in page if line.startswith(("openssl", "kubectl create", "kubectl apply"))]
         self.assertEqual(len(typed), 3)
         levels = " ".join(f"pod-security.kubernetes.io/{mode}=restricted" for mode in ("enforce", "warn"))
         for line in (f"kubectl label namespace default {levels}", *typed):
