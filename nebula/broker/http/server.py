@@ -258,7 +258,7 @@ PUBLIC_PATHS = (b"/healthz", b"/readyz")
 MONITORING_PATHS = (*PUBLIC_PATHS, b"/metrics")
 """The paths that an open cluster serves to other machines."""
 CLUSTER_WIDE_PATHS = (b"events",)
-"""The paths that reveal all topics and groups, and so need an ACL. Scraping metrics needs only authentication."""
+"""The paths that reveal all topics and groups, and so need an ACL. Without it, metrics have pseudonyms."""
 NO_ASCII = 400, TEXT, b"an address has ASCII letters, and %XX for all others\n"
 FOREIGN = 421, TEXT, b"this node answers here to localhost, to addresses, and to this machine's name\n"
 ONLY_MONITORING = (
@@ -309,7 +309,7 @@ class HttpServer(NodeService):
         request_memory: Callable[[], RequestMemory] | None = None,
         before_scrape: Callable[[], Deferred[None]] = lambda: succeed(None),
         serves_others: Callable[[], bool] = lambda: True,
-        pseudonym_key: Callable[[], bytes] = lambda: b"",
+        pseudonym_key: Callable[[str, str], bytes] = lambda _authorization, _host: b"",
     ) -> None:
         """:param listen: listens with a factory and returns the port, or raises StartRefused.
         :param console: returns the node's console once the node has started. Without it, there is no console.
@@ -319,8 +319,8 @@ class HttpServer(NodeService):
         :param request_memory: returns the node's limit for the bodies of these requests.
         :param before_scrape: fires when the metrics that are measured on demand are current, or are late.
         :param serves_others: returns whether other machines get more than metrics and health checks.
-        :param pseudonym_key: returns the key that hides the names in the metrics from a local reader without
-        credentials; empty if clients need no credentials either.
+        :param pseudonym_key: takes a request's credentials, and returns the key that hides the names in the metrics;
+        empty if that reader may see them.
         """
         self._pseudonym_key = pseudonym_key
         self._source = source
@@ -355,7 +355,7 @@ class HttpServer(NodeService):
 
     async def _metrics(self, request: Request) -> PageResource:
         await self._before_scrape()
-        key = b"" if request.getHeader(b"authorization") else self._pseudonym_key()  # `admit` has checked the header
+        key = self._pseudonym_key(*credentials_of(request))
         snapshot, pace = MetricsSnapshot(self._metrics_by, key), TimedPace(Turns(self.connections.reactor))
         await snapshot.take(self._source, pace)
         return 200, CONTENT_TYPE_LATEST.encode(), await snapshot.render(pace)

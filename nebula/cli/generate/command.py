@@ -60,7 +60,7 @@ def systemd(node: str, user: str | None, data_dir: str | None, workers: int, arg
 @click.option(
     "--ca", metavar="FILE", help="Scrape over HTTPS. This is the path of the CA certificate on the Prometheus server."
 )
-@click.option("--user", help="Authenticate as this user, who needs no ACLs.")
+@click.option("--user", help="Authenticate as this user, who needs `describe` on the cluster.")
 @click.option("--password-file", metavar="FILE", help="Path of the user's password file on the Prometheus server.")
 @click.option("--cluster", metavar="NAME", help="Add the label `cluster`, which all alerts keep.")
 @click.option("--alerts", is_flag=True, help="Print the alerting rules instead.")

@@ -11,6 +11,7 @@ from twisted.trial.unittest import TestCase
 from nebula.broker.health.monitoring.exposition import NAMING_LABELS
 from nebula.broker.health.monitoring.metrics import METRICS
 from nebula.broker.http.server import PATHS
+from nebula.broker.kafka.auth.passwords import credential
 from nebula.tap import http_server
 from nebula.testing.clock import until
 from nebula.testing.embedded import EmbeddedCluster
@@ -71,7 +72,7 @@ class ExposureTests(TestCase):
         self.assertIn("card 4111", (await self.get(RECORDS, NETWORK))[1])
 
     async def test_local_users_see_no_names(self):
-        """If this failed, any user of the machine would learn the topics, or a local Prometheus would lose series."""
+        """If this failed, a user without ACLs would learn the topics, or a local Prometheus would lose series."""
         password = Path(self.mktemp()).absolute()
         password.touch(0o600)
         password.write_text("secret")
@@ -86,6 +87,11 @@ class ExposureTests(TestCase):
         self.assertIn(f'nebula_raft_term{{group="{line.split(chr(34))[1]}-0"}}', hidden)
         self.assertEqual((await self.get("/metrics", LOCAL, "Authorization: Basic YTpi\r\n"))[0], 401)
         self.assertEqual((await self.get("/events", LOCAL))[0], 401)
+        await self.node.view.submit(credential("tenant", "secret"))
+        status, text = await self.get(
+            "/metrics", LOCAL, f"Authorization: Basic {b64encode(b'tenant:secret').decode()}\r\n"
+        )
+        self.assertEqual((status, line in text, "payments" in text), (200, True, False))
 
     def test_every_label_is_classified(self):
         """If this failed, a new label might show names to local users: add it to NAMING_LABELS, or here."""
