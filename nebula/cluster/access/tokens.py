@@ -188,7 +188,7 @@ class JoinTokens:
     def _use(self, command: UseJoinToken) -> Result:
         token = self.rows.get(command.token_id)
         if not isinstance(token, AddCountedJoinToken) or not token.admits(command.claim):
-            return refused_result("token", "the join token was used or revoked")
+            return refused_result("UnknownToken", "the join token was used or revoked")
         if command.claim not in token.claims:
             self.rows[token.token_id] = replace(token, claims=(*token.claims, command.claim))
         return {}
