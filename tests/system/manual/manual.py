@@ -5,7 +5,8 @@ A block's language says what is done with it:
 - ``console``: each line after ``$ `` is a command.
   What stands below it must be what it prints, but for numbers, blanks and ``...``, which stands for anything.
 - ``sh``: pasted as a whole. `nebula dev` and `twistd -n nebula` each have a terminal of their own, and run on.
-- ``python``: a program, or a test case for trial. ``toml``: a configuration for a node, or a file for `nebula apply`.
+- ``python``: a program, or a test for trial or pytest.
+- ``toml``: a configuration for a node, or a file for `nebula apply`.
 - ``text``: a picture; nothing to type.
   What is only indented is ``sh`` if it begins with one of our programs, else ``text``.
 - anything else, and what begins with a tool of another language: not played here.
@@ -29,6 +30,7 @@ import subprocess
 import sys
 import sysconfig
 import textwrap
+from collections.abc import Container
 from pathlib import Path
 from typing import NamedTuple
 
@@ -64,8 +66,8 @@ class Block(NamedTuple):
     text: str
 
 
-def blocks(text: str) -> list[Block]:
-    """Return the playable blocks of one page, in order."""
+def blocks(text: str, kinds: Container[str] = PLAYED) -> list[Block]:
+    """Return the blocks of one page that have one of these languages, in order."""
     blocks = []
     for code in CODE.finditer(text):
         if code["indented"] is not None:
@@ -73,7 +75,7 @@ def blocks(text: str) -> list[Block]:
             blocks.append(Block("sh" if OURS.match(body) else "text", body))
         else:
             blocks.append(Block(code["kind"].strip(), code["text"]))
-    return [block for block in blocks if block.kind in PLAYED and not FOREIGN.match(block.text)]
+    return [block for block in blocks if block.kind in kinds and not FOREIGN.match(block.text)]
 
 
 def commands(block: Block) -> list[tuple[str, list[str]]]:
@@ -112,24 +114,36 @@ def _plain(line: str) -> str:
 class Terminal:
     """A working directory with its programs and running processes."""
 
-    def __init__(self, folder: Path, base: int | None = None, brokers: str | None = None) -> None:
+    def __init__(
+        self,
+        folder: Path,
+        base: int | None = None,
+        brokers: str | None = None,
+        code: Path = ROOT,
+        examples: Path = ROOT / "examples",
+    ) -> None:
+        """`code` is the folder with the Nebula that programs import."""
         self.folder = folder.absolute()
         self.base = base if base is not None else free_base(9)
         self._servers: list[subprocess.Popen[bytes]] = []
         self._played = 0
+        self._has_cluster = False
         programs = self.folder / "bin"
         programs.mkdir(parents=True)
         self._program(programs / "nebula", f"#!{sys.executable}\n{SCRIPT}\n")
         self._program(programs / "systemctl", SYSTEMCTL)
+        (self.folder / "billing.py").write_text(BILLING)
         (self.folder / "etc/systemd/system").mkdir(parents=True)
-        for name in ("examples", "benchmarks", "nebula", "twisted", "tests", *SETUP):
-            (self.folder / name).symlink_to(ROOT / name)
+        (self.folder / "examples").symlink_to(examples)
+        for name in ("benchmarks", "nebula", "twisted", "tests", *SETUP):
+            (self.folder / name).symlink_to(code / name)
         path = f"{programs}{os.pathsep}{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
         self.environ = {
             **os.environ,
             **PIP,
             "PATH": path,
-            "PYTHONPATH": f"{ROOT}{os.pathsep}{sysconfig.get_path('purelib')}",
+            "PYTEST_ADDOPTS": "-p no:hypothesispytest",  # its import takes seconds
+            "PYTHONPATH": f"{code}{os.pathsep}{sysconfig.get_path('purelib')}",
             "NEBULA_BROKERS": brokers or f"127.0.0.1:{self.base + 2000}",
         }
 
@@ -151,8 +165,11 @@ class Terminal:
 
     # Playing.
 
-    def play(self, block: Block) -> None:
-        """Run a block. :raises AssertionError: it fails, or its output differs."""
+    def play(self, block: Block) -> str:
+        """Run a block, and return the standard output of a program that is no test.
+
+        :raises AssertionError: it fails, or its output differs.
+        """
         self._played += 1
         if block.kind == "console":
             for command, expected in commands(block):
@@ -162,14 +179,18 @@ class Terminal:
         elif block.kind == "python":
             name = f"test_block_{self._played}"
             (self.folder / f"{name}.py").write_text(self.moved(block.text))
-            self.run([sys.executable, *(["-m", "twisted.trial", name] if "TestCase" in block.text else [f"{name}.py"])])
-        elif block.kind == "toml" and block.text.startswith("[topics."):
+            if "def test_" not in block.text:
+                return self.run([sys.executable, f"{name}.py"], with_errors=False)
+            runner = ["twisted.trial", name] if "TestCase" in block.text else ["pytest", f"{name}.py"]
+            self.run([sys.executable, "-m", *runner])
+        elif block.kind == "toml" and block.text.startswith(("[topics.", "[users.")):
             passwords = dict.fromkeys(re.findall(r'password_env = "(\w+)"', block.text), "a long password")
             parse_declaration(parse_toml(block.text), self.folder, passwords)
         elif block.kind == "toml":
             file = self.folder / "etc/nebula.toml"
             file.write_text(block.text)
             self.run(["nebula", "config", "check", str(file)])
+        return ""
 
     def type(self, command: str, expected: list[str]) -> None:
         """One line of a ``console`` block."""
@@ -179,26 +200,26 @@ class Terminal:
         line = missing(expected, output)
         assert not line, f"$ {command}\ndoes not print\n{line}\nbut\n{output}"
 
-    def run(self, command: list[str], *, any_exit: bool = False) -> str:
+    def run(self, command: list[str], *, any_exit: bool = False, with_errors: bool = True) -> str:
         """Return a command's output. :raises AssertionError: it failed, and the page shows no such output."""
         result = subprocess.run(
             command,
             stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
+            stderr=subprocess.STDOUT if with_errors else subprocess.PIPE,
             text=True,
             env=self.environ,
             cwd=self.folder,
             stdin=subprocess.DEVNULL,
             timeout=SECONDS,
         )
-        assert any_exit or result.returncode == 0, f"{shlex.join(command)}\nexit {result.returncode}\n{result.stdout}"
+        output = result.stdout + (result.stderr or "")
+        assert any_exit or result.returncode == 0, f"{shlex.join(command)}\nexit {result.returncode}\n{output}"
         return result.stdout
 
     def _paste(self, text: str) -> None:
         if SERVER.search(text):
             self.close()
-            self.base = free_base(9)
-            self.environ["NEBULA_BROKERS"] = f"127.0.0.1:{self.base + 2000}"
+            self.use(free_base(9))
         for script, arguments in BENCHMARK.findall(text):
             self.look_up(script, arguments)
         text = BENCHMARK.sub("", text)
@@ -222,6 +243,16 @@ class Terminal:
         assert not unknown, f"{script} has no {unknown}"
 
     # Servers.
+
+    def use(self, base: int) -> None:
+        """Send commands to the cluster whose first node has this base port."""
+        self.base, self._has_cluster = base, True
+        self.environ["NEBULA_BROKERS"] = f"127.0.0.1:{base + 2000}"
+
+    def serve_if_needed(self, block: Block) -> None:
+        """Start `nebula dev` for a block that assumes a broker, unless there is one."""
+        if block.kind in ("console", "python") and not self._has_cluster:
+            self.play(Block("sh", "nebula dev"))
 
     def serve(self, command: str) -> None:
         """Begin something that runs on, in a terminal of its own."""
@@ -256,13 +287,17 @@ class Terminal:
 
     def close(self) -> None:
         """End the servers as Ctrl-C would. :raises AssertionError: one of them ended badly."""
-        servers, self._servers = self._servers, []
+        servers, self._servers, self._has_cluster = self._servers, [], False
         for server in servers:
             server.send_signal(signal.SIGINT)
         ends = [server.wait(60) for server in servers]
         assert not any(ends), (ends, (self.folder / "servers.log").read_text()[-3000:])
 
 
+BILLING = """import os, nebula
+nebula.NebulaClient(os.environ["NEBULA_BROKERS"]).run(print, "orders", group="billing")
+"""
+"""The application that the manual's test of crashes starts."""
 SYSTEMCTL = """#!/bin/sh -e
 # There is no systemd to be ordered about in a test: its own tools look at what it would be given.
 case "$1" in

@@ -72,8 +72,7 @@ class BlocksTests(SynchronousTestCase):
         for path in paths:
             for block in blocks(path.read_text()):
                 try:
-                    if block.kind in ("console", "python") and not terminal.serving:
-                        terminal.play(Block("sh", "nebula dev"))
+                    terminal.serve_if_needed(block)
                     if block.text not in installed:
                         terminal.play(block)
                     if "pip install" in block.text:

@@ -41,7 +41,7 @@ FOREIGN = re.compile(
     r"|field_serializer"  # pydantic
     r"|fresh_connections|on_commit|patch_all"  # the tutorial's Django application, and gevent
     r"|socket\.(connection\.setup\.)?timeout\.ms|retry\.backoff\.ms"  # librdkafka and Java
-    r"|test_(released_tests|rolling|values)|NEBULA_KAFKA_TESTS|NEBULA_RECURRING_RULES"  # Nebula's own tests
+    r"|test_rolling|NEBULA_KAFKA_TESTS|NEBULA_RECURRING_RULES"  # Nebula's own tests
     r"|--loads|--systems"  # benchmarks/traffic.py
     r"|check_durable|id_1|read_csv"  # a function of the tests, a column and a function of DuckDB
 )

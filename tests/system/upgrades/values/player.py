@@ -2,7 +2,7 @@
 and prints their results as JSON.
 
 Each release runs this file, so it imports only what all of them have.
-Commands and programs run in forks, which saves the imports.
+Programs run in forks, which saves the imports.
 """
 
 from __future__ import annotations
@@ -12,9 +12,7 @@ import functools
 import importlib
 import json
 import os
-import re
 import runpy
-import shlex
 import signal
 import subprocess
 import sys
@@ -22,25 +20,19 @@ import tempfile
 import threading
 import traceback
 from collections.abc import Callable
-from contextlib import suppress
 from pathlib import Path
 from typing import Any, NoReturn
 
-from nebula.cli import main
-from nebula.client import NebulaClient
-
 STEP_S = 150
 """A step that takes longer is ended by SIGALRM."""
-OURS = re.compile(r"(?:(?P<before>.*) \| )?(?P<command>(?:nebula |python examples/).*)", re.S)
 CURL = "curl() { command curl --noproxy '*' -w '%{stderr}HTTP %{http_code} %{content_type}' \"$@\"; }\n"
 Result = tuple[int, bytes, bytes]
 """The exit status, standard output and standard error."""
 
 
-def forked(function: Callable[[], object], given: bytes = b"") -> Result:
-    """Run a function as the main program of a child process, which reads `given`."""
+def forked(function: Callable[[], object]) -> Result:
+    """Run a function as the main program of a child process."""
     with tempfile.TemporaryFile() as stdin, tempfile.TemporaryFile() as stdout, tempfile.TemporaryFile() as stderr:
-        os.pwrite(stdin.fileno(), given, 0)
         if not (pid := os.fork()):
             for number, file in enumerate((stdin, stdout, stderr)):
                 os.dup2(file.fileno(), number)
@@ -70,25 +62,9 @@ def run_and_exit(function: Callable[[], object]) -> NoReturn:
         os._exit(status)
 
 
-def run_command(words: list[str]) -> None:
-    if words[0] == "nebula":
-        sys.argv = words
-        main.main()
-    else:
-        sys.argv = words[1:]
-        sys.path.insert(0, "examples")
-        runpy.run_path(words[1], run_name="__main__")
-
-
-def run_shell(line: str) -> Result:
-    found = OURS.fullmatch(line)
-    if found is None:
-        done = subprocess.run(
-            ["bash", "-c", CURL + line], stdin=subprocess.DEVNULL, capture_output=True, timeout=STEP_S
-        )
-        return done.returncode, done.stdout, done.stderr
-    given = run_shell(found["before"])[1] if found["before"] else b""
-    return forked(functools.partial(run_command, shlex.split(found["command"], comments=True)), given)
+def run_curl(line: str) -> Result:
+    done = subprocess.run(["bash", "-c", CURL + line], stdin=subprocess.DEVNULL, capture_output=True, timeout=STEP_S)
+    return done.returncode, done.stdout, done.stderr
 
 
 def run_program(text: str) -> Result:
@@ -97,24 +73,10 @@ def run_program(text: str) -> Result:
 
 
 def play(step: dict[str, Any]) -> dict[str, Any]:
-    """The option `consume` is passed to each call of that method, so that the programs of a release run unchanged."""
-    original = NebulaClient.consume
-    if step["consume"]:
-        NebulaClient.consume = functools.partialmethod(original, **step["consume"])
-    try:
-        status, out, err = (run_program if step["python"] else run_shell)(step["text"])
-    finally:
-        NebulaClient.consume = original
+    status, out, err = (run_program if step["python"] else run_curl)(step["text"])
     return {"status": status, "out": out.decode(errors="backslashreplace"), "err": err.decode(errors="replace")}
 
 
 if __name__ == "__main__":
-    steps = json.load(sys.stdin)
-    shared = ["nebula.cli.records", "nebula.cli.topics", "nebula.cli.groups", "nebula.cli.schemas"]
-    shared += [f"nebula.cli.commands.{name}" for name in ("consume", "topic_admin", "groups", "schemas")]  # since 0.7.0
-    if any("nebula sql" in step["text"] for step in steps):
-        shared += ["nebula.tables.shapes", "duckdb", "pandas", "nebula.schemas.protobuf_schemas"]
-    for name in shared:
-        with suppress(ImportError):
-            importlib.import_module(name)
-    json.dump([play(step) for step in steps], sys.stdout)
+    importlib.import_module("nebula.client")
+    json.dump([play(step) for step in json.load(sys.stdin)], sys.stdout)
