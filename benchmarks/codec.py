@@ -18,7 +18,6 @@ from typing import Any
 
 from nebula import wire
 from nebula.records.record import build_batch
-from nebula.wire.fast_produce import SingleBatchReader
 
 BATCH = bytes(build_batch([(None, os.urandom(1000), (), 0) for _ in range(97)]))
 SMALL = bytes(build_batch([(None, os.urandom(130), (), 0)]))
@@ -144,9 +143,6 @@ def lines() -> list[tuple[str, Callable[[], Any], str, int, int, bytes]]:
         rows.append(
             (f"decode Produce v{version}, {what}", partial(wire.decode_request, frame), "request", 0, version, body)
         )
-        if partitions == 1:
-            reader = SingleBatchReader()
-            rows.append(("  read as a single", partial(reader.read, frame), "", 0, version, b""))
     for api, version, answer, what in (
         (1, 12, fetched(1, BATCH), "100 kB"),
         (1, 13, fetched(1, BATCH), "100 kB"),

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from crc32c import crc32c
 
-from nebula.cluster.configs import DEFINITIONS, FENCED, allows_shortcut, effective_config
+from nebula.cluster.configs import DEFINITIONS, FENCED, effective_config
 from nebula.model import NebulaError
 from nebula.records.batch import (
     CODEC_MASK,
@@ -45,8 +45,6 @@ class Admission(NamedTuple):
 
     configs: Mapping[str, str]
     """The configs from which these rules were parsed."""
-    plain: bool = False
-    """Whether `ProduceShortcut` may append a valid batch without calling `check` and `take`."""
     max_bytes: int = 0
     before_ms: int = 0
     after_ms: int = 0
@@ -75,7 +73,6 @@ class Admission(NamedTuple):
         compression = effective_config(configs, "compression.type")
         return cls(
             configs=configs,
-            plain=allows_shortcut(configs),
             max_bytes=int(effective_config(configs, "max.message.bytes")),
             before_ms=int(effective_config(configs, "message.timestamp.before.max.ms")),
             after_ms=int(effective_config(configs, "message.timestamp.after.max.ms")),

@@ -191,10 +191,6 @@ class ProducerState:
         """Whether this batch is known to be its producer's next."""
         return 0 < header.base_sequence == self.next_sequence(header.producer_id, header.producer_epoch)
 
-    def continues(self, header: Header) -> bool:
-        """Whether this batch has the next sequence number of its producer and epoch, which is 0 for a new one."""
-        return header.base_sequence == self.next_sequence(header.producer_id, header.producer_epoch)
-
     def skips(self, header: Header) -> bool:
         """Whether earlier batches of this batch's producer and epoch are missing here,
         or the producer was forgotten."""

@@ -168,32 +168,6 @@ def walk(buf: Buffer) -> Iterator[tuple[int, Header]]:
         at = end
 
 
-def plain_batch(buf: Buffer, max_bytes: int, oldest_ms: int, newest_ms: int) -> Header | None:
-    """A quick check of a producer's batch. Returns its header if the batch is valid and ordinary, and None otherwise.
-
-    None does not mean that the batch is wrong: `check_produced` and the checks of its timestamps decide that.
-    """
-    size = len(buf)
-    if not HEADER_SIZE <= size <= max_bytes:
-        return None
-    header = Header._make(HEADER.unpack_from(buf))
-    base, length, _, magic, crc, attributes, delta, first_ms, last_ms, producer, _, sequence, count = header
-    if (
-        base
-        or magic != 2
-        or length != size - LENGTH_FROM
-        or not 0 <= attributes <= 4
-        or count != delta + 1
-        or not 0 <= delta < MAX_RECORDS
-        or delta >= PER_BYTE * size
-        or sequence < 0 <= producer
-    ):
-        return None
-    if last_ms < 0 or not oldest_ms <= first_ms <= last_ms <= newest_ms:
-        return None
-    return header if crc32c(buf[CRC_FROM:]) == crc else None
-
-
 class RefusedBatch(InvalidBatch):
     """A producer's batch that must not enter a log.
 

@@ -33,9 +33,7 @@ class AdmissionTests(SynchronousTestCase):
         """If this failed, producers could write to a mirror, a fenced topic or one that is being restored."""
         for configs in ({MIRROR: "m"}, {RESTORING: "true"}, {FENCED: "true"}, {MIRROR: "m", RESTORING: "true"}):
             self.assertRaises(TopicNotWritable, admit, configs, 1)
-            self.assertEqual(
-                (Admission.of(configs).plain, Admission.of(configs).restoring), (False, configs == {RESTORING: "true"})
-            )
+            self.assertEqual(Admission.of(configs).restoring, configs == {RESTORING: "true"})
 
     def test_timestamp_bounds_are_inclusive(self):
         """If this failed, a record outside the topic's bounds would be accepted, or one at a bound refused."""
@@ -63,7 +61,7 @@ class AdmissionTests(SynchronousTestCase):
         self.assertRaises(RefusedBatch, admit, {"max.message.bytes": str(size - 1)}, 1)
         for part in ("key", "value"):
             rules = Admission.of({f"confluent.{part}.schema.validation": "true", "retention.ms": "1"})
-            self.assertEqual((rules.schema_parts, rules.plain), ((part,), False))
+            self.assertEqual(rules.schema_parts, (part,))
 
 
 def full(ids):

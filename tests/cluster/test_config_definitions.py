@@ -18,13 +18,13 @@ class DefinitionTests(SynchronousTestCase):
         definition = configs._defined(f"{head}\n  A new config.")
         self.enterContext(mock.patch.dict(DEFINITIONS, {definition.name: definition}))
 
-    def test_a_new_config_keeps_a_topic_off_both_shortcuts(self):
+    def test_a_new_config_keeps_a_topic_off_the_fast_path(self):
         """If this fails, a new config has no effect on most produce requests,
         because they never reach the code that implements it."""
         self.define("nebula.frozen boolean default=false since=6")
         for value, allowed in (("true", False), ("false", True)):
             configs = {"nebula.frozen": value}
-            self.assertEqual([Admission.of(configs).plain, allows_shortcut(configs, fast_path=True)], [allowed] * 2)
+            self.assertEqual(allows_shortcut(configs, fast_path=True), allowed)
 
     def test_a_definition_can_allow_the_shortcuts(self):
         """If this fails, a topic loses the fast path for a config that does not affect writes,

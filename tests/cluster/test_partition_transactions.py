@@ -150,7 +150,7 @@ class PartitionTests(SynchronousTestCase):
                     for delta in (0, 1, 20):
                         header = written(producer, sequence)._replace(last_offset_delta=delta)
                         self.assertRaises(SequenceReused, state.check, header)
-                        self.assertFalse(state.repeats(header) or state.skips(header) or state.continues(header))
+                        self.assertFalse(state.repeats(header) or state.skips(header))
 
     def test_only_batches_of_the_open_transaction_are_duplicates(self) -> None:
         """If this failed, the batches in flight after a reused number would hide it, or their retries would fail."""

@@ -181,8 +181,7 @@ def _row(frame: memoryview, at: int, topic: bytes, compact: bool, topics: Topics
 
 
 def _is_plain(batch: memoryview, header: tuple[int, ...], run: RunFields) -> bool:
-    """Is the batch valid and ordinary, and does it continue what its producer has sent before?
-    (`nebula.records.batch.plain_batch`)"""
+    """Is the batch valid and ordinary, and does it continue what its producer has sent before?"""
     base, length, _, magic, crc, attributes, delta, first_ms, last_ms, producer, epoch, first, count = header
     return (
         base == 0

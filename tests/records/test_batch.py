@@ -23,7 +23,6 @@ from nebula.records.batch import (
     RefusedBatch,
     check_produced,
     crc_ok,
-    plain_batch,
     read_header,
     stamp,
     walk,
@@ -104,7 +103,6 @@ class BatchTests(SynchronousTestCase):
                 header = read_header(good)._replace(count=count, last_offset_delta=count - 1)
                 batch = bytearray(HEADER.pack(*header)) + good[HEADER_SIZE:]
                 batch[CRC_FROM - 4 : CRC_FROM] = crc32c(bytes(batch[CRC_FROM:])).to_bytes(4, "big")
-                self.assertEqual(plain_batch(memoryview(batch), 1 << 20, 0, 9) is not None, count == maximum)
                 if count == maximum:
                     self.assertEqual(check_produced(batch, max_bytes=1 << 20).count, count)
                     continue
@@ -160,9 +158,10 @@ class BatchTests(SynchronousTestCase):
         batch[CRC_FROM - 4 : CRC_FROM] = crc32c(bytes(batch[CRC_FROM:])).to_bytes(4)
         return batch
 
-    def test_the_shortcut_takes_no_invalid_batch(self):
-        """If this failed, one of the two paths of a produce request would acknowledge an invalid batch."""
+    def test_invalid_batches(self):
+        """If this failed, a produce request would acknowledge an invalid batch."""
         good = self.changed()
+        self.assertRaises(RefusedBatch, check_produced, good, max_bytes=len(good) - 1)
         for batch, reason in (
             (self.changed(base_offset=1), "invalid_record"),
             (self.changed(count=1), "invalid_record"),
@@ -179,23 +178,6 @@ class BatchTests(SynchronousTestCase):
             (good[: HEADER_SIZE - 1], "no_batch"),
         ):
             self.assertEqual(self.assertRaises(RefusedBatch, check_produced, batch, max_bytes=1000).reason, reason)
-            self.assertIsNone(plain_batch(batch, 1000, 0, 9), batch)
-
-    def test_the_limits_of_the_shortcut(self):
-        """If this failed, a batch would bypass the checks of its size, its timestamps or its transaction."""
-        good = self.changed(producer_id=0, base_sequence=0)
-        size = len(good)
-        self.assertEqual(plain_batch(good, size, 5, 6), check_produced(good, max_bytes=size))
-        self.assertRaises(RefusedBatch, check_produced, good, max_bytes=size - 1)
-        for limits in (size - 1, 5, 6), (size, 6, 6), (size, 5, 5):
-            self.assertIsNone(plain_batch(good, *limits), limits)
-        for fields in (
-            {"attributes": TRANSACTIONAL},
-            {"attributes": LOG_APPEND_TIME},
-            {"base_timestamp": 10},
-            {"base_timestamp": -1, "max_timestamp": -1},
-        ):
-            self.assertIsNone(plain_batch(self.changed(**fields), size, -9, 9), fields)
 
     def test_the_newest_timestamp(self):
         """If this failed, retention would go by an understated timestamp, or by a delete horizon."""

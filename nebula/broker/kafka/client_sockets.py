@@ -2,8 +2,7 @@
 
 A client is attached after Python has handled one of its produce or fetch requests (`replicas/fast_path.py`). The fast
 path accepts batches only for topics that the client was *granted*, under the client ID and transactional ID that it had
-then. Any other request detaches the connection, and Python handles it. A produce request with one plain batch has a
-shortcut in Python (`ProduceShortcut`).
+then. Any other request detaches the connection, and Python handles it.
 """
 
 from __future__ import annotations
@@ -30,10 +29,9 @@ from nebula.broker.process.clock import Clock
 from nebula.broker.process.turns import SHORT_SLICE_S, SlicedQueue, at_turn_end
 from nebula.broker.replicas.commit_budget import CommitBudget, ReservedBytes
 from nebula.broker.replicas.fast_path import AttachableConnection, FastPath
-from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.topics import Topic
-from nebula.model import Buffer, DecodeError, GroupID, NebulaError, Offset, Position
+from nebula.model import Buffer, DecodeError, Offset, Position
 from nebula.native.boundary import (
     CLIENT,
     NEVER,
@@ -44,11 +42,9 @@ from nebula.native.boundary import (
     Released,
     TopicGrant,
 )
-from nebula.records.batch import HEADER_SIZE, plain_batch, read_header
-from nebula.wire.fast_produce import Layout, SingleBatch
+from nebula.records.batch import HEADER_SIZE, read_header
 
 if TYPE_CHECKING:
-    from nebula.broker.replicas.replica import Replica
     from nebula.wire.bodies.core import ProduceResponse
 
 MAX_SKIPPED_REQUESTS = 63
@@ -91,14 +87,14 @@ class ClientSockets:
     def __init__(
         self,
         reactor: Clock,
-        shortcut: ProduceShortcut | None,
+        grants: ProduceGrants | None,
         fetches: FetchHandover | None,
         fast_path: FastPath | None,
         budget: CommitBudget,
     ) -> None:
         self._budget = budget
         self._reactor = reactor
-        self._shortcut = shortcut
+        self._grants = grants
         self._fetches = fetches
         self._fast_path = fast_path
         self._attached: dict[RespondingConnection, AttachedClient] = {}
@@ -107,11 +103,11 @@ class ClientSockets:
         self._ticking = SlicedQueue(reactor, SHORT_SLICE_S)
         self._ready: dict[RespondingConnection, None] = {}
         """Clients whose responses may be sent, as far as no earlier one is missing."""
-        if fast_path is not None and shortcut is not None:
-            fast_path.current_rules = shortcut.current_rules
-            fast_path.rules_changed = partial(self._withdraw_grants, fast_path, shortcut.revocations)
-            fast_path.partitions.find_topic = shortcut.find_topic
-            fast_path.request_held = partial(self._request_held, fast_path, shortcut)
+        if fast_path is not None and grants is not None:
+            fast_path.current_rules = grants.current_rules
+            fast_path.rules_changed = partial(self._withdraw_grants, fast_path, grants.revocations)
+            fast_path.partitions.find_topic = grants.find_topic
+            fast_path.request_held = partial(self._request_held, fast_path, grants)
 
     def ready(self, connection: RespondingConnection) -> None:
         """Let `connection` send at the end of the turn, so that the responses to pipelined requests leave together."""
@@ -152,7 +148,7 @@ class ClientSockets:
         return {fd: client for name in sorted(names) for fd, client in self._by_name.get(name, {}).items()}.values()
 
     def _request_held(
-        self, fast_path: FastPath, shortcut: ProduceShortcut, connection: RespondingConnection, request: PermitRequest
+        self, fast_path: FastPath, grants: ProduceGrants, connection: RespondingConnection, request: PermitRequest
     ) -> None:
         """Ask for the permit that a request on the fast path lacks, and then let the request continue."""
         client = self._attached[connection]
@@ -162,7 +158,7 @@ class ClientSockets:
 
         async def obtain() -> None:
             try:
-                if not await shortcut.obtain_permit(request):
+                if not await grants.obtain_permit(request):
                     connection.writable.next_permit_at = self._reactor.seconds() + PERMIT_RETRY_S
             finally:
                 if self._attached.get(connection) is client:
@@ -189,7 +185,7 @@ class ClientSockets:
         if writable.is_fetching and fetcher is None:
             writable.back_off(now)
             return
-        advance = self._shortcut.allowance(connection) if self._shortcut is not None else None
+        advance = self._grants.allowance(connection) if self._grants is not None else None
         allowance, refund = advance or (NEVER, None)
         if not allowance and fetcher is None:
             writable.skip(MAX_SKIPPED_REQUESTS, now)
@@ -287,7 +283,7 @@ class ClientSockets:
         """Grant the topics of the first request in `received`. Return False if one of them has to stay in Python."""
         try:
             request = wire.decode_request(memoryview(received)[4 : 4 + int.from_bytes(received[:4], "big")])
-            return self._shortcut is not None and self._shortcut.grant(fast_path, connection, identity, request)
+            return self._grants is not None and self._grants.grant(fast_path, connection, identity, request)
         except Exception:  # handling the request meets the same error, and ends this connection alone
             return False
 
@@ -328,21 +324,16 @@ class PendingProduceResponse(ResponseSlot):
     """The encoded response to a produce request. It is sent when all of its batches are committed.
     With acks=0 it is empty, and not queued."""
 
-    __slots__ = ("_budget", "_group", "_headers", "_left", "_reservation", "_version")
+    __slots__ = ("_budget", "_headers", "_left", "_reservation", "_version")
 
     def __init__(self, connection: RespondingConnection, frame: Buffer, version: int, headers: bytes) -> None:
         super().__init__(connection)
         self.chunks.append(frame)
         self._version, self._headers, self._left = version, headers, len(headers) // HEADER_SIZE
         self._reservation: ReservedBytes | None = None
-        self._group: GroupID | None = None
 
-    def reserve(self, budget: CommitBudget, nbytes: int, group: GroupID | None = None) -> None:
-        """Count the request in the commit budget until its last batch is settled.
-
-        :param group: the partition of its only batch, if that was appended just now.
-        """
-        self._group = group
+    def reserve(self, budget: CommitBudget, nbytes: int) -> None:
+        """Count the request in the commit budget until its last batch is settled."""
         if self._left:
             self._budget, self._reservation = budget, budget.reserve(self.connection.account, nbytes, self._left)
 
@@ -352,15 +343,13 @@ class PendingProduceResponse(ResponseSlot):
         if self._left:
             return
         if self._reservation is not None:
-            self._budget.release(self._reservation, self._group)
+            self._budget.release(self._reservation)
         if self.chunks[0]:
             self.fill(self.chunks)
 
     def settled(self, number: int, _offset: Offset, error: Exception | None) -> None:
         """The `CommitCallback` of one batch.
         An error is recorded in its row, and the later batches fail with the same error."""
-        if error is not None:
-            self._group = None
         if error is not None and self.chunks[0]:
             serial, found = wire.decode_response(0, self._version, memoryview(self.chunks[0])[4:])
             body: ProduceResponse = found  # type: ignore[assignment]
@@ -372,23 +361,14 @@ class PendingProduceResponse(ResponseSlot):
             self.chunks = [b"".join(wire.encode_response(0, self._version, serial, found))]
         self.committed()
 
-    def appended(
-        self, layout: Layout, serial: int, index: int, replica: Replica, offset: Offset, error: Exception | None
-    ) -> None:
-        """Encode the shortcut's response, now that its only batch has an offset, and settle that batch."""
-        self.chunks = [layout.encode(serial, index, offset, replica.log_start)]
-        self.settled(0, offset, error)
-
 
 class WritableTopics:
-    """The topics that a connection may produce to without another check,
+    """The topics that a connection may produce to on the fast path,
     and how often it is offered to the fast path."""
 
     __slots__ = (
-        "_allowed",
         "_granted_at",
         "_grants",
-        "_rules",
         "backoff",
         "caller",
         "identity",
@@ -400,8 +380,6 @@ class WritableTopics:
     )
 
     def __init__(self) -> None:
-        self._rules = -1
-        self._allowed: set[str] = set()
         self._grants: Grants = {}
         self._granted_at: object = None
         self.identity = b""
@@ -439,36 +417,22 @@ class WritableTopics:
             self._grants, self.scope = {}, None
         return self._grants
 
-    def allows(self, topic: Topic, rules: int) -> bool:
-        """Whether the client is known to be authorized to write to `topic` under this version of the ACLs."""
-        if self._rules != rules:
-            self._rules = rules
-            self._allowed.clear()
-        return topic.name in self._allowed
 
-    def allow(self, topic: Topic) -> None:
-        self._allowed.add(topic.name)
-
-
-class ProduceShortcut:
-    """Grants topics for the fast path, and is Python's shortcut for one plain batch.
-    It refuses nothing: `ProduceApi` does that."""
+class ProduceGrants:
+    """Grants topics for the fast path. It refuses no request: `ProduceApi` does that."""
 
     def __init__(
         self,
         cluster: ClusterView,
-        replicas: Replicas,
         authorizer: Authorizer,
         quotas: ClientQuotas,
-        wall_ms: Callable[[], int],
         obtain_permit: Callable[[PermitRequest], Awaitable[bool]],
         budget: CommitBudget,
     ) -> None:
         self._budget = budget
         self.obtain_permit = obtain_permit
         self.revocations = Revocations(cluster, authorizer)
-        self._cluster, self._replicas, self._authorizer = cluster, replicas, authorizer
-        self._quotas, self._wall_ms = quotas, wall_ms
+        self._cluster, self._authorizer, self._quotas = cluster, authorizer, quotas
 
     def allowance(self, connection: RespondingConnection) -> tuple[int, Callable[[int], None]] | None:
         """See `ClientQuotas.allowance`."""
@@ -480,36 +444,6 @@ class ProduceShortcut:
         Checking can start while the node runs."""
         controller = self._cluster.controller
         return controller and controller.applied, self._authorizer.enabled
-
-    def try_append(self, connection: RespondingConnection, single: SingleBatch) -> bool:
-        """Append the batch without copying it, and queue a response on `connection`.
-        Otherwise do nothing and return False."""
-        if self._quotas.on:  # quotas are charged per request, on the normal path
-            return False
-        self._replicas.step_down_after_pause()
-        (layout, serial, index, records), topics = single, self._cluster.state.topics
-        topic = topics.by_id.get(layout.topic_id) if layout.topic_id else topics.topics.get(layout.topic)
-        if topic is None or not self._may_write(connection, topic):
-            return False
-        replica = self._replicas.by_name.get((topic.name, index))  # type: ignore[call-overload]  # equal as tuples
-        if replica is None or not replica.leads:
-            return False
-        admission = replica.admission_for(topic)
-        now = self._wall_ms()
-        header = admission.plain and plain_batch(
-            records, admission.max_bytes, now - admission.before_ms, now + admission.after_ms
-        )
-        if not header or (header.producer_id >= 0 and not replica.producers.state.continues(header)):
-            return False
-        response = PendingProduceResponse(connection, b"", layout.version, bytes(records[:HEADER_SIZE]))
-        try:
-            replica.append_then(records, header, partial(response.appended, layout, serial, index, replica))
-        except NebulaError:
-            return False
-        connection.queue_response(response)
-        self._budget.assign(connection.account, replica.group)
-        response.reserve(self._budget, len(records), replica.group)
-        return True
 
     def assign_budget(self, connection: RespondingConnection, frame: memoryview) -> None:
         """Tell the commit budget the first partition of a produce request, which must wait before it is handled."""
@@ -539,7 +473,7 @@ class ProduceShortcut:
             name = data.get("name", "")
             topic_id = data.get("topic_id", b"")
             topic = self._cluster.topic(name, topic_id)
-            if topic is None or not self._may_write(connection, topic):
+            if topic is None or not self._authorizer.may(caller, Operation.WRITE, Resource.TOPIC, topic.name):
                 return False
             known = fast_path.partitions.topic(topic.name)
             if not known.accepts_produce:
@@ -551,13 +485,3 @@ class ProduceShortcut:
                 caller.principal, caller.client_id or "", Operation.WRITE, names, transaction
             )
         return len(grants) > count
-
-    def _may_write(self, connection: RespondingConnection, topic: Topic) -> bool:
-        """Whether the client is authorized to write to `topic`. The result is cached until an ACL changes."""
-        if not self._authorizer.enabled or connection.writable.allows(topic, self._cluster.state.access.acls.version):
-            return True
-        caller = connection.caller(connection.client_id)
-        if not self._authorizer.may(caller, Operation.WRITE, Resource.TOPIC, topic.name):
-            return False
-        connection.writable.allow(topic)
-        return True

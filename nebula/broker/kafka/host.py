@@ -42,7 +42,7 @@ from nebula.broker.kafka.auth.plain import Checks
 from nebula.broker.kafka.auth.stored_credentials import credential_operations
 from nebula.broker.kafka.auth.tokens import TokenKeys
 from nebula.broker.kafka.calls import describe_quorum, elect_preferred_leaders, publish_batch
-from nebula.broker.kafka.client_sockets import ProduceShortcut
+from nebula.broker.kafka.client_sockets import ProduceGrants
 from nebula.broker.kafka.connection_limits import IdleClients
 from nebula.broker.kafka.fetch_handover import FetchHandover
 from nebula.broker.kafka.fetch_sessions import Sessions
@@ -115,9 +115,7 @@ class ServiceHost:
         self.partitions = PartitionServers(cluster, replicas, peers, listeners, settings.rack)
         self.follower_reads = FollowerReads(replicas, peers.peer_calls, clock.seconds)
         batches = TransactionalBatches(self.transactions)
-        self.produce_shortcut = ProduceShortcut(
-            cluster, replicas, self.authorizer, self.quotas, self.wall_ms, batches.obtain_permit, self.budget
-        )
+        self.produce_grants = ProduceGrants(cluster, self.authorizer, self.quotas, batches.obtain_permit, self.budget)
         sessions = Sessions(random.SystemRandom(), time.monotonic)
         self.fetches = FetchHandover(cluster, replicas, self.authorizer, self.quotas, sessions, settings.rack)
         self._read_ahead = ReadAhead(jobs(), reactor)
@@ -136,7 +134,7 @@ class ServiceHost:
         self.server = NodeServer(
             reactor,
             self.calls.dispatch,
-            produce_shortcut=self.produce_shortcut,
+            produce_grants=self.produce_grants,
             fetches=self.fetches,
             fast_path=fast_path,
             begin_authentication=self.authenticator.begin,

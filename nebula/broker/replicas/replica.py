@@ -29,7 +29,7 @@ from nebula.broker.replicas.repair import CorruptionReports
 from nebula.broker.replicas.replica_state import ReplicaState
 from nebula.cluster.admission import NOTHING_KNOWN, Admission
 from nebula.cluster.schedules import AdmitSchedules, invalid_schedules, misplaced_schedules
-from nebula.cluster.topics import INTERNAL, Topic
+from nebula.cluster.topics import Topic
 from nebula.model import (
     START,
     DiskFull,
@@ -266,11 +266,9 @@ class Replica(ReplicaState):
     def admit(self, configs: Mapping[str, str], holds_schedules: bool = False) -> Admission:
         """Parse the topic's admission rules from its configs, and cache them in `admission` until they change."""
         self.admission = Admission.of(configs)
-        if self.tp is not None and self.tp.topic in INTERNAL:  # the general path rejects it
-            self.admission = self.admission._replace(plain=False)
         if self.tp is not None and target_of(self.tp.topic):
             check = self._invalid_schedules if holds_schedules else misplaced_schedules
-            self.admission = self.admission._replace(plain=False, check_schedules=check)
+            self.admission = self.admission._replace(check_schedules=check)
         return self.admission
 
     def admission_for(self, topic: Topic) -> Admission:

@@ -151,7 +151,6 @@ class FaultInjector:
         """Intercept a node's requests from now on. Its clients leave the fast path, and NextJobs is refused."""
         self._nodes[node.settings.node], server = node, node.server
         server.dispatch = partial(self._dispatch, node)
-        server.produce_shortcut = None
         server.sockets.offer = lambda connection: None  # type: ignore[method-assign]
         for connection in cast("list[ClientProtocol]", list(server.connections)):
             connection.detach()
@@ -160,7 +159,7 @@ class FaultInjector:
     def detach(self, node: NebulaNode) -> None:
         """Undo `attach`."""
         server = node.server
-        server.dispatch, server.produce_shortcut = node.broker.calls.dispatch, node.broker.produce_shortcut
+        server.dispatch = node.broker.calls.dispatch
         del server.sockets.offer
 
     def add(self, fault: RequestFault, by_plugin: bool = False) -> None:

@@ -279,6 +279,13 @@ def delete(name: str, /) -> None:
 class RelayTests(SynchronousTestCase):
     """The calls that a relay passes on, and those that the receiver accepts from it."""
 
+    def test_a_call_without_a_number(self):
+        """If this failed, a relay would pass on a call whose late copy its receiver cannot recognize."""
+        with CallScene(3) as scene:
+            params = ["n3", "write_markers", []]
+            refused = scene.call(scene.members["n1"], lambda peers: peers.call_directly("n2", "forward", params))
+            self.assertIn("is not relayed", str(refused.value))
+
     def test_a_call_in_a_paused_relay_is_refused_once_the_path_has_changed(self):
         """If this failed, a call that had long timed out, such as a topic's deletion,
         would be executed when its relay resumes."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from twisted.internet.threads import deferToThread
-from twisted.trial.unittest import SynchronousTestCase, TestCase
+from twisted.trial.unittest import TestCase
 
 from nebula import __version__
 from nebula.broker.lifecycle.components.housekeeping import HousekeepingService
@@ -13,10 +13,6 @@ from nebula.ports import Ports
 from nebula.testing.embedded import EmbeddedCluster
 
 TIER = "quick"
-
-
-class UpgradeTests(SynchronousTestCase):
-    """A node with a rack, in a cluster of an older release."""
 
 
 class StartTests(TestCase):

@@ -294,7 +294,7 @@ class PageTests(SynchronousTestCase):
 
 
 class PublishTests(SynchronousTestCase):
-    """The short way of a publish."""
+    """Publishes on a connection whose ACLs change."""
 
     def setUp(self) -> None:
         self.node = GuardedNode()
@@ -315,9 +315,6 @@ class PublishTests(SynchronousTestCase):
         self.assertEqual(self.publish(), {errors.TOPIC_AUTHORIZATION_FAILED})
         self.node.submit(allow(WRITE))
         self.assertEqual(self.publish(), {0})
-        checks = []
-        self.patch(self.node.broker.authorizer, "may", lambda *args: checks.append(args))
-        self.assertEqual((self.publish(), checks), ({0}, []))
         self.node.submit(RemoveRules((Filter(),)))
         self.assertEqual(self.publish(), {errors.TOPIC_AUTHORIZATION_FAILED})
 

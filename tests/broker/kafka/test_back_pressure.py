@@ -91,7 +91,6 @@ class BacklogTests(SynchronousTestCase):
 
     def test_a_light_client_does_not_wait(self) -> None:
         """If this failed, a bulk load would delay every other producer by its whole backlog."""
-        self.leader.only_generic()
         self.publish(self.leader.client, 0, 40)
         self.publish(self.other, 100, 3, size=100)
         self.leader.acknowledge()

@@ -121,7 +121,7 @@ class SocketCase(SynchronousTestCase):
         )
         server.share_with(self.fast_path)
         server.sockets = ClientSockets(
-            self.leader.clock, server.produce_shortcut, self.leader.broker.fetches, self.fast_path, server.budget
+            self.leader.clock, server.produce_grants, self.leader.broker.fetches, self.fast_path, server.budget
         )
         self.port = listen_tcp(self.reactor, "127.0.0.1", 0, self.leader.server)
         self.clients: list[Client] = []

@@ -205,10 +205,9 @@ class ConnectionTests(SynchronousTestCase):
         self.assertEqual(self.publish(9, 9), [errors.NOT_ENOUGH_REPLICAS, errors.OUT_OF_ORDER_SEQUENCE_NUMBER])
 
     def test_refusals_are_forgotten(self) -> None:
-        """If this failed, one refusal would send every later publish of the connection the long way."""
+        """If this failed, one refusal would be remembered for as long as the connection lasts."""
         self.refused(0)
         for _ in range(REFUSAL_WINDOW + 1):
             self.publish(-1, producer=-1)
-        generic = self.leader.generic
         self.assertEqual(self.publish(0), [0])
-        self.assertEqual(self.leader.generic, generic)
+        self.assertFalse(self.leader.client.refused.rows)

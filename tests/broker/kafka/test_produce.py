@@ -43,14 +43,13 @@ class Base(SynchronousTestCase):
 class TimeTests(Base):
     """The batch's newest time."""
 
-    def test_the_produce_shortcut_checks_it_too(self) -> None:
-        """If this failed, the time that a client left at -1 would be stored by the way that nearly all publishes
-        take (gotcha 39)."""
+    def test_an_everyday_batch(self) -> None:
+        """If this failed, the time that a client left at -1 would be stored (gotcha 39)."""
         leader = self.leader()
         leader.publish(bytes(spoiled(batch(), 35, b"\xff" * 8, seal=True)))
         leader.run()
         leader.acknowledge()
-        self.assertEqual((leader.answer()["error_code"], leader.generic), (0, 1))
+        self.assertEqual(leader.answer()["error_code"], 0)
         self.assertEqual(leader.replica.log.max_timestamp(), (1000, 0))
         (stored,) = leader.replica.read(0, 1000)
         self.assertEqual(bytes(stored)[61:], bytes(batch())[61:])

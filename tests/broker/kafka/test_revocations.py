@@ -23,7 +23,7 @@ class RevocationTests(ApiTestCase):
     auth = "on"
 
     def concerned(self, *commands, topics=()):
-        revocations = self.node.broker.produce_shortcut.revocations
+        revocations = self.node.broker.produce_grants.revocations
         revocations.check(())
         self.node.submit(*commands)
         return self.names(revocations.check(topics))
@@ -79,4 +79,4 @@ class RevocationTests(ApiTestCase):
         state = self.node.cluster.state
         version, state.access = state.access.version, Access()
         state.access.version = version
-        self.assertEqual(self.names(self.node.broker.produce_shortcut.revocations.check(())), ["other"])
+        self.assertEqual(self.names(self.node.broker.produce_grants.revocations.check(())), ["other"])

@@ -1,4 +1,4 @@
-"""The requests that the produce shortcut and the fast path may handle without the checks of the general path."""
+"""The requests that the fast path may handle without the checks of the general path."""
 
 from unittest.mock import Mock
 
@@ -31,7 +31,7 @@ class ShortcutTests(ApiTestCase):
             body = {"transactional_id": transactional_id, "topic_data": [{"name": name} for name in names]}
             self.fast_path.rules = object()
             request = wire.Request(wire.NUMBERS["Produce"], 9, 1, "c", body)
-            return self.node.broker.produce_shortcut.grant(self.fast_path, self.node.client, b"", request)
+            return self.node.broker.produce_grants.grant(self.fast_path, self.node.client, b"", request)
 
         self.node.create("u")
         self.allow(Operation.READ, "u")
@@ -47,7 +47,7 @@ class ShortcutTests(ApiTestCase):
         """If this failed, connections from before a cluster was secured would keep all permissions."""
         self.auth = "auto"
         self.start()
-        rules, writable = self.node.broker.produce_shortcut.current_rules, self.node.client.writable
+        rules, writable = self.node.broker.produce_grants.current_rules, self.node.client.writable
         writable.granted(rules(), b"a")["t"] = True
         self.assertTrue(writable.granted(rules(), b"a"))
         self.node.broker.identity.auth_required = True

@@ -121,7 +121,7 @@ class LetterPermissionTests(LetterCase):
         self.assertNotIn("dlq.g", denial)
         self.allow(Operation.READ)
         self.assertTrue(self.may_read())
-        revocations = self.node.broker.produce_shortcut.revocations
+        revocations = self.node.broker.produce_grants.revocations
         revocations.check(())
         self.node.submit(RemoveRules((Filter(resource=Resource.TOPIC, name="t"),)))
         self.assertTrue(revocations.check(()).concerns(GrantScope(ALICE, "c", Operation.READ, frozenset({"dlq.g"}))))

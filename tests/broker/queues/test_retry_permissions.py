@@ -59,7 +59,7 @@ class RetryPermissionTests(ApiTestCase):
     def test_revoking_the_group(self):
         """If this failed, a client on the fast path would keep reading retries without its group."""
         self.allow_work()
-        revocations = self.node.broker.produce_shortcut.revocations
+        revocations = self.node.broker.produce_grants.revocations
         revocations.check(())
         self.node.submit(RemoveRules((Filter(resource=Resource.GROUP),)))
         self.assertTrue(revocations.check(()).concerns(GrantScope(ALICE, "c", Operation.READ, frozenset({"retry.g"}))))

@@ -447,11 +447,11 @@ class LifeCycleTests(SynchronousTestCase):
         self.node.run()
         self.assertIsNotNone(self.replica.producers.encode())
 
-    def test_internal_topics_take_no_shortcut(self):
-        """If this failed, clients could write internal topics, or schedules without their checks."""
+    def test_only_schedule_topics_check_schedules(self):
+        """If this failed, clients could write schedules without their checks."""
         for group, name in enumerate(("u", "__consumer_offsets", "__schedules.t"), 2):
             admission = self.node.open(group, place=TopicPartition(name, 0)).admit({})
-            self.assertEqual((admission.plain, bool(admission.check_schedules)), (name == "u", name == "__schedules.t"))
+            self.assertEqual(bool(admission.check_schedules), name == "__schedules.t")
 
     def test_a_tail_reader_refuses_markers_and_parts_of_batches(self):
         """If this failed, a share group would get a control batch, or a batch that crosses its limit."""

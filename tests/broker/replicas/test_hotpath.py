@@ -40,7 +40,7 @@ class Leader(ManualBroker):
         self.create(TOPIC, replicas=("n1", "n2", "n3"), **configs)
         self.replica = self.replicas.by_name[TopicPartition(TOPIC, 0)]
         self.generic = 0
-        """Requests that did not go the short way."""
+        """Requests that Python has handled."""
 
         def dispatch(request: wire.Request, caller: Caller) -> Any:
             self.generic += 1
@@ -48,10 +48,6 @@ class Leader(ManualBroker):
 
         self.server.dispatch = dispatch
         self.elect()
-
-    def only_generic(self) -> None:
-        """Let every request go the generic way."""
-        self.server.produce_shortcut = None
 
     def wall_ms(self) -> int:
         return self.now_ms
@@ -137,19 +133,16 @@ class HotPathTests(SynchronousTestCase):
     def test_what_is_written_is_no_longer_in_memory(self) -> None:
         """If this failed, all that waits for its commit would be in memory:
         64 MiB for each partition of a slow cluster."""
-        for short in (True, False):
-            leader = self.leader()
-            if not short:
-                leader.only_generic()
-            frame = leader.publish(bytes(batch(b"x" * 200_000)))
-            leader.run()
-            leader.said.clear()
-            leader.chunks.clear()
-            data: Any = frame.obj
-            frame.release()
-            data.append(0)  # a BufferError if anybody still looks at it
-            leader.acknowledge()
-            self.assertEqual((leader.answer()["error_code"], leader.answer()["base_offset"]), (0, 0))
+        leader = self.leader()
+        frame = leader.publish(bytes(batch(b"x" * 200_000)))
+        leader.run()
+        leader.said.clear()
+        leader.chunks.clear()
+        data: Any = frame.obj
+        frame.release()
+        data.append(0)  # a BufferError if anybody still looks at it
+        leader.acknowledge()
+        self.assertEqual((leader.answer()["error_code"], leader.answer()["base_offset"]), (0, 0))
 
     def test_a_turn_is_one_write_one_round_one_send(self) -> None:
         """If this failed, work would be done once a message and not once a turn (hot path rule 1)."""
@@ -163,29 +156,7 @@ class HotPathTests(SynchronousTestCase):
         self.assertEqual([type(m) for _, _, m in leader.said if isinstance(m, Append)], [Append, Append])
         self.assertEqual(leader.client.answers, [])
         leader.acknowledge()
-        self.assertEqual((len(leader.client.answers), leader.client.sends, leader.generic), (100, 1, 0))
-
-    def test_the_shortcut_responds_like_the_general_path(self) -> None:
-        """If this failed, an everyday publish would get another offset or answer than any other."""
-        producers: list[dict[str, Any]] = [{}, {"producer_id": 5, "producer_epoch": 0, "base_sequence": 0}]
-        for version in range(7, 14):
-            leader = self.leader()
-            for producer in producers:
-                leader.publish(bytes(batch(**producer)), version)
-                leader.run()
-                leader.acknowledge()
-            short = [wire.decode_response(Api.Produce, version, memoryview(a)) for a in leader.client.answers]
-            self.assertEqual(leader.generic, 0)
-            longer = self.leader()
-            longer.only_generic()
-            for producer in producers:
-                longer.publish(bytes(batch(**producer)), version)
-                longer.run()
-                longer.acknowledge()
-            self.assertEqual(longer.generic, 2)
-            self.assertEqual(
-                short, [wire.decode_response(Api.Produce, version, memoryview(a)) for a in longer.client.answers]
-            )
+        self.assertEqual((len(leader.client.answers), leader.client.sends), (100, 1))
 
     def test_a_retry_waits_for_its_original(self) -> None:
         """If this failed, a duplicate would be acknowledged before the original is committed, or stored twice."""
@@ -207,8 +178,8 @@ class HotPathTests(SynchronousTestCase):
         self.assertEqual(rows, [0, 0, 1, 0])
         self.assertEqual(leader.replica.raft.end(), Position(1, 2))
 
-    def test_what_is_refused_is_refused_by_the_generic_call(self) -> None:
-        """If this failed, the short way would let in what the long one refuses, or refuse it without a reason."""
+    def test_refusals(self) -> None:
+        """If this failed, an invalid batch would be stored, or be refused for the wrong reason."""
         spoiled = batch()
         spoiled[-1] ^= 1
         cases = [
@@ -222,20 +193,19 @@ class HotPathTests(SynchronousTestCase):
         leader.publish(batch(producer_id=9, producer_epoch=0, base_sequence=0))
         leader.run()
         leader.acknowledge()
-        for number, (records, code) in enumerate(cases, 1):
+        for records, code in cases:
             leader.publish(records)
             leader.run()
-            self.assertEqual((leader.answer()["error_code"], leader.generic), (code, number))
+            self.assertEqual(leader.answer()["error_code"], code)
         self.assertEqual(leader.replica.raft.end(), Position(1, 1))
 
-    def test_special_topics_go_the_long_way(self) -> None:
+    def test_the_topics_configs_apply(self) -> None:
         """If this failed, a topic's own configs would be without effect on everyday publishes."""
         leader = self.leader(message_timestamp_type="LogAppendTime")
         leader.publish(bytes(batch()))
         leader.run()
         leader.acknowledge()
         self.assertEqual((leader.answer()["error_code"], leader.answer()["log_append_time_ms"]), (0, 1000))
-        self.assertEqual(leader.generic, 1)
 
     def test_a_retry_gets_the_time_of_its_original(self) -> None:
         """If this failed, a producer that retries would be given a timestamp that its record does not have."""
@@ -261,7 +231,6 @@ class HotPathTests(SynchronousTestCase):
         leader.run()
         answer = leader.answer()  # without an offset: it was never in a log
         self.assertEqual((answer["error_code"], answer["base_offset"]), (errors.NOT_LEADER_OR_FOLLOWER, -1))
-        self.assertEqual(leader.generic, 1)
 
     def test_answers_keep_the_order_of_requests(self) -> None:
         """If this failed, an answer that is known at once would overtake a publish before it (gotcha 7)."""

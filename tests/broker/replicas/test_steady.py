@@ -463,7 +463,3 @@ class ManyGroupsTests(SynchronousTestCase):
         world.run(1)
         in_order = [group for group in dict.fromkeys(world.delivered) if group and group % 2 == 0]
         self.assertEqual(in_order, [8, 4, 12, 6, 10, 2])
-
-
-class LevelTests(SynchronousTestCase):
-    """A cluster in which nodes of older releases may run."""

@@ -23,7 +23,6 @@ from nebula.records.batch import CRC_FROM, HEADER_SIZE, LENGTH_FROM, check_produ
 from nebula.records.compression import compress, decompress
 from nebula.records.record import build_batch, read_records
 from nebula.wire import next_jobs
-from nebula.wire.fast_produce import SingleBatchReader
 from nebula.wire.frames import FrameReader
 from tests.support.fuzzing.inputs import Parser
 from tests.wire.bodies import random_body, served
@@ -63,10 +62,6 @@ def _codec(number: int) -> Callable[[bytes], object]:
     return lambda data: decompress(number, data, LIMIT)
 
 
-def _single(data: bytes) -> None:
-    SingleBatchReader().read(memoryview(data))
-
-
 REQUESTS = list(_requests())
 
 
@@ -82,7 +77,6 @@ def _parsers() -> dict[str, Parser]:
         "frame": Parser(lambda data: FrameReader(LIMIT).feed(data),
             [struct.pack(">i", len(r)) + r for r in REQUESTS[:9]]),
         "request": Parser(lambda data: wire.decode_request(memoryview(data)), REQUESTS),
-        "publish": Parser(_single, [r for r in REQUESTS if r[:2] == b"\0\0"]),
         "next jobs": Parser(lambda data: list(next_jobs.decode_request(memoryview(data))[3]),
             [next_jobs.encode_request(count, True, 1, [(bytes(16), 0, 1, 2)] * count)[4:] for count in (0, 1, 3)]),
         "batch": Parser(_produced,

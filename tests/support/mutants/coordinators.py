@@ -24,8 +24,8 @@ from tests.support.mutants.mutation import Mutant
 
 COSTS = "broker.coordinators.test_transaction_costs"
 ORDER = "broker.kafka.test_idempotence.ConnectionTests"
-QUEUES = "broker.coordinators.test_queue_costs"
-STEADY = Test("broker.coordinators.test_steady_members")
+QUEUES = "broker.queues.test_queue_costs"
+STEADY = Test("broker.queues.test_steady_members")
 
 # fmt: off
 COORDINATORS = (
@@ -73,7 +73,7 @@ COORDINATORS = (
            MarkerWriter._request, "self._ending(producer_id, epoch)", "pass",
            (Test(f"{COSTS}.ClusterTests.test_python_handles_no_batch"),)),
     Mutant("a held request does not wait for its permit",
-           ClientSockets._request_held, "await shortcut.obtain_permit(request)", "False",
+           ClientSockets._request_held, "await grants.obtain_permit(request)", "False",
            (Test(f"{COSTS}.ClusterTests.test_python_handles_no_batch"),)),
     Mutant("a permit's use is not recorded",
            VerifiedPartitions.use, "dict.fromkeys(used, 1)", "",
@@ -140,7 +140,7 @@ COORDINATORS = (
            (Test(f"{QUEUES}.StateTests.test_a_refused_batch"),)),
     Mutant("NextJobs confirms a failed write",
            NextJobsHandler._stored, "not any(codes)", "True",
-           (Test("broker.kafka.apis.test_next_jobs.ConfirmationTests"),)),
+           (Test("broker.queues.test_next_jobs.ConfirmationTests"),)),
     Mutant("a worker forgets acknowledgements that are only in the leader's memory",
            NextJobsSender._received, "if self._must_store:", "if True:",
            (Test("client.test_next_jobs"),)),

@@ -33,8 +33,7 @@ def _long_scene(name: str) -> Test:
     return Test(f"broker.calls.test_late_calls.{name}")
 
 
-SHARE_WRITES = Test("broker.coordinators.test_late_share_writes")
-OLD_RELAY = (_scene("RelayTests.test_an_earlier_release_gets_no_relay"),)
+SHARE_WRITES = Test("broker.queues.test_late_share_writes")
 EVERY_FIELD = (_scene("HelloTests.test_every_field_reaches_a_peer_that_the_node_cannot_dial"),)
 
 # fmt: off
@@ -54,9 +53,8 @@ LATE_CALLS = (
            LinkMonitor._follow_path, 'self._calls.ask(name, get_applied_offset).addErrback(_ignore)', "pass",
            (_scene("RelayTests.test_a_call_in_a_paused_relay_is_refused_once_the_path_has_changed"),)),
     Mutant("a call without a number is relayed",
-           LinkMonitor._forward, "if method not in", "if False and method not in", OLD_RELAY),
-    Mutant("a node of 0.4.0 finds a relay to this release",
-           LinkMonitor._exchange_old, "own.node in status.unanswered", "False", OLD_RELAY),
+           LinkMonitor._forward, "if method not in", "if False and method not in",
+           (_scene("RelayTests.test_a_call_without_a_number"),)),
     Mutant("a leader executes a call that names another term",
            ClusterMembership._call_in_term, " or replica.term != term", "",
            (_long_scene("LeaderTermTests"), Seeds("late writes of nodes", (4,)))),

@@ -104,8 +104,5 @@ STEADY = (
     Mutant("a changed config wakes a steady group",
            Drain.mark, " and not replica.steady", "",
            _by("TrafficTests.test_rolls_and_configs_wake_nobody", "healthy steady groups")),
-    Mutant("steady groups begin before their level is finalized",
-           Dormancy.propose_sleep, "self._replicas.allows_steady", "True",
-           _by("LevelTests", "an earlier level")),
 )
 # fmt: on

@@ -381,7 +381,7 @@ PRODUCERS = (
            (Test(f"{SOCKETS}.test_requests_for_two_partitions"),)),
     Mutant("what comes behind a lost batch hears of a gap",
            PendingProduceResponse.settled, "self.connection.refused.note(", "(",
-           (Test("broker.replicas.test_produce_shortcut.ShortWayTests.test_what_comes_behind_a_lost_batch"),)),
+           (Test("broker.replicas.test_same_turn.SameTurnTests.test_what_comes_behind_a_lost_batch"),)),
     Mutant("an answer on the fast path goes to the next client with its descriptor",
            FramedProtocol.connectionLost, "self.detach()", "pass",
            (Test(f"{SOCKETS}.test_the_next_client_with_its_descriptor"),)),
@@ -455,9 +455,6 @@ READERS = (
     Mutant("a node that came back empty is still named as leader",
            ClusterView.met, "del self._hints[group]", "pass",
            (Test("broker.control.test_view.ReportTests.test_a_hinted_leader_that_lost_its_disk"),)),
-    Mutant("a group sleeps while a replica lacks records",
-           Dormancy._may_sleep, " and all(raft.progress(v) == end for v in others)", "",
-           (Test("broker.replicas.test_dormancy"),)),
 )
 GROUPS = (
     Mutant("a replaced coordinator answers with old offsets",

@@ -21,7 +21,7 @@ def migrate_with_crashes(directory: str, seed: int) -> int:
     cluster = SimulatedCluster(seed, size=1)
     member = cluster.members["n1"]
     machine, files = member.machine, member.machine.files
-    machine.after_event, member.wanted = lambda: None, False  # the simulator's invariants assume a new cluster
+    machine.after_event, member.wanted = lambda _process: None, False  # the simulator's invariants assume a new cluster
     for path in sorted(Path(directory).rglob("*")):
         folder = f"{DATA}/{path.parent.relative_to(directory)}".removesuffix("/.")
         files.makedirs(folder, exist_ok=True)

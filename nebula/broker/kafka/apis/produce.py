@@ -122,7 +122,7 @@ MAX_FILLERS = 4096
 
 @dataclass(eq=False, repr=False)
 class ProduceApi:
-    """Handles the produce requests that `ProduceShortcut` does not."""
+    """Handles the produce requests that the fast path does not."""
 
     cluster: ClusterView
     replicas: Replicas

@@ -103,7 +103,7 @@ class LargeCountTests(SynchronousTestCase):
 
         def prepare(command, count):
             node = node_with(command, count)
-            check = partial(node.broker.produce_shortcut.revocations.check, ())
+            check = partial(node.broker.produce_grants.revocations.check, ())
             check()
             return lambda: (node.cluster.state.carry_out(command("new")), check())
 

@@ -121,7 +121,7 @@ class PlainProducersWorld(LoadedScene):
         self.do(self.admin.alter_quota({"client-id": throttled.name}, {"producer_byte_rate": 50_000}))
         server = self.members["n1"].node.server
         server.request_memory.limit = self.rng.choice([100_000, server.request_memory.limit])
-        if self.seed % 2:  # a node with any quota has no shortcut in Python
+        if self.seed % 2:
             self.do(self.admin.alter_quota({"client-id": throttled.name}, {"producer_byte_rate": None}))
         for member in self.members.values():
             member.machine.files.bytes_per_s = self.bytes_per_s

@@ -1,4 +1,4 @@
-"""Publishes that Python takes by the short way: each is answered once, whatever happens in the same turn."""
+"""Publishes that Python handles: each is answered once, whatever happens in the same turn."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ ALONE = "alone"
 """A topic that only the leader has, so that its batches are committed when they are on its disk."""
 
 
-class ShortWayTests(SynchronousTestCase):
+class SameTurnTests(SynchronousTestCase):
     """One leader of three."""
 
     def setUp(self) -> None:
@@ -52,7 +52,7 @@ class ShortWayTests(SynchronousTestCase):
             memoryview(bytearray().join(wire.encode_request(Api.Produce, 7, 1, "c", body)))[4:]
         )
         self.leader.run()
-        self.assertEqual(([row["error_code"] for row in self.rows()], self.leader.generic), ([0], 0))
+        self.assertEqual([row["error_code"] for row in self.rows()], [0])
 
     def test_deposed_in_the_same_turn(self) -> None:
         """If this failed, a producer would hear nothing, or success,
@@ -78,7 +78,7 @@ class ShortWayTests(SynchronousTestCase):
         self.assertEqual(len(self.leader.client.refused.rows), 1)
 
     def test_other_appends_come_behind_it(self) -> None:
-        """If this failed, a batch that goes the generic way would get the offset of one before it."""
+        """If this failed, a batch that the node appends itself would get the offset of one before it."""
         self.leader.publish(bytes(batch()))
         other = batch(b"other")
         told = self.leader.replica.append(other, read_header(other))
