@@ -1,12 +1,12 @@
-"""Decodes user-supplied text files (secrets, passwords, settings, records) as editors and shells save them.
+"""Users' text files (secrets, passwords, settings, records): their encoding, their permissions, and formulas in cells.
 
-A byte-order mark selects the encoding and is stripped. Everything else is UTF-8. Legacy code pages cannot be
-distinguished from each other, so they are refused rather than guessed.
+`json.detect_encoding` tells UTF-8, UTF-16 and UTF-32 apart. Legacy code pages are refused rather than guessed.
 """
 
 from __future__ import annotations
 
 import codecs
+import json
 import os
 import re
 import stat
@@ -16,14 +16,8 @@ from typing import BinaryIO
 
 from nebula.platforms import permissions_of_others
 
-MARKS = (
-    (codecs.BOM_UTF8, "utf-8"),
-    (codecs.BOM_UTF32_LE, "utf-32-le"),
-    (codecs.BOM_UTF32_BE, "utf-32-be"),
-    (codecs.BOM_UTF16_LE, "utf-16-le"),
-    (codecs.BOM_UTF16_BE, "utf-16-be"),
-)
-"""Byte-order marks and their encodings. The mark of UTF-32 begins with that of UTF-16, so it comes first."""
+BYTE_ORDER_MARKS = codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE, codecs.BOM_UTF32_BE
+"""The fifth, of UTF-32-LE, begins with that of UTF-16-LE."""
 SAVE = "Save the file as UTF-8"
 FORMULA_START = r"^[=+\-@\t\r]"
 PLAIN_NUMBER = r"^[+-][0-9]+(\.[0-9]+)?([eE][+-]?[0-9]+)?$"
@@ -40,27 +34,18 @@ class UnclearText(ValueError):
     """The text's encoding is ambiguous. The message gives the cause and the remedy."""
 
 
-def byte_order_mark(start: bytes) -> tuple[bytes, str]:
-    """The byte-order mark at the start of a file, and its encoding. A file without a mark is UTF-8."""
-    return next((each for each in MARKS if start.startswith(each[0])), (b"", "utf-8"))
-
-
 def decode_text(data: bytes) -> str:
     """The text of a whole file, without a byte-order mark.
 
-    :raises UnclearText: its encoding is neither marked nor UTF-8.
+    :raises UnclearText: it is not UTF-8, UTF-16 or UTF-32.
     """
-    mark, encoding = byte_order_mark(data)
     try:
-        text = data[len(mark) :].decode(encoding)
+        text = data.decode(json.detect_encoding(data))
     except UnicodeDecodeError as error:
-        line = data.count(b"\n", 0, len(mark) + error.start) + 1
-        if mark:
-            raise UnclearText(
-                f"its byte-order mark indicates {encoding.upper()}, but line {line} is not valid in that encoding. "
-                f"{SAVE}"
-            ) from error
-        raise UnclearText(f"line {line} is not UTF-8: it may be in a legacy code page. {SAVE}") from error
+        line = error.object.count(b"\n", 0, error.start) + 1
+        raise UnclearText(
+            f"line {line} is not {error.encoding.upper()}: it may be in a legacy code page. {SAVE}"
+        ) from error
     if "\0" in text:
         raise UnclearText(f"it contains zero bytes, so it may be UTF-16 without a byte-order mark. {SAVE}")
     return text
@@ -81,7 +66,7 @@ def first_line(file: BinaryIO) -> str:
     :raises UnclearText: see `decode_text`.
     """
     data = file.readline()
-    if byte_order_mark(data)[1] != "utf-8":  # the line's end has more than one byte there
+    if not json.detect_encoding(data).startswith("utf-8"):  # the line's end has more than one byte there
         data += file.read()
     return decode_text(data).split("\n", 1)[0].rstrip("\r")
 
@@ -95,22 +80,17 @@ def lines_as_utf8(lines: Iterable[bytes]) -> Iterator[bytes]:
     """
     pieces = iter(lines)
     first = next(pieces, b"")
-    mark, encoding = byte_order_mark(first)
-    pieces = chain([first[len(mark) :]], pieces)
-    if encoding == "utf-8":
-        yield from filter(None, pieces)
+    encoding = json.detect_encoding(first) if first.startswith(BYTE_ORDER_MARKS) else "utf-8"
+    if encoding.startswith("utf-8"):
+        yield from filter(None, chain([first.removeprefix(codecs.BOM_UTF8)], pieces))
         return
-    decoder, rest, number = codecs.getincrementaldecoder(encoding)(), "", 1
+    rest, number = "", 1
     try:
-        for piece in pieces:
-            *complete_lines, rest = (rest + decoder.decode(piece)).split("\n")
-            for line in complete_lines:
-                yield f"{line}\n".encode()
-                number += 1
-        rest += decoder.decode(b"", True)
+        for text in codecs.iterdecode(chain([first], pieces), encoding):
+            *complete_lines, rest = (rest + text).split("\n")
+            yield from (f"{line}\n".encode() for line in complete_lines)
+            number += len(complete_lines)
     except UnicodeDecodeError as error:
-        raise UnclearText(
-            f"line {number} is not valid {encoding.upper()}, the encoding that the file's byte-order mark indicates"
-        ) from error
+        raise UnclearText(f"line {number} is not {error.encoding.upper()}, as the byte-order mark indicates") from error
     if rest:
         yield rest.encode()

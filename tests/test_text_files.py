@@ -22,7 +22,7 @@ class TextFileTests(SynchronousTestCase):
     def test_unclear_encodings_are_refused(self):
         """If this failed, text would be guessed or cut off."""
         truncated = "a\nb".encode("utf-16")[:-1]
-        for data, phrase in ((b"a\n\xe9", "line 2 is not UTF-8"), (b"a\0", "zero bytes"), (truncated, "UTF-16")):
+        for data, phrase in ((b"a\n\xe9", "line 2 is not UTF-8"), (b"abc\0", "zero bytes"), (truncated, "UTF-16")):
             self.assertIn(phrase, str(self.assertRaises(UnclearText, decode_text, data)))
         self.assertIn("line 2", str(self.assertRaises(UnclearText, list, lines_as_utf8(BytesIO(truncated)))))
 

@@ -75,4 +75,4 @@ columns = getattr(EXTENSION, "columns", None)
 json_lines = getattr(EXTENSION, "json_lines", None)
 """The functions that fill Arrow's buffers. Without the extension they are None, and their callers do their work."""
 murmur2: Callable[[bytes, int], int] | None = getattr(EXTENSION, "murmur2", None)
-"""The hash of keys. Without the extension it is None, and `nebula/records/partitioner.py` has replacements."""
+"""The hash of keys. Without the extension it is None, and `nebula/records/partitioner.py` hashes in Python."""

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable
 
 from nebula import native
-from nebula.platforms import FREE_THREADED
 
 SEED = 0x9747B28C
 """The seed of Java's org.apache.kafka.common.utils.Utils.murmur2."""
@@ -27,19 +25,7 @@ def murmur2_in_python(data: bytes, seed: int) -> int:
     return state ^ state >> 15
 
 
-def _fastest_murmur2() -> Callable[[bytes, int], int]:
-    if native.murmur2 is not None:
-        return native.murmur2
-    if FREE_THREADED:  # importing the package crashes such an interpreter
-        return murmur2_in_python
-    try:
-        from murmurhash2 import murmurhash2
-    except ImportError:
-        return murmur2_in_python
-    return murmurhash2
-
-
-murmur2 = _fastest_murmur2()
+murmur2 = native.murmur2 or murmur2_in_python
 
 
 def partition_of(key: bytes, count: int) -> int:

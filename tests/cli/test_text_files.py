@@ -56,9 +56,10 @@ class TextFileTests(SynchronousTestCase):
                 self.assertEqual(
                     self.readers(self.saved(f"geheim Ċ1{end}".encode(encoding))), ["geheim Ċ1"] * 3, encoding
                 )
+        self.assertEqual(self.readers(self.saved("geheim\n".encode("utf-16-le"))), ["geheim"] * 3)
         for data, why in (
             ("größe\n".encode("cp1252"), "line 1 is not UTF-8.*code page"),
-            ("geheim\n".encode("utf-16-le"), "zero bytes"),
+            (b"geheim\0\n", "zero bytes"),
             (b"\xff\xfeabc", "UTF-16-LE"),
             (b"\ngeheim", "first line .*is.* empty|first line is empty"),
         ):

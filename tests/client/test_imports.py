@@ -27,6 +27,6 @@ class ImportTests(SynchronousTestCase):
         self.addCleanup(server.close)
         command = [sys.executable, "-c", PROGRAM, str(server.address[1]), "100" if native.EXTENSION else "1"]
         loaded = set(subprocess.run(command, capture_output=True, text=True, check=True, timeout=60).stdout.split())
-        replacements = set() if native.EXTENSION else {"crc32c", "murmurhash2"}
+        replacements = set() if native.EXTENSION else {"crc32c"}
         self.assertEqual(loaded - sys.stdlib_module_names - replacements, {"nebula"})
         self.assertEqual(loaded & {"asyncio", "ssl", "subprocess", "gzip"}, set())

@@ -5,7 +5,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.model import InvalidBatch
 from nebula.records.batch import LOG_APPEND_TIME, check_produced
 from nebula.records.compression import BLOCK, compress_to_fit, decompress
-from nebula.records.record import build_batch, compress_batch, keys_and_times, read_records, timed_records
+from nebula.records.record import build_batch, keys_and_times, read_records, timed_records
 
 TIER = "quick"
 
@@ -42,6 +42,6 @@ class RecordTests(SynchronousTestCase):
     def test_append_times_and_undecodable_records(self):
         """If this failed, a lookup by time would use the producer's timestamps, or fail at an invalid batch."""
         rows = [(b"k", b"v", (), 5), (b"k", b"v", (), 9)]
-        appended = compress_batch(build_batch(rows, attributes=LOG_APPEND_TIME), 1)
+        appended = build_batch(rows, codec=1, attributes=LOG_APPEND_TIME)
         self.assertEqual([record[:2] for record in timed_records(appended)], [(0, 9), (1, 9)])
         self.assertEqual([record[:2] for record in timed_records(build_batch(rows)[:-2])], [(0, 9)])

@@ -16,7 +16,7 @@ of a class in `apis`, or in `nebula.broker.queues`, and receives a `Caller`. Han
 - `fetch_sessions`: the partitions that consumers fetch. `fetch_handover`: moves fetches to the fast path and back.
 - `partition_servers`: which replica may serve which request. `long_poll`: requests that wait for records.
 - `leader_hints`: names the new leaders in a produce response.
-- `pattern_topics`: regular-expression subscriptions. `topic_automaton`: matches them without RE2.
+- `pattern_topics`: regular-expression subscriptions.
 - `publish`: publishing from within the process.
 - `schema_topic`: the registered schemas, and schema validation for topics.
 - `calls`: the calls between nodes that this package serves.

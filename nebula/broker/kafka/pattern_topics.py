@@ -1,7 +1,7 @@
 """Resolves the regular-expression subscriptions of group members to topics.
 
-Expressions come from clients, and Python's `re` can take exponential time. RE2, or `topic_automaton` without it, takes
-linear time. There may still be many topics, so matching is spread over several reactor turns.
+Expressions come from clients, and Python's `re` can take exponential time. RE2 takes linear time. There may
+still be many topics, so matching is spread over several reactor turns.
 """
 
 from __future__ import annotations
@@ -21,7 +21,6 @@ from nebula.broker.process.turns import Pace, Turns
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.consumer import ConsumerGroup
-from nebula.errors.extras import install_hint
 from nebula.wire import errors
 
 NameSearch = Callable[[list[str]], list[str]]
@@ -35,11 +34,9 @@ MEMORY = 1 << 20
 
 
 def compile_pattern(pattern: str) -> NameSearch:
-    """:raises GroupError: it is not a valid regular expression, or it needs RE2 and this node has none."""
-    try:
-        import re2
-    except ImportError:
-        return _compile_without_re2(pattern)
+    """:raises GroupError: it is not a valid regular expression."""
+    import re2  # few clusters need it
+
     options = re2.Options()
     options.log_errors, options.max_mem, options.never_capture = False, MEMORY, True
     try:
@@ -49,17 +46,6 @@ def compile_pattern(pattern: str) -> NameSearch:
         text = f"SubscribedTopicRegex `{pattern[:200]}` is not a valid regular expression: {reason}."
         raise GroupError(errors.INVALID_REGULAR_EXPRESSION, text) from None
     return lambda names: [name for name in names if matches(name.encode())]
-
-
-def _compile_without_re2(pattern: str) -> NameSearch:
-    from nebula.broker.kafka.topic_automaton import full_matcher
-
-    try:
-        matches = full_matcher(pattern)
-    except ValueError as error:
-        text = f"SubscribedTopicRegex `{pattern[:200]}` is invalid or needs RE2: {error}. For RE2, run on each node: "
-        raise GroupError(errors.INVALID_REGULAR_EXPRESSION, text + install_hint("patterns")) from None
-    return lambda names: [name for name in names if matches(name)]
 
 
 class PatternTopics:

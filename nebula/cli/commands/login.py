@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import errno
 import os
 from collections.abc import Iterator
@@ -14,7 +15,7 @@ from nebula.addresses import text_of
 from nebula.cli import context_files
 from nebula.cli.cluster import LOCAL_NODES, BrokerList, brokers_option, tls_context
 from nebula.cli.commands.context import check_context_name
-from nebula.text_files import byte_order_mark
+from nebula.text_files import BYTE_ORDER_MARKS
 
 if TYPE_CHECKING:
     import ssl
@@ -125,9 +126,8 @@ def _without_stray_bom(secrets: tuple[Secret, ...], brokers: BrokerList) -> tupl
     from nebula.broker.security.trust.secret import Secret
 
     text = secrets[0].reveal().encode("ascii", "surrogateescape")
-    mark, _ = byte_order_mark(text)
-    plain = (Secret(text[len(mark) :]), *secrets[1:])
-    return plain if mark and _matches_certificate(plain, brokers) else secrets
+    plain = (Secret(text.removeprefix(codecs.BOM_UTF8)), *secrets[1:])
+    return plain if text.startswith(codecs.BOM_UTF8) and _matches_certificate(plain, brokers) else secrets
 
 
 def _matches_certificate(secrets: tuple[Secret, ...], brokers: BrokerList) -> bool:
@@ -167,7 +167,7 @@ def _login_error(
 
 def _suspicious_characters(secret: bytes) -> Iterator[str]:
     """Warn of characters that count as part of a secret although an editor or a shell may have added them."""
-    if byte_order_mark(secret)[0]:
+    if secret.startswith(BYTE_ORDER_MARKS):
         yield "the byte-order mark is treated as part"
     if secret[:1] == secret[-1:] and secret[:1] in b"\"'":
         yield "the quotes are treated as part"

@@ -13,7 +13,7 @@ from base64 import b64decode
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from nebula.text_files import byte_order_mark
+from nebula.text_files import BYTE_ORDER_MARKS
 
 PEM_BLOCK = re.compile(rb"-----BEGIN ([A-Z0-9 ]+)-----\n(.*?)\n-----END \1-----", re.DOTALL)
 PKCS12_VERSION = b"\x02\x01\x03\x30"
@@ -68,7 +68,7 @@ def trusting_context(path: str) -> ssl.SSLContext:
     :raises OSError: it cannot be read. :raises UnusableFile: it has no certificates.
     """
     with open(path, "rb") as file:
-        has_byte_order_mark = bool(byte_order_mark(file.read(4))[0])
+        has_byte_order_mark = file.read(4).startswith(BYTE_ORDER_MARKS)
     if not has_byte_order_mark:
         try:
             return ssl.create_default_context(cafile=path)
