@@ -6,23 +6,16 @@ import re
 
 from nebula.client import GiveUp, Retry
 from nebula.client.core.jobs.job import NO_HISTORY, RetryReason
-from nebula.client.core.jobs.policy import DETERMINISTIC_ERRORS, FailedAttempt, NoRetry, RetryRules, decide
-from nebula.client.workers.methods import JOB_RETRY_S
-from nebula.errors import DeliveryTimeout, NoSuchTopic
+from nebula.client.core.jobs.policy import FailedAttempt, NoRetry, RetryRules, decide
+from nebula.client.workers.methods import RETRY_FOR_S
+from nebula.errors import DeliveryTimeout
 
-WORKERS = {
-    "`run_jobs`": RetryRules(retry_for=JOB_RETRY_S, give_up_on=()),
-    "`run`": RetryRules(),
-    "`run` with `retry_for=3600`": RetryRules(retry_for=3600),
-    "`run` with `tries=3`": RetryRules(tries=3),
-}
+DEFAULT = RetryRules(retry_for=RETRY_FOR_S, give_up_on=())
+WORKERS = {"By default": DEFAULT, "With `tries=3`": DEFAULT._replace(tries=3)}
 ERRORS = {
     "`GiveUp`": FailedAttempt(GiveUp()),
     "The record cannot be decoded": FailedAttempt(ValueError(), is_undecodable=True),
-    ", ".join(f"`{each.__name__}`" for each in DETERMINISTIC_ERRORS): FailedAttempt(ValueError()),
-    "Any `OSError`, and other exceptions": FailedAttempt(OSError()),
-    "The time limit has expired": FailedAttempt(TimeoutError()),
-    "A topic is missing, or another cluster is unavailable": FailedAttempt(NoSuchTopic()),
+    "Any other exception, the time limit, or an outage of another cluster": FailedAttempt(ValueError()),
     "`Retry(60)`": FailedAttempt(Retry(60)),
     "`Retry(60, count=False)`": FailedAttempt(Retry(60, count=False)),
     "The worker's own cluster is unavailable": FailedAttempt(DeliveryTimeout(), is_outage=True),
@@ -46,4 +39,4 @@ def _fate(rules: RetryRules, failed: FailedAttempt) -> str:
         history, now = decision.history, now + decision.pause
     if not history.attempts:
         return "1 attempt"
-    return f"Attempts for {now / 3600:g} h" if rules.retry_for else f"{history.attempts + 1} attempts in {now:g} s"
+    return f"Attempts for {now / 3600:g} h" if not rules.tries else f"{history.attempts + 1} attempts in {now:g} s"

@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from nebula.client.core.arguments import PartitionName
     from nebula.client.core.client import Core, Node
     from nebula.client.core.consuming.starts import Where
+    from nebula.client.host import ClientHost
 
 T = TypeVar("T")
 OffsetOrEnd = int
@@ -47,6 +48,7 @@ class Administration:
     """The admin part of `nebula.client.base.BaseClient`. A method added here appears in all three clients."""
 
     if TYPE_CHECKING:
+        _host: ClientHost
         _clock_ahead_ms: int
 
         @property
@@ -62,10 +64,19 @@ class Administration:
     async def flush(self, timeout: float | None = None) -> None:
         """Wait until every published record is acknowledged or has failed.
 
+        :raises nebula.errors.ClientError: a record was not stored, and the program has not read its result.
+            In a transaction, the end of the transaction raises that.
         :raises nebula.errors.TimedOut: some are still pending.
         """
         timeout_s = MAX_TIMEOUT_S if timeout is None else timeout  # by then `delivery_timeout` has ended each of them
-        return await self._ask(lambda deadline: self._core.publisher.flush(deadline), timeout_s)
+        host = self._host.live
+
+        async def flush(deadline: float) -> None:
+            host.lost.prune()
+            await host.core.publisher.flush(deadline)
+
+        await host.run(flush, timeout_s)
+        host.lost.check()
 
     @call
     async def room(self, timeout: float | None = None) -> None:

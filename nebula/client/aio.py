@@ -14,6 +14,7 @@ from nebula.client.base import BaseClient
 from nebula.client.base_records import AwaitedRecords, ClosedByAsyncWith
 from nebula.client.checked_calls import Awaits, adapted, awaited, immediate, implemented_by, without_traceback
 from nebula.client.core.producing.batches import Published
+from nebula.client.core.producing.outputs import NotifyingOutput, Output
 from nebula.client.host import ClientHost, CoreCall
 from nebula.client.options import cluster, tls_context
 from nebula.client.session import ClientSession
@@ -50,29 +51,55 @@ def _settle_all(outcomes: list[FutureOutcome]) -> None:
         _settle(*each)
 
 
-class AsyncioRecord:
-    """The `FutureTarget` of one record. Cancelling its future withdraws the record if it was not sent yet."""
+class AsyncioRecord(NotifyingOutput):
+    """The `FutureTarget` and the `Output` of one record. Cancelling its future withdraws the record if it was not sent
+    yet."""
 
-    __slots__ = ("_session", "_topic", "future")
+    _was_read = False
 
     def __init__(self, session: AsyncioSession, topic: str) -> None:
         self._session, self._topic = session, topic
         self.future: asyncio.Future[Published] = asyncio.get_running_loop().create_future()
         self.future.add_done_callback(self._done)
 
+    @property
+    def output(self) -> Output:
+        return self
+
     def stored(self, _index: int, partition: int, offset: int) -> None:
         self._session.settle_soon(self.future, self.future.set_result, {"partition": partition, "offset": offset})
+        self.is_pending = False
+        if self._waiters:
+            self.end()
 
     def failed(self, _index: int, error: ClientError) -> None:
-        self._session.claim(error)
-        self._session.settle_soon(self.future, self.future.set_exception, without_traceback(error))
+        self.error = without_traceback(error)
+        self._session.note_failure(self)
+        self._session.settle_soon(self.future, self._fail, self.error)
+        self.end()
+
+    def _fail(self, error: BaseException) -> None:
+        self.future.set_exception(error)
+        if self._was_read:
+            self.future.exception()
 
     def refused(self, error: ClientError) -> None:
         raise error
 
+    @property
+    def is_read(self) -> bool:
+        # This is the flag behind asyncio's "exception was never retrieved".
+        return self._was_read or (self.future.done() and not self.future._log_traceback)
+
+    def mark_read(self) -> None:
+        self._was_read = True
+        if self.future.done() and not self.future.cancelled():
+            self.future.exception()
+
     def _done(self, future: asyncio.Future[Published]) -> None:
         if future.cancelled():
             self._session.thread.submit(self._session.core.publisher.withdraw, self._topic, self)
+            self.end()
 
 
 class AsyncioSession(ClientSession):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 import threading
 import time
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Self
@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Self
 from nebula.client.checked_calls import as_converted, call, checked_call
 from nebula.client.core.consuming.consumer import DEFAULT_MAX_RECORDS, Consumer, one_by_one
 from nebula.client.core.membership.group import GroupConsumer
+from nebula.client.core.producing.outputs import CollectedOutputs, collect_for_loop, error_of, unread_failures
 from nebula.client.core.records.building import Message
 from nebula.client.core.shares.member import ShareGroupConsumer
 from nebula.client.core.values import MAX_TIMEOUT_S, invalid_argument
@@ -42,17 +43,40 @@ class BaseRecords:
         self._timeout = timeout
         self._consumer: Consumer | None = None
         self._closed = False
-        self._records: Iterator[Message] = iter(())
+        self._records: Iterator[Message | None] = iter(())
+        self._left_loop: Iterator[Message | None] | None = None
+        """The records of the previous loop, from the beginning of a new one until it asks for its first record."""
+        self._has_looped = False
+        self._outputs: CollectedOutputs | None = None
+        """None without a group."""
         self._tracer: ClientTracer | None = None
 
     def __del__(self) -> None:
         _mark_dropped(self._consumer)
+        if self._outputs is not None:
+            self._outputs.is_open = False
+
+    def _collect_outputs(self) -> None:
+        """Attribute what the caller publishes from now on to its current record or batch."""
+        if self._outputs is None:
+            self._outputs = CollectedOutputs() if self._consumer is None else self._consumer.outputs
+        collect_for_loop(self._outputs)
+
+    def _begin_loop(self) -> None:
+        if self._outputs is None:
+            return
+        collect_for_loop(self._outputs)
+        if self._has_looped and self._left_loop is None:
+            self._left_loop, self._records = self._records, iter(())
+        self._has_looped = True
 
     async def _opened(self, timeout: float | None = None) -> Consumer:
         if self._consumer is None:
             if self._closed:
                 raise ClientClosed("the consumer was closed")
             self._consumer = consumer = await self._host.run(self._begin, timeout, _mark_dropped)
+            if self._outputs is not None:
+                consumer.outputs = self._outputs
             self._tracer = self._host.tracer(
                 consumer.coordinator.group if isinstance(consumer, GroupConsumer) else None
             )
@@ -61,15 +85,62 @@ class BaseRecords:
     async def _read(self, max_records: int, timeout: float | None, mark: bool) -> list[Message]:
         consumer = await self._opened()
         consumer.reader = threading.current_thread()
-        return await self._host.run(
-            lambda _deadline: consumer.records(max_records, timeout, mark), MAX_TIMEOUT_S, consumer.give_back
-        )
+        while True:
+            if isinstance(consumer, GroupConsumer):
+                collect_for_loop(consumer.outputs)
+                consumer.hold_outputs()
+                # A queue's member fetches only when it has finished all of its records.
+                await self._confirm_outputs(consumer, waits=isinstance(consumer, ShareGroupConsumer))
+            records = await self._host.run(
+                lambda _deadline: consumer.records(max_records, timeout, mark), MAX_TIMEOUT_S, consumer.give_back
+            )
+            consumer.outputs.clear()  # other tasks have published them, while the program had no record
+            if records or not consumer.is_interrupted:
+                return records
+
+    async def _confirm_outputs(self, consumer: GroupConsumer, waits: bool, is_new_loop: bool = False) -> None:
+        """Let the records whose outputs are stored count as finished, and repeat those whose outputs have failed.
+
+        :param waits: wait for the pending outputs, even if none has failed.
+        :param is_new_loop: also repeat for failures that the program has read, since they may have ended its loop.
+        :raises ClientError: an output has failed, and the program has not read that.
+        """
+        waits, consumer.is_interrupted = waits or consumer.is_interrupted, False
+        positions = [each for each in list(consumer.positions.values()) if each.unconfirmed]
+        if not positions or (not waits and all(each.confirm() for each in positions)):
+            return
+        outputs = consumer.unconfirmed_outputs()
+        await self._host.wait_for_outputs(outputs)
+        unread = unread_failures(outputs)
+        if repeated := {each for each in outputs if each.error is not None} if is_new_loop else set(unread):
+            await self._host.run(lambda _deadline: consumer.repeat_records(repeated), None)
+        for each in unread:
+            each.mark_read()
+        for position in positions:
+            position.confirm()
+        if unread:
+            raise error_of(unread)
+
+    async def _continue_loop(self, consumer: GroupConsumer) -> None:
+        """Go on with the fetched records, after a failed output or in a new loop."""
+        if self._left_loop is None:
+            return await self._confirm_outputs(consumer, waits=True)
+        for each in list(consumer.positions.values()):
+            if each.has_unfinished_record:
+                each.repeat_given()
+        await self._confirm_outputs(consumer, waits=True, is_new_loop=True)
+        self._records, self._left_loop = self._left_loop, None
 
     async def _more(self) -> bool:
         """Wait for the next records of a loop. Returns False if the loop has ended."""
         try:
             consumer = await self._opened()
+            if isinstance(consumer, GroupConsumer) and (self._left_loop is not None or consumer.is_interrupted):
+                await self._continue_loop(consumer)
+                return True
             found = [] if consumer.at_end else await self._read(DEFAULT_MAX_RECORDS, self._timeout, mark=False)
+            if not found and isinstance(consumer, GroupConsumer):
+                await self._confirm_outputs(consumer, waits=True)
         except ClientClosed:
             has_ended = self._closed if self._consumer is None else self._host.ends_loop(self._consumer)
             if has_ended:
@@ -90,7 +161,7 @@ class BaseRecords:
         :raises nebula.errors.OffsetOutOfRange: a partition does not hold the next offset;
             `low` and `high` are its ends.
         """
-        self._records = iter(())
+        self._records, self._left_loop = iter(()), None
         start_ns = time.time_ns()
         records = await self._read(max_records, timeout if max_records > 0 else 0.0, mark=True)
         if records and self._tracer is not None:
@@ -143,6 +214,7 @@ class BaseRecords:
     @call
     async def commit(self, offsets: Mapping[PartitionName, Any] | None = None, timeout: float | None = None) -> None:
         """Commit all records returned so far, or the given offsets: {(topic, partition): offset or (offset, text)}.
+        This first waits until the records that the program has published for them are stored, and fails if one is not.
 
         :raises nebula.errors.CommitFailed: there is no group, or the partitions now belong to another member.
         """
@@ -150,6 +222,8 @@ class BaseRecords:
         if not isinstance(consumer, GroupConsumer):
             raise CommitFailed("this consumer is not in a group")
         with self._settling("commit"):
+            consumer.hold_outputs()
+            await self._confirm_outputs(consumer, waits=True)
             await self._host.run(lambda deadline: consumer.commit(deadline, as_converted(offsets)), timeout)
 
     def _settling(self, operation: str, record: Message | None = None) -> AbstractContextManager[None]:
@@ -201,7 +275,7 @@ class BaseRecords:
         if self._tracer is not None:
             if isinstance(failed, Exception):
                 self._tracer.failed(failed)
-            self._records = iter(())  # ends the span of the last record
+            self._records, self._left_loop = iter(()), None  # ends the span of the last record
         self._closed, consumer = True, self._consumer
         if consumer is None or consumer.closed is not None:
             return
@@ -254,8 +328,9 @@ class ClosedByAsyncWith:
 class AwaitedRecords(BaseRecords, ClosedByAsyncWith):
     """Records for ``async for``."""
 
-    def __aiter__(self) -> Self:
-        return self
+    def __aiter__(self) -> AsyncIterator[Message]:
+        self._begin_loop()
+        return AwaitedLoop(self)
 
     async def __anext__(self) -> Message:
         while (record := next(self._records, None)) is None:
@@ -267,3 +342,16 @@ class AwaitedRecords(BaseRecords, ClosedByAsyncWith):
 
         def __iter__(self):
             raise TypeError("iterate over this client's records with `async for`")
+
+
+class AwaitedLoop:
+    """The iterator of one ``async for``. Unlike on the records themselves, `aiter` on it begins no new loop."""
+
+    def __init__(self, records: AwaitedRecords) -> None:
+        self._next = records.__anext__
+
+    def __aiter__(self) -> Self:
+        return self
+
+    def __anext__(self) -> Awaitable[Message]:
+        return self._next()

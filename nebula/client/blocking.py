@@ -16,8 +16,8 @@ from nebula.client.base import BaseClient
 from nebula.client.base_records import BaseRecords
 from nebula.client.checked_calls import Blocks, adapted, at_once, immediate, raised_by, refuse_await
 from nebula.client.core.arguments import REQUIRED
-from nebula.client.core.membership.group import GroupConsumer
 from nebula.client.core.producing.batches import MAX_RECORD, Published, outgoing
+from nebula.client.core.producing.outputs import SCOPE, register
 from nebula.client.core.records.building import PER_RECORD
 from nebula.client.futures import FutureRecord, PublishFuture
 from nebula.client.host import ClientHost, CoreCall
@@ -65,17 +65,17 @@ class Records(BaseRecords, ClosedByWith):
     recovers. With them, an outage raises its cause when `timeout` expires.
 
     In a group, `commit()` commits the current record and all earlier ones. With auto_commit, the client commits only
-    the records before the current one, so after a crash the record that was being processed is delivered again.
+    the records before the current one, so after a crash the record that was being processed is delivered again. A new
+    loop begins with that record too. No record is committed before those that its code has published are stored.
 
     Only one thread at a time may iterate or poll; any thread may call `close`.
     """
 
     def __iter__(self) -> Iterator[Message]:
-        # `yield from` closes its iterator when the caller's loop fails, and does not pass the exception.
-        # That must not commit the record.
-        if isinstance(self._consumer, GroupConsumer) and self._consumer.commit_on_close:
-            return iter(self.__next__, None)
-        return self
+        # The iterator is another object, so that `islice` and `iter` on it begin no new loop. It has no `close`, which
+        # `yield from` would call without the exception when the caller's loop fails.
+        self._begin_loop()
+        return iter(self.__next__, None)
 
     def __next__(self) -> Message:
         try:
@@ -95,6 +95,7 @@ def _appending_to_inbox(general: Callable[..., Any]) -> Callable[..., Any]:
 
     The wrapper inlines `PublishInbox.is_open` and `add`. `general` opens inboxes, waits, traces and schedules.
     """
+    current_scope = SCOPE.get
 
     def publish_later(
         self: Any, /, topic: Any = REQUIRED, key: Any = None, value: Any = REQUIRED, *extra: Any, **more: Any
@@ -136,6 +137,10 @@ def _appending_to_inbox(general: Callable[..., Any]) -> Callable[..., Any]:
                 raise ClientClosed()
         except ClientError as error:
             self._host.live.refuse(FutureRecord(inbox.outcomes, future), error)
+        if (scope := current_scope(None)) is None or scope.collectors:
+            register(future)
+        else:
+            future.scope = scope
         return future
 
     update_wrapper(publish_later, general)

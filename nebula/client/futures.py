@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from nebula.client.core.loop import Loop
 from nebula.client.core.producing.batches import BatchTarget, Published
+from nebula.client.core.producing.outputs import Output, OutputScope
 from nebula.errors.client import ClientError
 
 log = logging.getLogger("concurrent.futures")
@@ -16,7 +17,7 @@ DoneCallback = Callable[[Future[Published]], object]
 
 
 class PublishFuture(Future[Published]):
-    """The result of one record.
+    """The result of one record. It is an `Output`.
 
     The lock and lists of a `Future` cost more than publishing its record. So they are created only for waiting,
     cancelling and failing. Until then no lock is needed: the core sets `_offset` and then reads `_is_watched`, and the
@@ -32,7 +33,9 @@ class PublishFuture(Future[Published]):
     _callbacks: list[DoneCallback] | None = None
     """The callbacks that were added before the fields of `Future` were created."""
     _was_read = False
-    _on_unread_error: Callable[[BaseException], object]
+    scope: OutputScope | None = None
+    error: BaseException | None = None
+    was_raised = False
 
     if not TYPE_CHECKING:
         __init__ = object.__init__
@@ -58,10 +61,23 @@ class PublishFuture(Future[Published]):
             except Exception:
                 log.exception("exception calling callback for %r", self)
 
-    def reject(self, error: ClientError, on_unread_error: Callable[[BaseException], object]) -> None:
-        """Fail the future. If the program drops it without reading it, `on_unread_error` gets the error."""
-        self._on_unread_error, self.__class__ = on_unread_error, FailedPublishFuture
+    def reject(self, error: ClientError) -> None:
+        self.error = error
         self._settle(self.set_exception, error)
+
+    @property
+    def is_pending(self) -> bool:
+        return self._offset is None and not self.done()
+
+    @property
+    def is_read(self) -> bool:
+        return self._was_read or self.cancelled()
+
+    def mark_read(self) -> None:
+        self._was_read = True
+
+    def notify(self, wake: Callable[[], object]) -> None:
+        self.add_done_callback(lambda _future: wake())
 
     def _settle(self, settle: Callable[[Any], None], outcome: object) -> None:
         """Set the outcome unless there is one already: a thread that is ending may still run a call that it has
@@ -82,31 +98,26 @@ class PublishFuture(Future[Published]):
     def result(self, timeout: float | None = None) -> Published:
         if self._offset is not None and not self._has_fields:
             return {"partition": self._partition, "offset": self._offset}
-        self._was_read = True
-        return super().result(timeout)
+        self.exception(timeout)
+        return super().result()
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
         if self._offset is not None and not self._has_fields:
             return None
-        self._was_read = True
-        return super().exception(timeout)
+        was_read, self._was_read = self._was_read, True  # also while this waits, for the `flush` of another thread
+        try:
+            return super().exception(timeout)
+        except BaseException:
+            self._was_read = was_read
+            raise
 
     def add_done_callback(self, fn: DoneCallback) -> None:
-        self._was_read = True
         if self._has_fields:
             return super().add_done_callback(fn)
         self.__dict__.setdefault("_callbacks", []).append(fn)
         self._is_watched = True
         if self.done():
             self._run_callbacks()
-
-
-class FailedPublishFuture(PublishFuture):
-    """The class of a future from its failure on. A finalizer would slow down the others."""
-
-    def __del__(self) -> None:
-        if not self._was_read and self.done() and not self.cancelled() and (error := self.exception()) is not None:
-            self._on_unread_error(error)
 
 
 class LazyField:
@@ -132,14 +143,9 @@ class FutureOutcomes(BatchTarget):
     It settles them in order, outside the producer's own calls, since their callbacks may publish.
     """
 
-    def __init__(
-        self,
-        loop: Loop,
-        unheard: Callable[[BaseException], object],
-        claim: Callable[[BaseException], object] = lambda _error: None,
-    ) -> None:
-        """`unheard` gets each error that the program never reads. `claim` is `ClientHost.claim`."""
-        self.unheard, self._claim = unheard, claim
+    def __init__(self, loop: Loop, on_failure: Callable[[Output], object]) -> None:
+        """`on_failure` is `ClientHost.note_failure`."""
+        self._on_failure = on_failure
         self._loop = loop
 
     def stored(self, future: PublishFuture, partition: int, offset: int) -> None:
@@ -149,8 +155,9 @@ class FutureOutcomes(BatchTarget):
         self._loop.soon(self._resolve, futures, partition, base)
 
     def failed(self, future: PublishFuture, error: ClientError) -> None:
-        self._claim(error)
-        self._loop.soon(future.reject, error, self.unheard)
+        future.error = error
+        self._on_failure(future)
+        self._loop.soon(future.reject, error)
 
     @staticmethod
     def _resolve(futures: list[PublishFuture], partition: int, base: int) -> None:
@@ -172,6 +179,10 @@ class FutureRecord:
         self._outcomes = outcomes
         self.future = future or PublishFuture()
 
+    @property
+    def output(self) -> Output:
+        return self.future
+
     def stored(self, _index: int, partition: int, offset: int) -> None:
         self._outcomes.stored(self.future, partition, offset)
 
@@ -179,4 +190,4 @@ class FutureRecord:
         self._outcomes.failed(self.future, error)
 
     def refused(self, error: ClientError) -> None:
-        self.future.reject(error, self._outcomes.unheard)
+        self.future.reject(error)

@@ -5,10 +5,9 @@ from __future__ import annotations
 import logging
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from concurrent.futures import Future
-from contextlib import suppress
-from functools import partial
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from nebula.client.core.client import Core
@@ -16,8 +15,9 @@ from nebula.client.core.consuming.consumer import Consumer
 from nebula.client.core.jobs.policy import is_transient
 from nebula.client.core.loop import Promise
 from nebula.client.core.producing.batches import Outgoing, Published, Target
+from nebula.client.core.producing.outputs import CollectedOutputs, LostOutputs, Output, error_of, unread_failures
 from nebula.client.core.values import MAX_TIMEOUT_S
-from nebula.errors.client import ClientClosed, ClientError, NoSuchTopic
+from nebula.errors.client import ClientClosed, ClientError, NoSuchTopic, TransactionMisuse
 from nebula.errors.words import printable_lines
 
 if TYPE_CHECKING:
@@ -25,6 +25,10 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 log = logging.getLogger("nebula.client")
+LOSS_REPORT_DELAY_S = 1.0
+"""How long lost records are collected for one line of the log."""
+READ_GRACE_S = 0.01
+"""Seconds that the program's callbacks get to read a failure, before an attempt or a loop fails with it."""
 
 
 def _escape_traceback(record: logging.LogRecord) -> bool:
@@ -50,6 +54,9 @@ class FutureTarget(Target, Protocol):
     """Receives the outcome of one record, and settles a future or Deferred."""
 
     future: Any
+
+    @property
+    def output(self) -> Output: ...
 
     def refused(self, error: ClientError) -> None:
         """Fail a record that cannot be passed to the core. This is called in the caller's thread."""
@@ -140,9 +147,52 @@ class ClientHost(ABC):
     def refuse(self, target: FutureTarget, error: ClientError) -> None:
         """Fail a record that cannot be handed to the core. Its transaction fails too: the future may be ignored."""
         target.refused(error)
-        if self.core.producer.transactions is not None:
-            with suppress(ClientClosed):
-                self.schedule(self.core.producer.spoil, error)
+        try:
+            self.schedule(self.core.producer.spoil, error)
+            self.schedule(self.note_failure, target.output)
+        except ClientClosed:
+            self.lost.add(target.output)
+            self.log_lost()
+
+    @cached_property
+    def lost(self) -> LostOutputs:
+        return LostOutputs()
+
+    def note_failure(self, output: Output) -> None:
+        """Keep a failed output for `flush`, `close` and the log. This is called in the core."""
+        assert output.error is not None
+        self.claim(output.error)
+        if self.core.producer.transactions is not None and not isinstance(output.error, TransactionMisuse):
+            output.mark_read()  # the end of the transaction reports it
+        elif self.lost.add(output):
+            self.core.loop.at(self.core.loop.now + LOSS_REPORT_DELAY_S, self.log_lost)
+
+    def log_lost(self) -> None:
+        """Log how many records were not stored although the program may think so."""
+        if (line := self.lost.take_log_line()) is not None:
+            self.log_failure(*line)
+
+    async def wait_for_outputs(self, outputs: Sequence[Output]) -> None:
+        """Wait until these outputs, of any client, are stored or have failed."""
+        for each in reversed(outputs):  # the others usually end before the last
+            if each.is_pending:
+                wake, wait = self.wakeup()
+                each.notify(wake)
+                await wait()
+        if unread_failures(outputs):
+            await self.sleep(READ_GRACE_S)
+
+    async def confirm(self, collected: CollectedOutputs) -> None:
+        """Wait for the outputs of an attempt. :raises ClientError: one has failed, and nobody has read that."""
+        outputs = collected.take()
+        try:
+            await self.wait_for_outputs(outputs)
+            if failures := unread_failures(outputs):
+                raise error_of(failures)
+        except BaseException:
+            for each in outputs:  # the attempt fails, so they do not matter
+                each.mark_read()
+            raise
 
     def must_wait_for_space(self) -> bool:
         """Whether a caller has to wait for buffer space before `publish_later`."""
@@ -181,7 +231,7 @@ class ClientHost(ABC):
             return bool(cluster_id == own.metadata.cluster_id)
         return not addresses.isdisjoint(map(str, (*own.seeds, *own.metadata.nodes.values())))
 
-    def log_failure(self, text: str, error: Exception) -> None:
+    def log_failure(self, text: str, error: BaseException) -> None:
         """Log an error of the program with its exception, which error trackers such as Sentry report."""
         log.error("%s", text, exc_info=error)
 

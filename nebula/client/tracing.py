@@ -113,13 +113,14 @@ class SendSpan:
     def until(self, result: Any) -> Any:
         """End the span when a future, Deferred or coroutine completes. Returns what the caller gets in its place.
 
-        A failure still counts as not retrieved afterwards, so that it is logged if the program ignores it.
+        A failure still counts as not retrieved afterwards, so that it is raised if the program ignores it.
         """
         if isinstance(result, Future):
             Future.add_done_callback(result, self._future_done)
             return result
         if isinstance(result, asyncio.Future):
-            return self._mirrored(result)
+            result.add_done_callback(self._asyncio_future_done)
+            return result
         if hasattr(result, "addCallbacks"):
             return result.addCallbacks(self._end, lambda failure: (self._end(failure.value), failure)[1])
         return self._awaited(result)
@@ -127,17 +128,8 @@ class SendSpan:
     def _future_done(self, future: Future[Any]) -> None:
         self._end(CancelledError() if future.cancelled() else Future.exception(future) or Future.result(future))
 
-    def _mirrored(self, inner: asyncio.Future[Any]) -> asyncio.Future[Any]:
-        outer = inner.get_loop().create_future()
-
-        def settle(_inner: object) -> None:
-            outcome = self._end(asyncio.CancelledError() if inner.cancelled() else inner.exception() or inner.result())
-            if not outer.done():
-                (outer.set_exception if isinstance(outcome, BaseException) else outer.set_result)(outcome)
-
-        inner.add_done_callback(settle)
-        outer.add_done_callback(lambda _outer: inner.cancel())
-        return outer
+    def _asyncio_future_done(self, future: asyncio.Future[Any]) -> None:
+        self._end(asyncio.CancelledError() if future.cancelled() else future._exception or future.result())
 
     async def _awaited(self, result: Awaitable[Any]) -> Any:
         with self:
@@ -226,9 +218,12 @@ class ClientTracer:
             if trace.get_current_span() is span:
                 context.attach(before)
 
-    def processed(self, records: Iterator[Message]) -> Iterator[Message]:
+    def processed(self, records: Iterator[Message | None]) -> Iterator[Message | None]:
         """Give each record a span, which is current until the loop asks for the next one or the iterator is dropped."""
         for record in records:
+            if record is None:
+                yield None
+                continue
             with self.processing(record) as self._processing:
                 self._record = record
                 try:

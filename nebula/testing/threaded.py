@@ -12,6 +12,7 @@ from twisted.internet.defer import Deferred, DeferredLock
 from twisted.python.failure import Failure
 
 from nebula.broker.process.reactor import close_reactor, new_reactor
+from nebula.errors.client import ClientError
 from nebula.testing.clock import deliver_schedules, total_seconds
 from nebula.testing.embedded import EmbeddedCluster
 from nebula.testing.faults.application import Application
@@ -283,7 +284,8 @@ class Broker(NamedFaults):
             for application in self._injector.applications:
                 application.stop(timeout=1.0)
         while self._clients:
-            self._clients.pop().close(timeout=1.0)
+            with suppress(ClientError):  # the test is over, and may have lost records on purpose
+                self._clients.pop().close(timeout=1.0)
         if self._thread.is_alive():
             try:
                 self._call(self.cluster.stop)

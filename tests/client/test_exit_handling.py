@@ -95,18 +95,18 @@ class ExitTests(SynchronousTestCase):
             (produced(errors.TOPIC_AUTHORIZATION_FAILED), "1 record not stored"),
             (SILENCE, "exited before the acknowledgement of 1 record"),
         ):
-            future = self.start(response)
+            self.start(response)
             with self.assertLogs("nebula.client", "ERROR") as logs:
                 session._end()
-                del future
-            self.assertIn(text, logs.output[0])
+            self.assertIn(text, logs.output[-1])
 
     def test_transaction_reports_its_own_records(self):
         """If this failed, a record outside any transaction would be lost in silence, or others reported twice."""
         self.start(transactional_id="t").cancel()
         with self.assertLogs("nebula.client", "ERROR") as logs:
-            self.session.unheard(NotAuthorised())
-            self.session.unheard(TransactionMisuse())
+            for error in (TransactionMisuse(), NotAuthorised()):
+                self.session.target("stars").failed(0, error)
+            self.session.log_lost()
         self.assertEqual(["TransactionMisuse" in line for line in logs.output], [True])
 
     def test_first_signal_only_stops_workers(self):

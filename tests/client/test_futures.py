@@ -9,6 +9,7 @@ from concurrent import futures
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client.core.loop import Loop
+from nebula.client.core.producing.outputs import unread_failures
 from nebula.client.futures import FutureOutcomes, FutureRecord
 from nebula.errors.client import DeliveryTimeout
 
@@ -19,8 +20,8 @@ RESULT = {"partition": 1, "offset": 7}
 
 class FutureTests(SynchronousTestCase):
     def setUp(self):
-        self.loop, self.unheard = Loop(0.0), []
-        self.outcomes = FutureOutcomes(self.loop, self.unheard.append)
+        self.loop, self.failed = Loop(0.0), []
+        self.outcomes = FutureOutcomes(self.loop, self.failed.append)
 
     def store(self, *records):
         for record in records:
@@ -71,17 +72,23 @@ class FutureTests(SynchronousTestCase):
             with self.assertLogs("concurrent.futures"):
                 end(record)
                 self.store()
-            self.assertEqual((seen, self.unheard), ([1, 2], []))
+            self.assertEqual(seen, [1, 2])
 
     def test_only_an_error_that_nobody_has_read_is_reported(self):
         """If this failed, a record would be lost in silence, or the log would report what the program has handled."""
-        records, error = [FutureRecord(self.outcomes) for _ in range(3)], DeliveryTimeout("late")
-        records[0].failed(0, error)
-        records[1].failed(0, DeliveryTimeout("read"))
-        self.store(records[2])
-        records[1].future.exception()
-        records.clear()
-        self.assertEqual(self.unheard, [error])
+        uses = {
+            "nothing": lambda future: None,
+            "a callback": lambda future: future.add_done_callback(lambda _done: None),
+            "a wait that times out": lambda future: self.assertRaises(TimeoutError, future.result, 0),
+            "a callback that reads": lambda future: future.add_done_callback(lambda done: done.exception()),
+            "cancelling": lambda future: future.cancel(),
+        }
+        records = {name: FutureRecord(self.outcomes) for name in uses}
+        for name, record in records.items():
+            uses[name](record.future)
+            record.failed(0, DeliveryTimeout(name))
+        self.store()
+        self.assertEqual([each.error.text for each in unread_failures(self.failed)], list(uses)[:3])
 
     def test_waiting_races_with_storing(self):
         """If this failed, a thread that begins to wait just as its record is stored would wait indefinitely."""

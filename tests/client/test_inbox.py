@@ -14,8 +14,9 @@ from uuid import UUID
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import NebulaClient, blocking, inbox, session
+from nebula.client.core.producing.outputs import SCOPE, OutputScope
 from nebula.client.host import ClientHost
-from nebula.errors import ClientClosed, MadeBeforeFork
+from nebula.errors import ClientClosed, ClientError, MadeBeforeFork
 from nebula.records.record import read_records
 from nebula.wire import errors
 from tests.client.server import Server
@@ -74,7 +75,7 @@ class InboxTests(SynchronousTestCase):
                 value = rng.choice((b"%d" % number, bytes(500), str(number), {"n": number}, bytearray(3), None, 1.5))
                 more = {"partition": 9} if number == 190 else rng.choice(options)
                 futures.append(self.client.publish_later([] if number == 150 else topic, key, value, **more))
-        self.client.flush()
+        self.assertRaises(ClientError, self.client.flush)
         self.assertEqual(self.host.core.producer.held, 0)
         logs = {
             tp: [(*record[2:], record.timestamp == 1 << 40) for batch in log.batches for record in read_records(batch)]
@@ -103,6 +104,7 @@ class InboxTests(SynchronousTestCase):
     def test_cost(self):
         """If this failed, one record per call would have become slower."""
         self.start()
+        SCOPE.set(OutputScope())  # an earlier test may have left a loop open in this thread
         for key in (None, b"k"):
             with self.paused_core():
                 calls = calls_made(

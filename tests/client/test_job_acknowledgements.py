@@ -42,14 +42,15 @@ class HandlerOutcomeTests(QueueCase):
         """If this failed, a failed job would be accepted, or come back too early."""
         for deliveries, error, delay_ms in ((1, OSError(), 500), (4, OSError(), 4000), (1, Retry(0.0101), 11)):
             self.begin()
+            self.patch(self.core.cluster.environment, "random", lambda: 0.0)
             self.work(deliveries)
             self.handler.fail(0, error)
             self.assertEqual(self.acknowledged(), [(0, RELEASE, {"delay_ms": delay_ms})])
             self.assertEqual(self.values("stars-dead"), [])
 
     def test_last_attempt_becomes_a_dead_letter(self):
-        """If this failed, earlier deliveries or the group's limit would not count."""
-        for deliveries, tries in ((5, None), (2, 2), (5, 5)):
+        """If this failed, earlier deliveries would not count."""
+        for deliveries, tries in ((2, 2), (5, 5)):
             self.begin()
             self.work(deliveries, tries=tries)
             self.handler.fail(0, OSError())
@@ -57,7 +58,7 @@ class HandlerOutcomeTests(QueueCase):
 
     def test_refused_dead_letter_releases_the_job(self):
         """If this failed, a job would be accepted without its dead letter."""
-        running = self.work()
+        running = self.work(tries=1)
         self.respond(apis.PRODUCE, produced(errors.TOPIC_AUTHORIZATION_FAILED, "stars-dead"))
         self.handler.fail(0, ValueError())
         self.fails(NotAuthorised, running)

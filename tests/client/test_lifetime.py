@@ -94,7 +94,7 @@ class LifetimeTests(LifetimeCase):
     def test_undeliverable_records(self) -> None:
         """If this failed, a program whose last records could not be sent would end as if all were well."""
         result = subprocess.run([sys.executable, "-c", NOBODY], capture_output=True, text=True, timeout=60, check=False)
-        self.assertIn("1 record not stored, and the result was never checked", result.stderr)
+        self.assertIn("1 record not stored, and the result has not been checked", result.stderr)
 
     def test_a_cluster_that_is_gone(self) -> None:
         """If this fails, after Ctrl-C `nebula demo --keep` waits half a minute for the nodes that it has just ended."""

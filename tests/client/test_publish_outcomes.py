@@ -83,7 +83,7 @@ class PublishTests(ScriptedCase):
         pending = [self.client.publish_later("stars", None, "v") for _ in range(3)]
         self.fails(raised.TimedOut, self.client.flush(0.2), "3 records")
         self.fails(raised.BufferFull, self.client.room(0.2))
-        self.result(self.client.close(0.2))
+        self.fails(raised.ClientClosed, self.client.close(0.2))
         self.assertEqual(self.core.left, 3)
         for deferred in pending:
             self.fails(raised.ClientClosed, deferred)
@@ -134,7 +134,7 @@ class PublishTests(ScriptedCase):
         self.begin(retry_first=5, retry_max=5)
         self.respond(apis.PRODUCE, produced(errors.NOT_ENOUGH_REPLICAS))
         pending = self.client.publish_many("stars", PAIR), self.client.publish("missing", None, "v")
-        self.result(self.client.close(0.1))
+        self.fails(raised.ClientClosed, self.client.close(0.1))
         self.assertEqual(self.core.left, 3)
         for deferred in pending:
             self.fails(raised.ClientClosed, deferred)

@@ -45,7 +45,7 @@ class SetUpTests(QueueCase):
         configs["max.message.bytes"] = str(50_000 + LETTER_BYTES)
         self.assertEqual(self.changes(apis.CREATE_TOPICS, "topics"), [configs])
         self.assertEqual(self.changes(apis.ALTER_CONFIGS, "resources"), [{TOPIC_CONFIG: "dlq.g", COPY_CONFIG: "true"}])
-        self.assertEqual(self.world.log, [])
+        self.assertEqual(self.warnings("dlq.g"), 0)
 
     def test_operators_config_is_kept(self):
         """If this failed, a worker would overwrite the group's config, or leave its topic missing."""

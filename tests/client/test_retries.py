@@ -78,7 +78,7 @@ class WaitingPlaceTests(QueueCase):
         self.fail_job(Retry(20))
         self.stored.reject(NotAuthorised("no ACL"))
         self.assertEqual([acknowledgement[:2] for acknowledgement in self.acknowledged()], [(0, RELEASE)])
-        self.assertEqual(self.warnings("cannot wait in retry.g"), 1)
+        self.assertEqual(self.warnings("no ACL"), 1)
         for error, deliveries in ((Retry(1.2), 5), (Retry(1.2, count=False), 1)):
             self.fail_job(error, deliveries, tries=6)
             self.stored.reject(NotAuthorised("no ACL"))

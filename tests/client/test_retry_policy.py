@@ -7,7 +7,6 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.client import GiveUp, Retry
 from nebula.client.core.jobs.job import AttemptHistory, NextAttempt, RetryReason
 from nebula.client.core.jobs.policy import (
-    MAX_RELEASED,
     FailedAttempt,
     NoRetry,
     QueueLimits,
@@ -39,12 +38,11 @@ class DecisionTests(SynchronousTestCase):
         self.check(
             ({}, 5, OSError(), {"random": 0.9}, 8),
             ({}, 6, OSError(), {}, DEAD_LETTER),
-            ({}, 5, OSError(), {"delivery_limit": 5}, DEAD_LETTER),
             ({"pause": 60}, 3, OSError(), {}, 60),
-            ({"tries": 7}, 6, ValueError(), {"delivery_limit": 5}, 16),
-            ({"pause": 60, "max_pause": 200}, 2, OSError(), {}, 120),
-            ({"pause": 60, "max_pause": 200}, 3, OSError(), {"random": 0.5}, 150),
-            (HOURS, 10**6, OSError(), {"delivery_limit": 5}, 300),
+            ({"tries": 7}, 6, ValueError(), {}, 16),
+            (HOURS | {"pause": 60, "max_pause": 200}, 2, OSError(), {}, 120),
+            (HOURS | {"pause": 60, "max_pause": 200}, 3, OSError(), {"random": 0.5}, 150),
+            (HOURS, 10**6, OSError(), {}, 300),
             (HOURS, 50, OSError(), {"now": 6 * 3600 - 7}, 7),
             (HOURS, 50, OSError(), {"now": 6 * 3600}, DEAD_LETTER),
             (HOURS, 1, KeyError(), {}, DEAD_LETTER),
@@ -97,26 +95,20 @@ class DecisionTests(SynchronousTestCase):
 class PlaceTests(SynchronousTestCase):
     def test_places(self):
         """If this failed, the broker would give up a job that has attempts left, or a retry would lose its history."""
-        queue = QueueLimits(has_delivery=True, max_delay=60, released=0, has_retry_topic=True)
+        queue = QueueLimits(has_delivery=True, max_delay=60, has_retry_topic=True)
         refused = queue._replace(has_retry_topic=False)
-        for rules, reason, pause, limits, expected in (
-            ({}, FAILURE, 1, None, "WORKER"),
-            (HOURS, FAILURE, 1, None, "COMMIT"),
-            ({"max_pause": 9}, FAILURE, 1, None, "COMMIT"),
-            ({}, POSTPONED, 1, None, "COMMIT"),
-            (HOURS, OUTAGE, 1, None, "WORKER"),
-            (HOURS, OUTAGE, 1, queue, "WORKER"),
-            ({}, FAILURE, 10, queue, "PARTITION"),
-            ({}, FAILURE, 11, queue, "RETRY_TOPIC"),
-            ({}, POSTPONED, 1, queue, "RETRY_TOPIC"),
-            (HOURS, FAILURE, 1, queue, "RETRY_TOPIC"),
-            ({}, FAILURE, 1, queue._replace(has_delivery=False), "RETRY_TOPIC"),
-            ({}, FAILURE, 1, queue._replace(released=MAX_RELEASED), "RETRY_TOPIC"),
-            (HOURS, FAILURE, 60, refused, "PARTITION"),
-            (HOURS, FAILURE, 61, refused, "WORKER"),
-            ({}, POSTPONED, 1, refused, "WORKER"),
-            ({}, FAILURE, 1, refused._replace(has_delivery=False), "WORKER"),
+        for reason, pause, limits, expected in (
+            (FAILURE, 1, None, "COMMIT"),
+            (POSTPONED, 1, None, "COMMIT"),
+            (OUTAGE, 1, None, "WORKER"),
+            (OUTAGE, 1, queue, "WORKER"),
+            (POSTPONED, 1, queue, "RETRY_TOPIC"),
+            (FAILURE, 1, queue, "RETRY_TOPIC"),
+            (FAILURE, 60, refused, "PARTITION"),
+            (FAILURE, 61, refused, "WORKER"),
+            (POSTPONED, 1, refused, "WORKER"),
+            (FAILURE, 1, refused._replace(has_delivery=False), "WORKER"),
         ):
             attempt = NextAttempt(reason, pause, AttemptHistory(), 0.0, "")
-            observed = choose_wait(RetryRules(**rules), attempt, limits)
-            self.assertIs(observed, WaitingPlace[expected], (rules, reason, pause, limits))
+            observed = choose_wait(attempt, limits)
+            self.assertIs(observed, WaitingPlace[expected], (reason, pause, limits))

@@ -1,7 +1,6 @@
 """`run_jobs` and a worker's treatment of a handler's errors, on simulated time."""
 
 import json
-import ssl
 from contextlib import contextmanager
 from contextvars import ContextVar
 
@@ -105,11 +104,10 @@ class RunJobsTests(QueueCase):
 
 class FailureTests(GroupCase):
     def test_errors_of_run(self):
-        """If this failed, `run` would have new defaults, or misjudge an error that says what it wants."""
+        """If this failed, `run` would give up before its time, or misjudge an error that says what it wants."""
         for error, options, attempts in (
-            (ValueError(), {}, 1),
-            (ValueError(), {"give_up_on": ()}, 6),
-            (ssl.SSLCertVerificationError(), {}, 6),
+            (ValueError(), {"give_up_on": ValueError}, 1),
+            (ValueError(), {"tries": 6}, 6),
             (GiveUp(), {"tries": 3, "errors": KeyError}, 1),
             (ExceptionGroup("tasks", [Retry(0), GiveUp()]), {}, 1),
             (NoSuchTopic(), {"tries": 2}, 2),
@@ -117,6 +115,23 @@ class FailureTests(GroupCase):
             self.begin()
             self.result(self.work(handler := raising(*[error] * 9), **options))
             self.assertEqual((9 - len(handler.left), self.outcome()), (attempts, (1, 1)), error)
+
+    def test_run_holds_back_a_key_for_a_day(self):
+        """If this failed, one error page, or a long outage, would let a record overtake an earlier one of its key."""
+        for options, hours, outcome in (({}, 23.9, (0, 0)), ({}, 24.1, (2, 1)), ({"retry_for": None}, 48, (0, 0))):
+            self.begin()
+            self.append(b"1", key=b"k")
+
+            def handle(record):
+                if record.offset == 0:
+                    self.client._host.now = lambda: self.world.loop.now + ahead_s
+                    raise ValueError("not JSON")
+
+            ahead_s = 0
+            self.work(handle, max_pause=0.5, **options)
+            ahead_s = hours * 3600
+            self.world.run(3)
+            self.assertEqual(self.outcome(), outcome, (options, hours))
 
     def test_a_missing_topic_is_no_outage(self):
         """If this failed, a job that publishes to a wrong topic would be retried indefinitely, and block its key."""

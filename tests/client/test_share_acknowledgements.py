@@ -52,7 +52,9 @@ class SharePositionTests(SynchronousTestCase):
     def test_individual_acknowledgement(self):
         """If this failed, a released record would also be accepted, or one of another member could be rejected."""
         self.position.take(3, True)
-        self.assertEqual([offset for offset in (0, 1, 1, 3, 4, 5) if self.position.put_aside(offset)], [1, 4])
+        self.assertEqual(
+            [offset for offset in (0, 1, 1, 3, 4, 5) if self.position.put_aside(offset, offset + 1)], [1, 4]
+        )
         self.assertEqual(self.position.out, [(2, 3), (5, 6)])
 
     def test_withdrawal_keeps_the_current_record(self):

@@ -76,7 +76,9 @@ class SpanStatusTests(QueueCase):
     def test_worker(self):
         """If this failed, a handler's error would be missing from its trace."""
         self.offer(0, 1)
-        self.result(self.client.run(lambda job: 1 / job.offset, "stars", group="g", protocol="share", timeout=0.3))
+        self.result(
+            self.client.run(lambda job: 1 / job.offset, "stars", group="g", protocol="share", timeout=0.3, tries=1)
+        )
         self.assertEqual(
             (self.outcomes("process stars"), self.values("stars-dead")), (["ZeroDivisionError", "ok"], [b"0"])
         )

@@ -14,6 +14,7 @@ import threading
 import time
 from collections import Counter
 from concurrent.futures import Future
+from contextvars import Context
 from dataclasses import dataclass
 from datetime import timedelta
 from types import SimpleNamespace
@@ -177,7 +178,9 @@ class Workers(WithBroker):
                 return tries == {1: most, 2: 3, 3: 8}
 
             self.stop = type("Condition", (), {"is_set": staticmethod(done)})
-            await self.work(handle, into=Order, group=group, protocol=protocol, concurrency=4, pause=0.001)
+            await self.work(
+                handle, into=Order, group=group, protocol=protocol, concurrency=4, pause=0.001, tries=maximum
+            )
             letters = {
                 letter.key: dict(letter.headers)
                 for letter in self.letters()
@@ -214,13 +217,13 @@ class Workers(WithBroker):
         async def handle(record):
             if record.offset == 0:
                 return await got(self.client.publish_later("in-dead", "k", "x" * 30_000))
-            future = self.other.publish_later("in-dead", "k", "x" * 30_000)
-            if record.offset == 2:
-                future, inner = Future(), future
-                future.set_result(inner)
             if record.offset == 3:
                 self.stop.set()
                 return self.other.publish_later("out", "k", "v")
+            future = Context().run(self.other.publish_later, "in-dead", "k", "x" * 30_000)  # not the attempt's own
+            if record.offset == 2:
+                future, inner = Future(), future
+                future.set_result(inner)
             return future
 
         await self.work(handle, tries=1)

@@ -66,8 +66,8 @@ class AttemptTests(GroupCase):
     def test_number_of_attempts(self):
         """If this failed, a record would be given up too early or too late."""
         for error, options, attempts in (
-            (OSError(), {}, 6),
-            (KeyError(), {}, 1),
+            (OSError(), {"tries": 6}, 6),
+            (KeyError(), {"give_up_on": KeyError}, 1),
             (KeyError(), {"tries": 3}, 3),
             (Retry(0), {"errors": KeyError, "tries": 2}, 2),
         ):
@@ -98,14 +98,14 @@ class AttemptTests(GroupCase):
 
         for handler in (nested, lambda _: Failure(KeyError()), lambda _: (succeed(1), fail(KeyError()))):
             self.begin()
-            self.result(self.work(handler))
+            self.result(self.work(handler, tries=1))
             self.assertEqual(self.outcome(), (1, 1))
 
     def test_shared_deferred_fails_all_its_records(self):
         """If this failed, only the first record of a failed batch would be kept."""
         self.append(b"1")
         batch = Deferred()
-        running = self.work(lambda _record: batch, concurrency=2)
+        running = self.work(lambda _record: batch, concurrency=2, tries=1)
         batch.errback(KeyError())
         self.result(running)
         self.assertEqual(self.outcome(), (2, 2))
@@ -160,7 +160,7 @@ class AttemptTests(GroupCase):
         future = Future()
         future.set_exception(KeyError())
         self.client._host.result_of = lambda each: execute(each.result)
-        self.result(self.work(lambda _record: [None, future]))
+        self.result(self.work(lambda _record: [None, future], tries=1))
         self.assertEqual(self.outcome(), (1, 1))
 
     def test_registry_failures_are_not_the_records_fault(self):
@@ -174,7 +174,7 @@ class AttemptTests(GroupCase):
 class LetterTests(GroupCase):
     def test_content_and_topic(self):
         """If this failed, a letter could not be sent back, or an existing topic would be created again."""
-        self.result(self.work(raising(KeyError("x"))))
+        self.result(self.work(raising(KeyError("x")), tries=1))
         (letter,) = self.stored("stars-dead")
         facts = {"topic": b"stars", "partition": b"0", "offset": b"0", "timestamp": b"7", "group": b"g"}
         expected = [("own", b"header"), *((f"dead.{name}", fact) for name, fact in facts.items())]
@@ -189,7 +189,7 @@ class LetterTests(GroupCase):
             return one_row(errors.NONE)
 
         self.respond(apis.CREATE_TOPICS, one_row(errors.INVALID_CONFIG), create)
-        self.result(self.work(raising(KeyError("x")), dead_letter_topic="failed"))
+        self.result(self.work(raising(KeyError("x")), tries=1, dead_letter_topic="failed"))
         sent = [
             {row["name"]: row["value"] for row in body["topics"][0]["configs"]}
             for body in self.sent(apis.CREATE_TOPICS)
@@ -201,16 +201,16 @@ class LetterTests(GroupCase):
         """If this failed, a traceback would stop the worker, or a record would be committed without its letter."""
         refusal = produced(errors.MESSAGE_TOO_LARGE, "stars-dead")
         self.respond(apis.PRODUCE, *[refusal] * 3)
-        self.fails(RecordTooLarge, self.work(raising(KeyError())))
+        self.fails(RecordTooLarge, self.work(raising(KeyError()), tries=1))
         self.assertEqual(self.outcome(), (0, 0))
-        self.result(self.work(raising(KeyError())))
+        self.result(self.work(raising(KeyError()), tries=1))
         self.assertEqual((self.outcome(), self.stored("stars-dead")[0].headers[-1][0]), ((1, 1), "dead.error"))
 
     def test_letter_outlasts_an_outage(self):
         """If this failed, a record would be committed before its letter is stored."""
         self.begin(delivery_timeout=0.2)
         self.always(apis.PRODUCE, produced(errors.NOT_ENOUGH_REPLICAS, "stars-dead"))
-        running = self.work(raising(KeyError()))
+        running = self.work(raising(KeyError()), tries=1)
         self.world.run(2.2)
         self.assertEqual(self.outcome(), (0, 0))
         self.respond(apis.PRODUCE)
@@ -332,7 +332,7 @@ class StopTests(GroupCase):
         """If this failed, a record would be committed without its dead letter."""
         self.begin(delivery_timeout=0.1)
         self.always(apis.PRODUCE, produced(errors.NOT_ENOUGH_REPLICAS, "stars-dead"))
-        running = self.work(raising(KeyError()), stop=(stop := Event()), stop_timeout=1.5)
+        running = self.work(raising(KeyError()), tries=1, stop=(stop := Event()), stop_timeout=1.5)
         stop.set()
         self.result(running)
         self.assertEqual(self.outcome(), (0, 0))

@@ -29,5 +29,5 @@ class PatternTests(WithBroker, SynchronousTestCase):
             )
 
         self.patch(self.other, "_publish_unchanged", publish)
-        self.other.run(handle, "^in.*", group="g", protocol="consumer", stop=self.stop, timeout=PATIENCE)
+        self.other.run(handle, "^in.*", group="g", protocol="consumer", stop=self.stop, timeout=PATIENCE, tries=1)
         self.assertEqual(seen, ["bad", "other"])

@@ -14,6 +14,7 @@ from typing import Any
 
 from nebula.client.annotations import signature_of
 from nebula.client.core.jobs.policy import is_transient
+from nebula.client.core.producing.outputs import AttemptScope
 from nebula.client.core.records.building import Message
 from nebula.client.core.values import invalid_argument
 from nebula.client.host import ClientHost
@@ -32,6 +33,7 @@ DeadLetterHook = Callable[[Message, Exception], object]
 class HandlerSlot:
     """One thread or task of a worker."""
 
+    scope: AttemptScope
     hook_context: Context | None = None
     """The context variables within `around_attempt`, when its latest attempt began or failed."""
     has_ended = False
@@ -84,13 +86,18 @@ class Handler:
             raise InvalidArgument(f"the handler takes {wanted}, but would get a record: pass into={wanted}")
 
     def call(self, record: Message, slot: HandlerSlot) -> Coroutine[Any, Any, None]:
-        """Call the handler, within the hook, and wait for its end."""
-        return self._call(record) if self._hook is None else self._call_in_hook(record, slot)
+        """Call the handler, within the hook, and wait for its end and for its outputs."""
+        return self._call(record, slot) if self._hook is None else self._call_in_hook(record, slot)
 
     async def report_dead_letter(self, record: Message, error: Exception) -> None:
-        """Call `on_dead_letter`, and wait for its end."""
+        """Call `on_dead_letter`, and wait for its end and for its outputs."""
         if self._on_dead_letter is not None:
-            await self._finish(self._on_dead_letter(record, error))
+            scope = AttemptScope()
+            try:
+                await self._finish(self._on_dead_letter(record, error))
+                await self._host.confirm(scope.outputs)
+            finally:
+                scope.end()
 
     async def _call_in_hook(self, record: Message, slot: HandlerSlot) -> None:
         slot.hook_context = None
@@ -105,6 +112,8 @@ class Handler:
             if inspect.iscoroutine(manager):
                 manager.close()
             raise WorkerFault from invalid_argument("around_attempt", self._hook, HOOK)
+        if slot.scope.outputs:  # as from Django's `on_commit`
+            await self._host.confirm(slot.scope.outputs)
 
     async def _call_keeping_context(self, record: Message, slot: HandlerSlot) -> None:
         """Call the handler, and save the hook's context variables for error trackers.
@@ -113,12 +122,12 @@ class Handler:
         """
         slot.hook_context = copy_context()
         try:
-            await self._call(record)
+            await self._call(record, slot)
         except Exception:
             slot.hook_context = copy_context()
             raise
 
-    async def _call(self, record: Message) -> None:
+    async def _call(self, record: Message, slot: HandlerSlot) -> None:
         if self._into is None:
             result = self._function(record)
         else:
@@ -131,6 +140,8 @@ class Handler:
             result = self._function(value, record) if self._with_record else self._function(value)
         if result is not None:
             await self._finish(result)
+        if slot.scope.outputs:
+            await self._host.confirm(slot.scope.outputs)
 
     async def _finish(self, result: Any) -> None:
         """Wait for all the work that a handler's result stands for. :raises Exception: some of it has failed."""

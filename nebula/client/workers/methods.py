@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import math
 import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
@@ -44,8 +45,8 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 BUFFER = 10_000
 """The default maximum of a worker's unfinished records."""
-JOB_RETRY_S = 86_400.0
-"""The default time for which `run_jobs` retries a job: a day."""
+RETRY_FOR_S = 86_400.0
+"""The default time for which a worker retries a job: a day."""
 OF_RUN = OF_CLIENT | dict.fromkeys(
     ("order", "errors", "buffer", "context", *ConsumeArguments.__annotations__), "it is an argument of run"
 )
@@ -133,7 +134,7 @@ class WorkerMethods(LetterMethods):
         group: str,
         into: type[T] | UnionType | None = None,
         concurrency: AtLeastOne = 1,
-        retry_for: Duration = JOB_RETRY_S,
+        retry_for: Duration = RETRY_FOR_S,
         time_limit: Duration | None = None,
         around_attempt: AttemptHook | None = None,
         on_dead_letter: DeadLetterHook | None = None,
@@ -180,7 +181,7 @@ class WorkerMethods(LetterMethods):
             timeout=timeout,
             protocol="share",
             context="thread" if self._host.blocks else "attempt",
-            **{"give_up_on": (), **more},
+            **more,
         )
 
     @call
@@ -196,9 +197,9 @@ class WorkerMethods(LetterMethods):
         into: type[T] | UnionType | None = None,
         offset: Where = "earliest",
         errors: type[Exception] | tuple[type[Exception], ...] = Exception,
-        give_up_on: ErrorTypes | None = None,
+        give_up_on: ErrorTypes | None = (),
         tries: AtLeastOne | None = None,
-        retry_for: Duration | None = None,
+        retry_for: Duration | None = RETRY_FOR_S,
         pause: NonNegativeSpan = PAUSE_S,
         max_pause: Duration | None = None,
         dead_letter_topic: str | None = None,
@@ -217,21 +218,20 @@ class WorkerMethods(LetterMethods):
         """Call a handler for each record of a consumer group, in the order of each key, until it is stopped.
         For background jobs, use `run_jobs`.
 
-        A record is committed when its handler has returned. If the handler raises, the record is retried and then
-        dead-lettered, by the rules of `dead_letters`. It stops as `run_jobs` does, which also explains the arguments
-        that are not listed here.
+        A record is committed when its handler has returned. If the handler raises, the record is retried for a day, and
+        the later records of its key wait. It is retried and stopped as with `run_jobs`, which also explains the
+        arguments that are not listed here.
 
         :param order: which records run one after the other: those with the same "key", those of a "partition", or None.
             "auto" is "key" in a consumer group, and None in a queue.
         :param topic_order: with "strict", a topic's records start only while the topics before it have none.
         :param errors: the exceptions that are retried and dead-lettered. Others stop the worker, and are raised.
-        :param give_up_on: the exceptions that get no second attempt, besides `GiveUp` and those of decoding. By default
-            ValueError, TypeError, LookupError, ArithmeticError and AttributeError, unless `tries` is set.
-        :param tries: the number of attempts.
+        :param give_up_on: the exceptions that get no second attempt, besides `GiveUp` and those of decoding.
+        :param tries: the maximum number of attempts.
         :param retry_for: retry until this time has passed since the record's first failure, or `tries` is reached.
+            None: without a time limit.
         :param pause: seconds before the second attempt; doubled before each further one.
-        :param max_pause: the longest pause; by default 30 s, or five minutes with `retry_for`. With either argument,
-            each pause is shortened by a random part of up to half.
+        :param max_pause: the longest pause; by default five minutes. Each is shortened by a random part of up to half.
         :param dead_letter_topic: by default the record's topic plus "-dead".
         :param buffer: the maximum number of unfinished records in a consumer group. Each partition has an equal share.
         :param prefetch: the maximum number of a queue's jobs that are fetched ahead. Each waits for up to a second.
@@ -243,7 +243,7 @@ class WorkerMethods(LetterMethods):
         _check_names(more, WorkerMethods.run, ConsumeArguments.__annotations__, OF_CLIENT)
         host, consume_options = self._host.live, reading(topic, None, offset, None, False, group, dict(more))
         retried = check_error_types("errors", errors)
-        rules = RetryRules(retried, tries, *as_converted((pause, retry_for, max_pause, give_up_on)))
+        rules = RetryRules(retried, tries, *as_converted((pause, retry_for or math.inf, max_pause, give_up_on or ())))
         options = SourceOptions(
             concurrency, order, buffer, as_converted(stop_timeout), as_converted(timeout), prefetch=prefetch
         )

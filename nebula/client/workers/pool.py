@@ -15,6 +15,7 @@ from nebula.client.core.jobs.dead_letters import LetterRoute
 from nebula.client.core.jobs.job import FINISHED, RUNNING, TAKEN, FetchedJob, JobOutcome, NextAttempt, RetryReason
 from nebula.client.core.jobs.policy import FailedAttempt, NoRetry, RetryRules, decide, is_transient
 from nebula.client.core.jobs.source import JobSource, SourceOptions
+from nebula.client.core.producing.outputs import AttemptScope
 from nebula.client.core.records.building import Message, is_decoding_error
 from nebula.client.core.values import MAX_TIMEOUT_S, invalid_argument
 from nebula.client.host import ClientHost
@@ -99,8 +100,8 @@ class HandlerPool:
             raise TransactionMisuse("a worker uses no transactions: run it on a client without transactional_id")
         if host.core.settings.acks == 0 and options.rules.errors:
             raise InvalidArgument("with acks=0, a refused dead letter would be lost: give the worker another client")
-        if options.rules.retry_for is not None and not options.rules.pause:
-            raise invalid_argument("pause", 0, "more than 0 with retry_for, or the pauses would never grow")
+        if options.rules.errors and options.rules.tries is None and not options.rules.pause:
+            raise invalid_argument("pause", 0, "more than 0 without tries, or the pauses would never grow")
         if options.keeps_context and not host.blocks:
             raise invalid_argument("context", "thread", "omitted, because this client's handlers share one thread")
         self._host = host
@@ -164,6 +165,13 @@ class HandlerPool:
 
     async def _work(self, slot: HandlerSlot, overdue: OverdueJob | None) -> None:
         """Handle one job after the other. `overdue` is from the thread or task that this one replaces."""
+        slot.scope = AttemptScope()
+        try:
+            await self._run_jobs(slot, overdue)
+        finally:
+            slot.scope.end()
+
+    async def _run_jobs(self, slot: HandlerSlot, overdue: OverdueJob | None) -> None:
         source, keeps_context, count = self._source, self._options.keeps_context, 0
         attempt = self._attempt if self._tracer is None else partial(self._traced_attempt, self._tracer)
         if self._options.skips_superseded:
@@ -192,6 +200,9 @@ class HandlerPool:
                 else:
                     source.stop(error)
                 return
+            if slot.scope.outputs.was_used:  # a task that the attempt has left behind must not add to later ones
+                slot.scope.end()
+                slot.scope = AttemptScope()
             count += 1
             if not count % YIELD_EVERY and not self._host.blocks:
                 await self._host.sleep(0)
@@ -252,7 +263,7 @@ class HandlerPool:
         """End a failed attempt as `decide` says, and log it with the context variables of its hook."""
         host, source, route, record = self._host, self._source, self._options.route, job.message
         causes = host.is_own_outage(error), is_decoding_error(error, record)
-        failed = FailedAttempt(error, *causes, host.now(), self._environment.random(), source.delivery_limit)
+        failed = FailedAttempt(error, *causes, host.now(), self._environment.random())
         decision = decide(self._options.rules, job.history, failed)
         in_context = (hook_context or copy_context()).run
         if decision is NoRetry.RAISE or source.is_over:

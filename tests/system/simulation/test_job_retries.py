@@ -7,7 +7,6 @@ from itertools import pairwise
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import Retry
-from nebula.client.core.jobs import policy
 from nebula.client.core.jobs.queue import retry_topic as job_retries
 from nebula.records.retries import retry_topic
 from tests.support.simulator.cluster.jobs import QUEUES, JobCluster, JobWorker
@@ -99,11 +98,9 @@ class RetryTests(SceneCase):
         self.assertEqual(resend(group="audit", all_groups=True), {MAILS: 1})
 
     def test_tries_beyond_the_delivery_limit(self):
-        """If this failed, `tries` would be cut to five, or a worker with the defaults would create a retry topic."""
+        """If this failed, `tries` would be cut to five."""
         self.cluster.send(MAILS, ["healthy"])
         Program(self.cluster, self.fail_always, tries=12, pause=0.001)
-        self.wait_for(4)
-        self.assertNotIn(RETRIES, self.do(self.admin.topics()))
         self.wait_for(12)
         self.cluster.drain((MAILS,))
         self.assertEqual((len(self.seen), self.do(self.cluster.dead_letters())), (12, self.cluster.jobs))
@@ -200,7 +197,6 @@ class RetryTests(SceneCase):
 
     def test_many_short_pauses(self):
         """If this failed, jobs with the default pauses would fill the window of their partition."""
-        self.patch(policy, "MAX_RELEASED", 20)
         self.do(self.admin.alter_group_configs(MAILS, {"share.partition.max.record.locks": 100}))
         for kinds in (["failing"] * 50, ["failing"] * 50, ["failing"] * 50, ["healthy"]):
             self.cluster.send(MAILS, kinds)

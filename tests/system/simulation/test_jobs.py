@@ -88,7 +88,9 @@ class PatientWorker(JobWorker):
     """Calls `run` without a time limit."""
 
     async def work(self):
-        await self.client.run(self.handle, MAILS, group=MAILS, protocol="share", concurrency=self.concurrency, pause=0)
+        await self.client.run(
+            self.handle, MAILS, group=MAILS, protocol="share", concurrency=self.concurrency, pause=0, tries=5
+        )
 
 
 class ProgressTests(SynchronousTestCase):
@@ -324,7 +326,8 @@ class SceneTests(SynchronousTestCase):
         self.cluster.do(self.cluster.admin.delete_topic("dlq_mails"))
         RunWorker(self.cluster, 1, (MAILS,))
         self.cluster.run_for(2.0)
-        self.assertEqual((self.problems(), self.cluster.do(self.cluster.admin.topics())), ([], list(QUEUES)))
+        topics = self.cluster.do(self.cluster.admin.topics())
+        self.assertEqual((self.problems(), topics), ([], [*QUEUES, "retry.mails"]))
 
     def test_a_stalled_worker(self):
         """If this failed, a worker would start prefetched tasks after their locks have expired, or its finished task be
@@ -380,6 +383,7 @@ class SceneTests(SynchronousTestCase):
             raise OSError if len(times) == 1 else Retry(2)
 
         options = {"protocol": "share", "pause": 45, "tries": 3, "errors": OSError, "timeout": 50}
+        self.patch(user.client._host, "random", lambda: 0.0)  # no jitter
         user.client.run(handle, MAILS, group=MAILS, **options)
         self.cluster.wait("three attempts", lambda: len(times) == 3)
         self.cluster.drain((MAILS,))

@@ -9,9 +9,10 @@ from nebula.client.core.connections.cluster import Cluster
 from nebula.client.core.consuming.fetcher import Fetcher
 from nebula.client.core.consuming.offsets import EARLIEST, LATEST, list_offsets, offsets_at
 from nebula.client.core.consuming.outage import Outage
-from nebula.client.core.consuming.positions import ReadPosition
+from nebula.client.core.consuming.positions import ReadPosition, Unconfirmed
 from nebula.client.core.consuming.starts import Start, partition_offsets, time_hint
 from nebula.client.core.loop import Promise
+from nebula.client.core.producing.outputs import CollectedOutputs
 from nebula.client.core.records.building import Message
 from nebula.errors.client import (
     ClientClosed,
@@ -28,15 +29,17 @@ DEFAULT_MAX_RECORDS = 1000
 """The default maximum number of records per poll."""
 
 
-def one_by_one(consumer: Consumer, records: list[Message]) -> Iterator[Message]:
+def one_by_one(consumer: Consumer, records: list[Message]) -> Iterator[Message | None]:
     """Yield the result of `records(mark=False)`, one record at a time.
     A record counts as processed when the program asks for the next one.
+    None interrupts the loop, because an output has failed; the iterator can be continued afterwards.
 
     Records that a seek or a rebalance has made invalid meanwhile are left out.
     May be called from another thread than the core's, because it only sets numbers.
     """
     positions: Mapping[tuple[str, int], ReadPosition] = dict(consumer.positions)  # type: ignore[arg-type]  # they equal tuples
     tokens = {tp: position.token for tp, position in positions.items()}
+    outputs = consumer.outputs
     for record in records:
         tp = record[0], record[1]  # topic and partition; a plain tuple is faster than a `TopicPartition`
         position = positions.get(tp)
@@ -52,6 +55,8 @@ def one_by_one(consumer: Consumer, records: list[Message]) -> Iterator[Message]:
                 position.handed = offset + 1
             yield record
             consumer.has_requested_record = True
+            if outputs and (published := outputs.take()) and position.token == tokens[tp]:
+                position.unconfirmed.append(Unconfirmed(position.done, offset + 1, published))
             must_repeat = position.again and position.token == tokens[tp]
             position.again = False
             if not must_repeat:
@@ -59,6 +64,9 @@ def one_by_one(consumer: Consumer, records: list[Message]) -> Iterator[Message]:
                     position.done = offset + 1
                 break
         position.given = None
+        if position.unconfirmed and not position.confirm():
+            consumer.is_interrupted = True
+            yield None
 
 
 class Consumer:
@@ -78,6 +86,10 @@ class Consumer:
         """Called when `poll` may have records or an error. A worker uses this instead of `wait`."""
         self.batch: Sequence[Message] = ()
         """The records that the program has last polled."""
+        self.outputs = CollectedOutputs()
+        """What the program has published since it got its current record or batch. It stays empty without a group."""
+        self.is_interrupted = False
+        """Whether the program must look at a failed output before it gets further records."""
         self.closed: ClientError | None = None
         self.error: ClientError | None = None
         """An error of the whole consumer; the next poll raises it."""
@@ -228,7 +240,7 @@ class Consumer:
         deadline = None if timeout is None else self._loop.now + timeout
         while True:
             found = self.poll(max_records, mark)
-            if found or self.at_end:
+            if found or self.at_end or self.is_interrupted:
                 return found
             waiting = self.wait()
             if deadline is not None:
@@ -336,6 +348,7 @@ class Consumer:
         if self.closed is None:
             self.closed = ClientClosed("the consumer was closed")
             self._fetcher.close()
+            self.outputs.close()
             waiting, self._waiting = self._waiting, []
             for promise in waiting:
                 promise.reject(self.closed)

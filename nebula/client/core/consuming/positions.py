@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from nebula.client.core.connections.cluster import Metadata
 from nebula.client.core.consuming.starts import Start
 from nebula.client.core.loop import HostLock
+from nebula.client.core.producing.outputs import Output, is_stored, unread_failures
 from nebula.client.core.records.building import Message, read
 from nebula.errors.client import ClientError, CorruptRecords, OffsetOutOfRange
 from nebula.model import InvalidBatch, TopicPartition
@@ -28,6 +29,14 @@ class Chunk(NamedTuple):
     """The offset after the last of them."""
     aborted: list[bodies.FetchResponseAbortedTransactions]
     """The aborted transactions that overlap them, ordered by first offset."""
+
+
+class Unconfirmed(NamedTuple):
+    """Records that the program has processed, and the outputs that it has published for them."""
+
+    start: int
+    end: int
+    outputs: list[Output]
 
 
 def measure_whole_batches(data: memoryview) -> tuple[int, int]:
@@ -77,6 +86,7 @@ class ReadPosition:
         "token",
         "tp",
         "tries",
+        "unconfirmed",
     )  # fmt: skip
     record_class = Message
 
@@ -90,7 +100,9 @@ class ReadPosition:
         self.handed = self.fetch_at
         """The offset after the last record that the program has got. `commit()` commits it."""
         self.done = self.fetch_at
-        """The offset after the last record that the program has processed. Auto-commit commits it."""
+        """The offset after the last record that the program has processed."""
+        self.unconfirmed: deque[Unconfirmed] = deque()
+        """The processed records whose outputs may not be stored yet. The program's thread adds and removes them."""
         self.base = self.fetch_at
         """The offset at which reading began or, after a commit, the committed offset.
         Reading resumes here after an aborted transaction."""
@@ -140,6 +152,8 @@ class ReadPosition:
         """Continue from another offset. Fetched records are dropped."""
         self.token += 1
         self._chunks.clear()
+        with self.lock:
+            self.unconfirmed.clear()
         self._records, self._at, self.held, self._is_undecodable = [], 0, 0, False
         self.start = start
         self.fetch_at = self.handed = self.done = self.taken = self.base = _known(start)
@@ -162,6 +176,46 @@ class ReadPosition:
         """Give the program no more records. It may still finish those that it has."""
         with self.lock:
             self.limit = 0
+
+    @property
+    def committable(self) -> int:
+        """The offset before which all records are processed, and their outputs stored. Auto-commit commits it."""
+        done = self.done  # first, because the program's thread adds to `unconfirmed` before it raises `done`
+        for each in self.unconfirmed.copy() if self.unconfirmed else ():
+            if not all(map(is_stored, each.outputs)):
+                return min(each.start, done)
+        return done
+
+    def unconfirmed_outputs(self) -> list[Output]:
+        return [output for each in self.unconfirmed.copy() for output in each.outputs]
+
+    def confirm(self) -> bool:
+        """Forget the oldest records whose outputs have ended. False: the next one has a failure that is unread.
+
+        A failure that the program has read ends here, and not in `committable`: only by going on does the program show
+        that it has handled the exception.
+        """
+        with self.lock:
+            while self.unconfirmed:
+                outputs = self.unconfirmed[0].outputs
+                for output in outputs:
+                    if output.is_pending:
+                        return True
+                if unread_failures(outputs):
+                    return False
+                self.unconfirmed.popleft()
+        return True
+
+    def repeat_given(self) -> None:
+        """Let the iterator yield the record `given` again."""
+        if not self.again:
+            self.again = True
+            self.handed -= 1
+
+    @property
+    def has_unfinished_record(self) -> bool:
+        """Whether the program has a record from an iterator, and has not committed it."""
+        return self.given is not None and max(self.done, self.base) <= self.given.offset < self.taken
 
     def resolved(self, offset: int) -> None:
         """Set the offset that a start given by name or time stands for."""

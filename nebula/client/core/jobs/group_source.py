@@ -91,8 +91,7 @@ class GroupSource(BufferedSource[HandledOffsets]):
         self._resume_after(job, max(0.0, pause))
 
     def _reschedule(self, job: GroupJob, attempt: NextAttempt) -> None:
-        assert self.options.rules is not None
-        if choose_wait(self.options.rules, attempt, None) is WaitingPlace.COMMIT:
+        if choose_wait(attempt, None) is WaitingPlace.COMMIT:
             offset, due_ms = job.record.offset, self._cluster.environment.wall_ms() + round(attempt.pause * 1000)
             elapsed_ms = math.ceil(attempt.elapsed * 1000)
             job.partition.retries[offset] = CommittedRetry(offset, attempt.history.attempts, elapsed_ms, due_ms)

@@ -17,21 +17,18 @@ from nebula.client.core.values import check_flag, invalid_argument
 from nebula.errors.client import ClientError, DeliveryError
 
 TRIES = 6
+"""The attempts of a `dead_letters` block. Its loop cannot wait for long, because that would end its membership."""
 PAUSE_S, MAX_PAUSE_S = 0.5, 30.0
-"""The first and the maximum pause before a retry.
+"""The first pause before a retry, and the longest in a block or an outage.
 
 With six tries they add up to 15.5 s, which is longer than a typical restart of a database.
 """
 LONG_MAX_PAUSE_S = 300.0
-"""The default of the longest pause with `retry_for`, and so the longest wait of a job after an outage has ended."""
+"""A worker's default for the longest pause, and so the longest wait of a job after an outage has ended."""
 DETERMINISTIC_ERRORS = ValueError, TypeError, LookupError, ArithmeticError, AttributeError
-"""Errors that usually recur on each attempt, because the record itself is wrong."""
+"""Errors that usually recur on each attempt, because the record itself is wrong. A block does not retry them."""
 MAX_DELAY_S = 86_400
 """The longest time for which a broker withholds a job."""
-SHORT_PAUSE_S = 10.0
-"""The longest pause for which a job stays in its partition. The default pauses are all shorter."""
-MAX_RELEASED = 200
-"""The jobs that one worker lets wait in their partitions at a time. A partition's window holds 2,000."""
 
 
 class Retry(Exception):
@@ -73,7 +70,7 @@ class GiveUp(Exception):
 
 
 class RetryRules(NamedTuple):
-    """A program's arguments about retries."""
+    """A program's arguments about retries. The defaults are those of a `dead_letters` block."""
 
     errors: tuple[type[Exception], ...] = (Exception,)
     """The errors that lead to another attempt or a dead letter. All others are raised."""
@@ -99,8 +96,6 @@ class FailedAttempt(NamedTuple):
     now: float = 0.0
     random: float = 0.0
     """A number in [0, 1), for the jitter."""
-    delivery_limit: int = 0
-    """A queue's limit, which applies unless the program has set its own; 0 if there is none."""
 
 
 class NoRetry(Enum):
@@ -132,7 +127,7 @@ def decide(rules: RetryRules, history: AttemptHistory, failed: FailedAttempt) ->
         pause = _retry_pause(rules, history.attempts, failed.random)
         return NextAttempt(RetryReason.FAILURE, pause, history, elapsed + pause, error_text(error))
     time_left = math.inf if rules.retry_for is None else rules.retry_for - elapsed
-    if time_left <= 0 or history.attempts >= _max_attempts(rules, failed) or _is_final(rules, error, failed):
+    if time_left <= 0 or history.attempts >= _max_attempts(rules) or _is_final(rules, error, failed):
         return NoRetry.DEAD_LETTER
     pause = (
         error.delay
@@ -162,13 +157,13 @@ def _is_final(rules: RetryRules, error: Exception, failed: FailedAttempt) -> boo
     return rules.tries is None and isinstance(error, DETERMINISTIC_ERRORS) and not isinstance(error, OSError)
 
 
-def _max_attempts(rules: RetryRules, failed: FailedAttempt) -> float:
-    return rules.tries or (min(TRIES, failed.delivery_limit or TRIES) if rules.retry_for is None else math.inf)
+def _max_attempts(rules: RetryRules) -> float:
+    return rules.tries or (TRIES if rules.retry_for is None else math.inf)
 
 
 def _retry_pause(rules: RetryRules, attempts: int, random: float) -> float:
     """Seconds to wait after `attempts` failed attempts."""
-    if rules.retry_for is None and rules.max_pause is None:
+    if rules.retry_for is None:
         return _backoff(rules.pause, attempts, max(rules.pause, MAX_PAUSE_S))
     max_pause = max(rules.pause, LONG_MAX_PAUSE_S) if rules.max_pause is None else rules.max_pause
     return _backoff(rules.pause, attempts, max_pause) * (1 - random / 2)
@@ -191,8 +186,8 @@ class WaitingPlace(Enum):
     COMMIT = auto()
     """The job waits in the worker, and its group's commit tells the next worker its history and its due time."""
     PARTITION = auto()
-    """The job is released with a delay, and waits in its queue's partition. That is the cheapest place in the broker,
-    but it uses one of the group's deliveries and a place in the partition's window, and does not record when the job
+    """The job is released with a delay, and waits in its queue's partition. That is for a worker without a retry
+    topic: it uses one of the group's deliveries and a place in the partition's window, and does not record when the job
     first failed."""
     RETRY_TOPIC = auto()
     """The job waits in its queue's retry topic, as a schedule."""
@@ -204,22 +199,17 @@ class QueueLimits(NamedTuple):
     has_delivery: bool
     """Whether the broker would deliver the job again if it were released."""
     max_delay: float
-    released: int
-    """The worker's other jobs that wait in their partitions."""
     has_retry_topic: bool
     """False once the retry topic has refused the job."""
 
 
-def choose_wait(rules: RetryRules, attempt: NextAttempt, queue: QueueLimits | None) -> WaitingPlace:
+def choose_wait(attempt: NextAttempt, queue: QueueLimits | None) -> WaitingPlace:
     """Decide where a job waits for its next attempt. `queue` is None in a consumer group."""
     if attempt.reason is RetryReason.OUTAGE:
         return WaitingPlace.WORKER
-    has_failed = attempt.reason is RetryReason.FAILURE
     if queue is None:
-        # Workers of 0.5.0 do not understand such a commit. They have none of these options.
-        return WaitingPlace.COMMIT if rules.retry_for or rules.max_pause or not has_failed else WaitingPlace.WORKER
-    can_release = has_failed and queue.has_delivery and attempt.pause <= queue.max_delay
-    if not queue.has_retry_topic:
-        return WaitingPlace.PARTITION if can_release else WaitingPlace.WORKER
-    is_short = attempt.pause <= SHORT_PAUSE_S and queue.released < MAX_RELEASED and rules.retry_for is None
-    return WaitingPlace.PARTITION if can_release and is_short else WaitingPlace.RETRY_TOPIC
+        return WaitingPlace.COMMIT
+    if queue.has_retry_topic:
+        return WaitingPlace.RETRY_TOPIC
+    can_release = attempt.reason is RetryReason.FAILURE and queue.has_delivery and attempt.pause <= queue.max_delay
+    return WaitingPlace.PARTITION if can_release else WaitingPlace.WORKER

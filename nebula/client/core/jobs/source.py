@@ -44,10 +44,6 @@ class JobSource(Protocol):
     def ready(self) -> int:
         """How many jobs could be taken now."""
 
-    @property
-    def delivery_limit(self) -> int:
-        """How often the broker delivers a job that is released with a delay; 0 if it has no delays."""
-
     def take(self) -> FetchedJob[Any] | None:
         """The next job; None if none is ready. The caller must settle it."""
 
@@ -128,10 +124,6 @@ class BufferedSource(Generic[PartitionT]):
     @property
     def ready(self) -> int:
         return self.backlog.ready
-
-    @property
-    def delivery_limit(self) -> int:
-        return 0
 
     def notify_when_ready(self, wake: Callable[[], object]) -> bool:
         is_idle = self.backlog.add_idle_handler(wake)

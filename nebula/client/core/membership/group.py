@@ -10,15 +10,16 @@ This module has the parts that both protocols share. `classic_group` and `coordi
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence, Set
 from typing import Any, Protocol
 
 from nebula.client.core.connections.cluster import Backoff, Cluster
 from nebula.client.core.consuming.consumer import Consumer
-from nebula.client.core.consuming.positions import ReadPosition
+from nebula.client.core.consuming.positions import ReadPosition, Unconfirmed
 from nebula.client.core.consuming.starts import Start
 from nebula.client.core.loop import Alarm, Promise
 from nebula.client.core.membership.commits import CommittedOffset, Coordinator, commit, fetch_committed
+from nebula.client.core.producing.outputs import Output
 from nebula.client.core.records.building import Message
 from nebula.errors.client import (
     CancelledByCaller,
@@ -51,6 +52,8 @@ DRAIN_SHARE = 0.75
 The rest is for the commit and for rejoining."""
 DROP_S, REST_S = 0.05, 2.0
 """Seconds from the end of its loop until a member leaves: if the program has dropped it, and if it has not."""
+OUTPUT_CHECK_S = 0.005
+"""Seconds between the checks of a closing member for the outputs of its last records."""
 TOPIC_CHECK_INTERVAL_S = 0.5
 """Seconds between checks of whether a subscribed topic has been created."""
 RETURN_S = 10.0
@@ -309,6 +312,7 @@ class GroupConsumer(Consumer):
             busy = self.worker.busy_positions()
         else:
             busy = set() if self.dropped or self._waiting else {each for each in reads if each.handed > each.done}
+            busy.update(filter(_has_pending_output, reads))
         return [each for each in reads if each in busy and each is self.positions.get(each.tp)]
 
     def _notify_listener(self, assigned: list[TopicPartition], revoked: list[TopicPartition]) -> None:
@@ -362,7 +366,7 @@ class GroupConsumer(Consumer):
             # With such a commit, the next member would skip the new records before its offset.
             if each.is_recreated or (done and each.past_end):
                 continue
-            offset = each.done if done else each.handed
+            offset = each.committable if done else each.handed
             if offset >= 0 and self._committed.get(tp, -1) != offset:
                 commits[tp] = CommittedOffset(offset)
         return commits
@@ -382,6 +386,12 @@ class GroupConsumer(Consumer):
         self._idle = False
         if self._stable and self.closed is None:
             self._loop.background(self._commit_done(self._cluster.settings.request_timeout))
+        if self._waiting and (outputs := self.unconfirmed_outputs()):
+            if any(each.is_pending for each in outputs):
+                self.commit_soon()
+            elif any(each.error is not None for each in outputs):
+                self.is_interrupted = True
+                self._wake()
 
     async def _commit_done(self, timeout: float) -> None:
         """Commit the processed records, with auto_commit.
@@ -480,12 +490,36 @@ class GroupConsumer(Consumer):
 
         await self._cluster.retried("committing offsets", attempt, deadline)
 
+    # The outputs of the program's loop. `ReadPosition.committable` stays before a record until they are stored.
+
+    def hold_outputs(self) -> None:
+        """Attribute the latest outputs to the record or batch that the program has now. May be called in any thread."""
+        if self.outputs and (published := self.outputs.take()):
+            for each in list(self.positions.values()):
+                if each.handed > each.done or each.given is not None:
+                    each.unconfirmed.append(Unconfirmed(each.done, each.handed, published))
+
+    def unconfirmed_outputs(self) -> list[Output]:
+        """May be called in any thread."""
+        positions = [each for each in list(self.positions.values()) if each.unconfirmed]
+        return list(dict.fromkeys(output for each in positions for output in each.unconfirmed_outputs()))
+
+    async def repeat_records(self, failures: Set[Output]) -> None:
+        """Read each partition again from its first record that has one of these outputs."""
+        for tp, position in self.positions.items():
+            starts = [each.start for each in position.unconfirmed.copy() if not failures.isdisjoint(each.outputs)]
+            if starts:
+                base = position.base
+                self.seek(tp, starts[0])
+                position.base = min(base, starts[0])
+
     # Transactions.
 
     def enter_transaction(self) -> None:
         """Let transactions commit the offsets from now on. A rebalance waits for the end of the current one."""
         self._auto_commit = False
         self._transactional = self._in_transaction = True
+        self.outputs.close()
 
     def leave_transaction(self) -> None:
         """The transaction is over."""
@@ -539,6 +573,7 @@ class GroupConsumer(Consumer):
             return
         # A loop that has let go of its consumer may have ended with an exception, which the program has caught since.
         if self.commit_on_close and not self.dropped and not may_run:
+            self.hold_outputs()
             for each in last:
                 each.done = each.handed
         elif self.commit_on_close is not False:
@@ -558,6 +593,9 @@ class GroupConsumer(Consumer):
         if self.closed is not None:
             return
         try:
+            give_up_at = self._loop.now + timeout / 2
+            while self._loop.now < give_up_at and any(map(_has_pending_output, self.positions.values())):
+                await self._loop.sleep(OUTPUT_CHECK_S)
             await self._commit_last(min(timeout, LAST_COMMIT))
             self._task.cancel()
             await self.membership.leave()
@@ -573,6 +611,10 @@ class GroupConsumer(Consumer):
             each.token += 1  # a running loop ends after its current record: the fetched ones go to other members
         self._task.cancel()
         self.coordinator.close()
+
+
+def _has_pending_output(position: ReadPosition) -> bool:
+    return any(each.is_pending for each in position.unconfirmed_outputs())
 
 
 def committed(given: Any) -> CommittedOffset:

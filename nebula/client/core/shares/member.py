@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter, defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping, Sequence, Set
 from contextlib import suppress
 from shlex import quote
 from typing import Any
@@ -25,6 +25,7 @@ from nebula.client.core.loop import Promise
 from nebula.client.core.membership.commits import Coordinator, fetch_committed
 from nebula.client.core.membership.coordinated_group import CoordinatedGroupConsumer, CoordinatedMembership
 from nebula.client.core.membership.group import REST_S
+from nebula.client.core.producing.outputs import Output
 from nebula.client.core.records.building import Message
 from nebula.client.core.settings import DEFAULT_MAX_POLL_INTERVAL
 from nebula.client.core.shares.session import MAX_RECORDS_AT_ONCE, REJECT, RELEASE, ShareFetcher
@@ -231,6 +232,13 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
             raise invalid_argument("delay", delay, f"from 0 to {max_delay_s:g} seconds")
         await self._acknowledge_one(record, RELEASE, math.ceil(delay * 1000))
 
+    async def repeat_records(self, failures: Set[Output]) -> None:
+        """Release the records that have one of these outputs, which uses an attempt of each."""
+        for position in list(self._shares.positions.values()):
+            failed = [each for each in position.unconfirmed.copy() if not failures.isdisjoint(each.outputs)]
+            if ranges := [ends for each in failed for ends in position.put_aside(each.start, each.end)]:
+                await self._shares.answer_ranges(position, ranges, RELEASE, 0)  # if that fails, their locks expire
+
     async def reject(self, record: Message) -> None:
         """Reject a record, so that it is never redelivered. :raises CommitFailed: this member no longer holds it."""
         self._rejections.append(finished := self._loop.promise())
@@ -245,13 +253,13 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
             raise self.closed
         tp = TopicPartition(record.topic, record.partition)
         position, what = self._shares.positions.get(tp), f"{tp}, offset {record.offset}"
-        if position is None or not position.put_aside(record.offset):
+        if position is None or not (ranges := position.put_aside(record.offset, record.offset + 1)):
             raise CommitFailed(
                 f"{what} is no longer acquired by this member: it was acknowledged, or its lock may have expired"
             )
         if kind == REJECT:  # only now, because a program that does not wait for this call would accept the record
             await self._shares.dead_letters.check()
-        failures = await self._shares.answer_one(position, record.offset, kind, delay_ms)
+        failures = await self._shares.answer_ranges(position, ranges, kind, delay_ms)
         if failures:
             raise CommitFailed(
                 f"{what} may be redelivered to another member immediately: {failures[0].text or failures[0].what}"

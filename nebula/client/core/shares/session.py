@@ -79,7 +79,7 @@ class SharePosition(ReadPosition):
     @property
     def finished(self) -> bool:
         """Whether the program has processed all fetched records."""
-        return not self.has_records and self.done == self.handed == self.taken
+        return not self.has_records and self.committable == self.handed == self.taken
 
     @property
     def has_unacknowledged(self) -> bool:
@@ -109,13 +109,21 @@ class SharePosition(ReadPosition):
                 for each in self._records
             ]
 
-    def put_aside(self, offset: Offset) -> bool:
-        """Remove a record that is acknowledged individually. Return whether this member held it."""
-        for at, (low, high) in enumerate(self.out):
-            if low <= offset < min(high, self.handed):
-                self.out[at : at + 1] = [ends for ends in ((low, offset), (offset + 1, high)) if ends[0] < ends[1]]
-                return True
-        return False
+    @property
+    def has_unfinished_record(self) -> bool:
+        given = self.given
+        is_held = given is not None and any(low <= given.offset < high for low, high in self.out)
+        return is_held and super().has_unfinished_record
+
+    def put_aside(self, start: Offset, end: Offset) -> list[tuple[Offset, Offset]]:
+        """Remove records that the program has received, to acknowledge them separately. Return those that were held."""
+        end = min(end, self.handed)
+        if start >= end:
+            return []
+        found = [(max(low, start), min(high, end)) for low, high in self.out if low < end and high > start]
+        before = [(low, min(high, start)) for low, high in self.out if low < start]
+        self.out = before + [(max(low, end), high) for low, high in self.out if high > end]
+        return found
 
     def withdraw(self) -> list[tuple[Offset, Offset]]:
         """Remove the records that the program has not received, and return their ranges."""
@@ -138,7 +146,7 @@ class SharePosition(ReadPosition):
 
     def processed(self) -> list[tuple[Offset, Offset]]:
         """Return the ranges processed since the last acknowledgement, and count them as acknowledged."""
-        end = self.out[-1][1] if self.out and self.finished else self.done
+        end = self.out[-1][1] if self.out and self.finished else self.committable
         found = [(low, min(high, end)) for low, high in self.out if low < end]
         self.out = [(max(low, end), high) for low, high in self.out if high > end]
         return found
@@ -508,16 +516,16 @@ class ShareFetcher:
             if session is not None and session.epoch:
                 await self._send_acknowledgements(leader, session, acknowledgements, False)
 
-    async def answer_one(self, position: SharePosition, offset: Offset, kind: int, delay_ms: int) -> list[ClientError]:
-        """Acknowledge one record that was removed with `put_aside`. Returns the errors."""
+    async def answer_ranges(
+        self, position: SharePosition, ranges: list[tuple[Offset, Offset]], kind: int, delay_ms: int
+    ) -> list[ClientError]:
+        """Acknowledge records that were removed with `put_aside`. Returns the errors."""
         leader = self._cluster.metadata.leader(position.tp)
         session = self._sessions.get(leader)
         if session is None or not session.epoch:
             return [from_kafka(errors.NOT_LEADER_OR_FOLLOWER, f"the leader of {position.tp} has changed")]
-        (batch,) = _batches([(offset, offset + 1)], kind)
-        return await self._send_acknowledgements(
-            leader, session, {position.identity: [{**batch, "delay_ms": delay_ms}]}, False
-        )
+        batches = [batch | {"delay_ms": delay_ms} for batch in _batches(ranges, kind)]
+        return await self._send_acknowledgements(leader, session, {position.identity: batches}, False)
 
     async def _send_acknowledgements(
         self,

@@ -27,7 +27,7 @@ class ClusterTests(SynchronousTestCase):
 
         client.create_topic("jobs", 3)
         client.publish_many("jobs", [(str(number), {"cents": 5}) for number in range(30)])
-        client.run(bill, "jobs", group="billing", protocol="share", timeout=1)
+        client.run(bill, "jobs", group="billing", protocol="share", timeout=1, tries=1)
         client.publish("jobs", None, "unwanted")
         with client.consume("jobs", group="billing", protocol="share", timeout=30) as jobs:
             jobs.reject(next(jobs))

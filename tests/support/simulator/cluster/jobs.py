@@ -155,7 +155,7 @@ class JobWorker(User):
 class RunWorker(JobWorker):
     """Calls `run` for each queue. A stop does not wait for slow handlers."""
 
-    retries: ClassVar[dict[str, Any]] = {"pause": 0.05}
+    retries: ClassVar[dict[str, Any]] = {"pause": 0.05, "tries": LIMIT}
     prefetch = 0
 
     async def work(self) -> None:

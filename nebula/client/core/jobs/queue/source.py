@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Container
-from heapq import heappop, heappush
 from operator import attrgetter, countOf
 
 from nebula.client.core.connections.cluster import Cluster
@@ -83,8 +82,6 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
         """The retries that are on their way to the workers of another topic."""
         self._restrictions = 0
         self._pause = HandlerPause(cluster, self.group, options.clock_ahead_ms)
-        self._delayed_due_times: list[float] = []
-        """A heap of the times at which the jobs that wait in their partitions are due."""
         self.on_delivery: Callable[[list[QueueJob]], object] | None = None
         """Called with the jobs of each fetch."""
         if options.must_stop is None and options.idle_timeout is None:
@@ -96,11 +93,10 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
         if options.rules is not None:
             self.fetcher.tolerate = self._retry_topic.tolerate
             self._loop.background(self._retry_topic.discover())
-            if options.rules.retry_for is not None:  # report a missing permission now, and not in the first outage
-                self._retry_topic.set_up().then(self._check_set_up)
+            self._retry_topic.set_up().then(self._check_set_up)  # reports a missing permission before any job fails
 
     @property
-    def delivery_limit(self) -> int:
+    def _delivery_limit(self) -> int:
         return self.fetcher.delivery_limit if self.fetcher.delay_max_ms else 0
 
     def start(self, job: QueueJob, now: float) -> bool:
@@ -166,7 +162,7 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
                 job.number = self.options.ranks.get(position.tp.topic, 0) * RANK_STEP
         if position.redelivered:  # a broker without delays counts returned jobs too, so its count says nothing
             for job in jobs:
-                job.set_history(AttemptHistory(counted_deliveries(job.record) - 1 if self.delivery_limit else 0))
+                job.set_history(AttemptHistory(counted_deliveries(job.record) - 1 if self._delivery_limit else 0))
         if position.tp.topic == self._retry_topic.name and self.options.rules is not None:
             jobs = [job for job in jobs if self._restore(job)]
         self.backlog.add(jobs)
@@ -289,20 +285,13 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
         super()._retry(job, attempt)
 
     def _reschedule(self, job: QueueJob, attempt: NextAttempt, has_retry_topic: bool = True) -> None:
-        assert self.options.rules is not None
         if attempt.pauses_queue and has_retry_topic:
             self._pause.extend(attempt.pause)
             if self.fetcher.can_return_jobs:
                 self._withdraw_unstarted()
-        while self._delayed_due_times and self._delayed_due_times[0] <= self._loop.now:
-            heappop(self._delayed_due_times)
-        has_delivery = counted_deliveries(job.record) < self.delivery_limit
-        limits = QueueLimits(
-            has_delivery, self.fetcher.delay_max_ms / 1000, len(self._delayed_due_times), has_retry_topic
-        )
-        match choose_wait(self.options.rules, attempt, limits):
+        has_delivery = counted_deliveries(job.record) < self._delivery_limit
+        match choose_wait(attempt, QueueLimits(has_delivery, self.fetcher.delay_max_ms / 1000, has_retry_topic)):
             case WaitingPlace.PARTITION:
-                heappush(self._delayed_due_times, self._loop.now + attempt.pause)
                 job.delay = attempt.pause
                 self.backlog.settle(job, JobOutcome.RELEASED)
                 self.pump_soon()
@@ -356,8 +345,5 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
             self._warn_unusable(task.error)
 
     def _warn_unusable(self, error: ClientError) -> None:
-        """Warn that the retry topic is unusable, except for short retries with Kafka, which usually wait in the
-        worker."""
-        is_timed = self.options.rules is not None and self.options.rules.retry_for is not None
-        if (self.delivery_limit or is_timed) and not self.is_stopping:
+        if not self.is_stopping:
             self._retry_topic.warn_unusable(error)
