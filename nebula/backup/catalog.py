@@ -26,6 +26,8 @@ FIELDS_SINCE_FORMAT_2 = (
     "mirrors",
 )
 """A catalog in which these fields are empty is written in format 1, which all releases read."""
+WHOLE_CLUSTER = "*"
+"""Marks the incomplete parts that a restore of single topics does not need."""
 ID_DIGITS = 32
 """Hex digits of a topic's id."""
 CHECKSUM_LINE = re.compile(rb'\{\n "made": "crc32c ([^\n]*)\n')
@@ -122,7 +124,8 @@ class Catalog:
     users_without_credentials: list[str] = field(default_factory=list)
     """Users whose credentials the cluster does not export."""
     incomplete: list[list[str]] = field(default_factory=list)
-    """The parts that could not be copied. Each row has a topic ("" for other state) and a message."""
+    """The parts that could not be copied. Each row has a topic and a message. In place of the topic, it has
+    `WHOLE_CLUSTER`, or "" if any topic may be concerned, as by the positions of a group."""
     diverged: list[str] = field(default_factory=list)
     """Partitions, as "topic id/number", that have lost records which the backup has.
     Their offsets now stand for other records."""
@@ -139,6 +142,11 @@ class Catalog:
     def records(self) -> int:
         """The number of offsets that the partitions cover."""
         return sum(end - first for topic in self.topics.values() for first, end in topic.partitions)
+
+    @property
+    def selection(self) -> frozenset[str]:
+        """The topics that were named with -t; empty for a backup of the whole cluster."""
+        return frozenset(target_of(name) or name for name, topic in self.topics.items() if topic.is_selected)
 
     def encode(self) -> bytes:
         fields = {name: value for name, value in asdict(self).items() if value or name not in FIELDS_SINCE_FORMAT_2}

@@ -7,7 +7,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any, NotRequired, TypedDict, TypeVar
 
-from nebula.backup.catalog import Catalog, CatalogOffset
+from nebula.backup.catalog import WHOLE_CLUSTER, Catalog, CatalogOffset
 from nebula.backup.cluster_access import (
     NODE_SOURCE,
     SHORT_TIMEOUT_S,
@@ -109,10 +109,7 @@ class CatalogState:
             groups = self._client.groups()
             self._note_incomplete("some groups", error)
         if self._cluster.may_hide_groups():
-            self.notes.append(
-                "this user may not describe the cluster, so any groups that it cannot see are not backed up. See"
-                " `nebula acl list`"
-            )
+            self._note_incomplete("any groups that this user cannot see", "grant it `describe` on all groups")
         were_read = send_concurrently(lambda group: self._read_group(group, topics), groups)
         stale = {group.name for group, was_read in zip(groups, were_read, strict=True) if not was_read}
         for name, commits in self._previous.groups.items():
@@ -124,10 +121,9 @@ class CatalogState:
                 known = {_partition_of(row) for row in current_rows}
                 current_rows.extend(row for row in rows if _partition_of(row) not in known)
 
-    def _note_incomplete(self, what: str, error: ClientError) -> None:
+    def _note_incomplete(self, what: str, why: ClientError | str, concerns: str = "") -> None:
         """Record in the catalog that some state, which belongs to no topic, could not be read."""
-        no_topic = ""
-        self.catalog.incomplete.append([no_topic, f"{what} ({error.text or error.what})"])
+        self.catalog.incomplete.append([concerns, f"{what} ({why if isinstance(why, str) else why.text or why.what})"])
 
     def _read_group(self, group: GroupRow, topics: Collection[str] | None) -> bool:
         """Add a group's positions to the catalog. Return False if its coordinator does not respond."""
@@ -161,7 +157,7 @@ class CatalogState:
         try:
             self.catalog.group_configs.update(self._reader.group_configs(groups))
         except NotAuthorised as error:
-            self.notes.append(f"the configs of groups are not backed up: {error}")
+            self._note_incomplete("the configs of groups", error)
         except InvalidRequest:
             pass  # groups have no configs in this release
 
@@ -173,9 +169,7 @@ class CatalogState:
                 if not is_transient(error):
                     raise
                 configs = self._previous.node_configs.get(str(node.id), {})
-                self.notes.append(
-                    f"node {node.id} does not respond, so its configs are taken from the previous backup, if any"
-                )
+                self._note_incomplete(f"the present configs of node {node.id}", "it does not respond", WHOLE_CLUSTER)
             if configs:
                 self.catalog.node_configs[str(node.id)] = configs
 
@@ -193,7 +187,7 @@ class CatalogState:
         try:
             users = self._reader.credentials()
         except InvalidRequest as error:
-            self.notes.append(f"users and their passwords are not backed up: {error.text}")
+            self._note_incomplete("users and their passwords", error, WHOLE_CLUSTER)
         if users is None:
             with suppress(ClientError):
                 self.catalog.users_without_credentials.extend(self._reader.user_names())
@@ -201,10 +195,8 @@ class CatalogState:
             names = ", ".join(self.catalog.users_without_credentials)
             self.notes.append(f"the cluster does not export the credentials of these users: {names}")
         if self._reader.hides_topics(rules):
-            self.notes.append(
-                "this user may not describe all topics, so any that it cannot see are not backed up. See `nebula acl"
-                " list`"
-            )
+            why = "grant it `read` on all topics, or name the topics with -t"
+            self._note_incomplete("any topics that this user cannot see", why, WHOLE_CLUSTER)
         listed = None if rules is None else [rule._asdict() for rule in rules]
         self.catalog = replace(self.catalog, users=users, rules=listed)
 
@@ -220,7 +212,7 @@ class CatalogState:
         except UnknownReport:
             return
         except InvalidRequest as error:
-            self.notes.append(f"mirrors are not backed up: {error.text}")
+            self._note_incomplete("the mirrors", error, WHOLE_CLUSTER)
             return
         self.catalog.mirrors.extend(_mirror_options(mirror) for mirror in mirrors if mirror["state"] == "active")
 
@@ -243,5 +235,5 @@ class CatalogState:
         try:
             return self._reader.acls()
         except (InvalidRequest, NotAuthorised) as error:
-            self.notes.append(f"ACLs are not backed up: {error}")
+            self._note_incomplete("the ACLs", error, WHOLE_CLUSTER)
             return None

@@ -593,12 +593,16 @@ class ClusterAccess:
         return self._run(lambda deadline: cluster.retried("checking the access to topics", request, deadline))
 
     def may_hide_groups(self) -> bool:
-        """Whether this user lacks DESCRIBE on the cluster.
-        Listings then leave out the groups that it may not describe."""
+        """Whether this user lacks DESCRIBE on the cluster, and on some groups, which listings then leave out.
+        A random name stands for all groups."""
         try:
             self.client.acls()  # it needs the same permission
         except ClientError as error:
-            return error.kafka_code == CLUSTER_AUTHORIZATION_FAILED
+            if error.kafka_code == CLUSTER_AUTHORIZATION_FAILED:
+                try:
+                    self.commits(uuid4().hex)
+                except ClientError:
+                    return True
         return False
 
     def configured_groups(self) -> list[str] | None:

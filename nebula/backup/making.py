@@ -17,7 +17,7 @@ from functools import partial
 from hashlib import sha256
 from itertools import islice
 
-from nebula.backup.catalog import ID_DIGITS, BackupFailed, Catalog, CatalogTopic
+from nebula.backup.catalog import ID_DIGITS, WHOLE_CLUSTER, BackupFailed, Catalog, CatalogTopic
 from nebula.backup.catalog_state import CatalogState
 from nebula.backup.chunk_files import ChunkName, after_unsealed, chunks, seal_chunk
 from nebula.backup.cluster_access import (
@@ -145,16 +145,10 @@ class BackupWriter:
         self.catalog = state.read(topics)
         names = [name for name in self._client.topics(internal=True) if name not in INTERNAL]
         if topics is not None:
-            others = self._previous.topics.keys() & names
             selected = [*topics, *(name for name in names if target_of(name) in topics)]
             self._retry_topics = sorted({*retries_to_back_up(self._cluster, topics, names)}.difference(selected))
             names = list(dict.fromkeys([*selected, *self._retry_topics]))
-            if others := others.difference(names):
-                self.notes.append(
-                    f"this restore point lacks topics of the previous one, such as {min(others)}. Only `restore --at`"
-                    " finds them. Use another location for each selection of topics"
-                )
-        describe = partial(_describe_topic, self._cluster, defaults=self.catalog.defaults, notes=self.notes)
+        describe = partial(_describe_topic, self._cluster, catalog=self.catalog)
         described = {
             name: description
             for name, description in zip(names, send_concurrently(describe, names), strict=True)
@@ -226,7 +220,6 @@ class BackupWriter:
 
     def _cut_transactions(self, available: PartitionSpans) -> PartitionSpans:
         """The offsets that include all transactions whose group offsets the backup has."""
-        self._warnings = {}
         try:
             spans, incomplete, inexact = after_committed(self._cluster, available) if available else ({}, [], [])
         except ClientError as error:
@@ -239,10 +232,8 @@ class BackupWriter:
                 [tp.topic, f"committed transactions in {tp} from offset {spans[tp][1]} on ({why})"]
             )
         for name in sorted({tp.topic for tp in inexact}):
-            lacking = f"the backup lacks acknowledged records behind an open transaction in {name}"
-            self._warnings[name] = [
-                f"{lacking}, and a group that wrote them may skip their input. See `nebula txn list`"
-            ]
+            why = "a group that wrote them may skip their input; see `nebula txn list`"
+            self.catalog.incomplete.append([name, f"acknowledged records behind an open transaction in {name} ({why})"])
         return spans
 
     def _cut_schedules(
@@ -286,7 +277,7 @@ class BackupWriter:
         unknown = [tp for tp, spans in self._uploaded.items() if spans and not self._status(tp).is_compared]
         self._tier_status |= self._cluster.compared_tiers(unknown)
         for name in sorted({tp.topic for tp in unknown if not self._status(tp).is_compared}):
-            self.notes.append(f"not verified: whether the tier's objects are from the logs of {name}")
+            self.catalog.incomplete.append([name, f"a check that the tier's objects are from the logs of {name}"])
         return list(tiered)
 
     def _list_partition(self, topic: CatalogTopic, tp: TopicPartition) -> list[OffsetSpan]:
@@ -495,7 +486,7 @@ class BackupWriter:
                     self._check_uncompacted(name, topic)
                 if not self._is_recreated(name, topic):
                     continue
-                self.catalog.incomplete.append(["", f"topic {name} (it was recreated during the backup)"])
+                self.catalog.incomplete.append([WHOLE_CLUSTER, f"topic {name} (it was recreated during the backup)"])
             except NoSuchTopic:
                 self.notes.append(f"{name} was deleted during the backup, and is skipped")
             del self.catalog.topics[name]
@@ -660,7 +651,7 @@ class BackupWriter:
 
 
 def _describe_topic(
-    cluster: ClusterAccess, name: str, defaults: Mapping[str, str], notes: list[str]
+    cluster: ClusterAccess, name: str, catalog: Catalog
 ) -> tuple[CatalogTopic, dict[str, Config]] | None:
     """Return a topic without its offsets, and all its configs. Return None if it is being restored itself."""
     info = cluster.client.describe_topic(name, offsets=False)
@@ -669,11 +660,11 @@ def _describe_topic(
     # so values are compared and not sources.
     in_force = {key: each.value for key, each in configs.items() if each.value is not None}
     given = configs_set_at(configs, TOPIC_SOURCE)
-    own = without_closing_configs(inherited_differences(in_force, topic_defaults(defaults)) | given)
+    own = without_closing_configs(inherited_differences(in_force, topic_defaults(catalog.defaults)) | given)
     if given.get(MIRROR) and target_of(name):  # a restored mirror adopts the topic
         own[UNRECONCILED] = WAS_MIRRORED
     if given.get(RESTORING) == "true":
-        notes.append(f"{name} is skipped: it is being restored from a backup")
+        catalog.incomplete.append([WHOLE_CLUSTER, f"topic {name} (it is being restored from a backup)"])
         return None
     replicas = max(len(part.replicas) for part in info.partitions)
     topic = CatalogTopic(

@@ -113,7 +113,7 @@ class Restore:
         restorer = Restorer(cluster, self._place, self.catalog, self._configs, is_latest, options.with_deleted)
         if is_whole:
             restorer.missing |= dict.fromkeys(plan.left_out)
-        topics = restorer.with_retries(self.topics)
+        topics = restorer.with_dependents(self.topics)
         if plan.schemas is not None:
             topics = restorer.use_uploaded_schemas(plan.schemas, topics)
 

@@ -27,9 +27,9 @@ def inexact_copy_notes(catalog: Catalog, names: Iterable[str]) -> list[str]:
 def restore_notes(catalog: Catalog, asked: Collection[str], cluster: str | None, nodes: int) -> Iterator[str]:
     """The notes on a restore of the topics `asked`, or of all, into a cluster with this ID and number of nodes."""
     is_other = catalog.cluster != cluster
-    if any(topic.is_selected for topic in catalog.topics.values()):
+    if catalog.selection and not asked:
         schemas = " and no schemas" if is_other and SCHEMAS_TOPIC not in catalog.topics else ""
-        yield f"this restore point was created with -t, so it has no other topics{schemas}. --at selects another"
+        yield f"this restore point was created with -t, so it has no other topics{schemas}"
     if asked and is_other:
         yield from omitted_schemas(catalog.topics, asked, "restored")
     names = [name for name in catalog.topics if not asked or name in asked]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 
@@ -18,7 +18,6 @@ from nebula.errors.client import (
     InvalidArgument,
 )
 from nebula.model import DecodeError, Offset
-from nebula.records.schedules import target_of
 
 CATALOG_NAME = re.compile(r"catalogs/(\d.*)\.json")
 TIME_FORMAT = "%Y-%m-%dT%H-%M-%SZ"
@@ -90,8 +89,7 @@ def prune(store: Place, keep: int) -> int:
     has_corrupt_catalog = False
     for made in reversed(stored_restore_points(store)):
         catalog = next(readable_catalogs(store, [made], []), None)
-        topics = catalog.topics if catalog is not None else {}
-        selection = frozenset(target_of(name) or name for name, topic in topics.items() if topic.is_selected)
+        selection = catalog.selection if catalog is not None else frozenset()
         counts[selection] += 1
         if counts[selection] > keep:
             expired.insert(0, f"catalogs/{made}.json")
@@ -114,10 +112,34 @@ def prune(store: Place, keep: int) -> int:
     )  # it is unknown which chunks a corrupt catalog needs
 
 
-def choose_catalog(store: Place, at: str | None) -> Catalog:
-    """The newest catalog, or the newest that is not younger than the time `at`.
+def choose_catalog(store: Place, at: str | None, topics: Collection[str] = ()) -> Catalog:
+    """The newest catalog that is not younger than the time `at`, and is of the whole cluster or has these topics.
+
+    One that was made with -t is also chosen if `at` is its name, or if no earlier one has another topic.
 
     :raises BackupFailed: there is none, it is corrupt, or `at` is not a time.
+    """
+    found = newest_catalogs(store, at)
+    newest = next(found)
+    if newest.made == at or not newest.selection or (topics and newest.topics.keys() >= {*topics}):
+        return newest
+    others: set[str] = set()
+    for catalog in found:
+        if not catalog.selection or (topics and catalog.topics.keys() >= {*topics}):
+            return catalog
+        others |= catalog.selection - newest.selection
+    if others and not topics:
+        names = ", ".join(sorted(others | newest.selection))
+        raise BackupFailed(
+            f"all restore points were created with -t, and the newest lacks topics. Name some with -t: {names}"
+        )
+    return newest
+
+
+def newest_catalogs(store: Place, at: str | None = None) -> Iterator[Catalog]:
+    """The catalogs that are not younger than the time `at`, from the newest back to the last one of the whole cluster.
+
+    :raises BackupFailed: there is none, one is corrupt, or `at` is not a time.
     """
     restore_points = list_restore_points(store)
     count = (
@@ -127,11 +149,14 @@ def choose_catalog(store: Place, at: str | None) -> Catalog:
     )
     if not count:
         raise BackupFailed(f"there is no backup from {at} or earlier; the first is from {restore_points[0]}")
-    unreadable: list[str] = []
-    for catalog in readable_catalogs(store, [restore_points[count - 1]], unreadable):
-        return catalog
-    earlier = f". To restore the previous restore point, use --at {restore_points[count - 2]}" if count > 1 else ""
-    raise BackupFailed(unreadable[0] + earlier)
+    for index in reversed(range(count)):
+        unreadable: list[str] = []
+        if (catalog := next(readable_catalogs(store, [restore_points[index]], unreadable), None)) is None:
+            earlier = f". To restore the previous restore point, use --at {restore_points[index - 1]}" if index else ""
+            raise BackupFailed(unreadable[0] + earlier)
+        yield catalog
+        if not catalog.selection:
+            return
 
 
 def _as_listed_time(at: str, restore_points: list[str]) -> str:

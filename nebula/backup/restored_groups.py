@@ -12,6 +12,7 @@ from attrs import define
 from nebula.backup.catalog import BackupFailed, Catalog
 from nebula.backup.checking import join_abridged
 from nebula.backup.cluster_access import ClusterAccess, ShareProgress, StoredOffset, send_concurrently
+from nebula.backup.state_reader import StateReader
 from nebula.backup.state_writer import StateWriter
 from nebula.cluster.equality import copied_offset, copied_queue_position
 from nebula.cluster.shares.spans import StoredSpan
@@ -51,6 +52,23 @@ class RestoredGroups:
                 "the positions of these groups cannot be restored while they have members: "
                 f"{join_abridged(blocking, ', ')}. Stop their consumers, and rerun the command"
             )
+
+    def readers_of(self, topics: Collection[str]) -> list[str]:
+        """The groups that have a position in one of these topics."""
+        catalog = self._catalog
+        groups = [name for name, rows in catalog.groups.items() if any(row.topic in topics for row in rows)]
+        return groups + [name for name, rows in catalog.share_groups.items() if any(row[0] in topics for row in rows)]
+
+    def set_missing_configs(self, topics: Collection[str]) -> None:
+        """Set the configs of these topics' groups, except for those that the cluster has a value for."""
+
+        def configure(group: str) -> None:
+            with self._writer.unless_refused(f"the configs of group {group}"):
+                known = StateReader(self._cluster).group_configs([group]).get(group, {})
+                saved = self._catalog.group_configs[group]
+                self._writer.group_configs(group, {name: saved[name] for name in saved if name not in known})
+
+        send_concurrently(configure, [name for name in self.readers_of(topics) if name in self._catalog.group_configs])
 
     def set_positions(self, topics: Collection[str], only_missing: bool) -> list[str]:
         """Set the groups' positions in these topics. Return the groups that ACLs have refused."""

@@ -14,7 +14,7 @@ from dataclasses import replace
 from time import monotonic, time
 from typing import NamedTuple
 
-from nebula.backup.catalog import ID_DIGITS, BackupFailed, Catalog, CatalogTopic
+from nebula.backup.catalog import ID_DIGITS, WHOLE_CLUSTER, BackupFailed, Catalog, CatalogTopic
 from nebula.backup.checking import DOWNLOADS, GIVEN_UP, Gap, batches_between, join_abridged, merged
 from nebula.backup.chunk_files import ChunkName, chunks, mark_sealed
 from nebula.backup.closed_topics import ClosedTopics
@@ -153,8 +153,10 @@ class Restorer:
         self.notes = self._writer.notes
         self.missing = self._writer.missing
         """Descriptions of the data that could not be restored, as an ordered set."""
-        if latest and isinstance(store, BackupFile) and (why := store.corruption(f"catalogs/{catalog.made}.json")):
-            self.missing[f"any newer restore point ({why})"] = None
+        if latest and isinstance(store, BackupFile):
+            truncation = f"{store.path} is truncated" if store.is_cut_off() else ""
+            if why := store.corruption(f"catalogs/{catalog.made}.json") or truncation:
+                self.missing[f"any newer restore point ({why})"] = None
 
     def check_cluster(self, refresh: bool = True) -> None:
         """Check that the client still uses the cluster with which the restore began.
@@ -175,9 +177,7 @@ class Restorer:
         self._copied[chunk.topic, 0] = [chunk]
         is_optional = not self._catalog.topics[SCHEMAS_TOPIC].sealed_from and len(topics) > 1
         if is_optional and SCHEMAS_TOPIC in self._client.topics() and not self._closed.is_closed(SCHEMAS_TOPIC):
-            self.notes.append(
-                "the schemas in the tier are not restored, because this cluster has a registry, whose IDs may differ"
-            )
+            self.missing["the schemas in the tier (this cluster has a registry, whose IDs may differ)"] = None
             return [topic for topic in topics if topic.into != SCHEMAS_TOPIC]
         return topics
 
@@ -217,15 +217,21 @@ class Restorer:
                 earlier = schedules.configs.get(UNRECONCILED, WAS_MIRRORED)
                 self._unreconciled[topic] = copy.encode() if earlier == WAS_MIRRORED else earlier
 
-    def with_retries(self, topics: list[TopicToRestore]) -> list[TopicToRestore]:
-        """Add the retry topics of the queues whose positions return with these topics.
-        One that is open in the cluster, with its schedule topic, has newer retries than the backup."""
-        names = retries_to_restore(self._catalog, self._topics_in_place(topics))
+    def with_dependents(self, topics: list[TopicToRestore]) -> list[TopicToRestore]:
+        """Add the schedule topics of those that keep their names, and the retry topics of their queues.
+        One that is open in the cluster, with its schedule topic, is left as it is."""
+        own, saved = _under_own_names(topics), self._catalog.topics
+        schedules = [name for name in saved if saved[name].schedule_target(name) in own]
+        named = {name for topic in topics for name in topic}
+        names = [name for name in (*schedules, *retries_to_restore(self._catalog, own)) if name not in named]
         existing = set(self._client.topics(internal=True)) if names else set()
         lacking = {target_of(name) or name for name in names if name not in existing or self._closed.is_closed(name)}
-        named = {name for topic in topics for name in topic}
-        added = [name for name in names if (target_of(name) or name) in lacking and name not in named]
-        return [*topics, *(TopicToRestore(name, name) for name in added)]
+        added = [TopicToRestore(name, name) for name in names if (target_of(name) or name) in lacking]
+        for kept in sorted({TopicToRestore(name, name) for name in names}.difference(added)):
+            # In the backup's own cluster, it has newer retries than the backup.
+            if self._cluster_id != self._catalog.cluster and not _are_filled(self._cluster, self._catalog, [kept]):
+                self.missing[f"the records of {kept.name} (the cluster has another topic of that name)"] = None
+        return [*topics, *added]
 
     def check_topics(self, topics: list[TopicToRestore]) -> int:
         """Check that the topics can be restored, and return how many offsets they cover.
@@ -280,20 +286,17 @@ class Restorer:
                 self.notes.append(
                     f"the scheduled records of {topic.name} are not restored without {_schedules_option(topic)}"
                 )
+        has_all = names == self._catalog.topics.keys()
         for name, what in self._catalog.incomplete:
-            if name in names or (not name and names == self._catalog.topics.keys()):
+            if name in names or (has_all and name in ("", WHOLE_CLUSTER)) or (not name and _under_own_names(topics)):
                 self.missing[f"missing from the backup: {what}"] = None
         return sum(end - first for topic in topics for first, end in self._catalog.topics[topic.name].partitions)
 
     def check_groups(self, topics: list[TopicToRestore], is_whole: bool) -> None:
         """:raises BackupFailed: a group whose positions are to be set has members."""
-        names = {topic.name for topic in topics} if is_whole else self._topics_in_place(topics)
+        names = _under_own_names(topics)
         closed = names - self._opened - self._refused
         self._groups.check_stopped(closed, only_missing=not is_whole or bool(self._opened))
-
-    def _topics_in_place(self, topics: list[TopicToRestore]) -> set[str]:
-        """The topics that return to the backup's cluster under their own names."""
-        return {name for name, into in topics if name == into and self._cluster_id == self._catalog.cluster}
 
     def check_tier(self, topics: list[TopicToRestore]) -> None:
         """For a dry run, name as missing the tiered storage that a cluster without a tier would refuse."""
@@ -325,7 +328,10 @@ class Restorer:
             current.expired.extend(unkept_records(name, current.topic, descriptions) if self._with_deleted else ())
             self._catalog.topics[name] = current.topic
             self._ranges |= {(before.id, number): row for number, row in objects.items()}
-            self.notes += [f"not restored: {what}" for what in current.expired]
+            if self._latest:  # the cluster itself had deleted them, or they are newer than the backup
+                self.notes += [f"not restored: {what}" for what in current.expired]
+            else:
+                self.missing |= dict.fromkeys(current.expired)
             self.missing |= dict.fromkeys(
                 [*current.lost, *lost_ends(name, current.topic, descriptions, tier.log_start)]
             )
@@ -596,11 +602,9 @@ class Restorer:
             elif unknown:
                 reserve_schema_ids(self._client)
             if unknown:
-                self.notes.append(
-                    f"not restored: the schemas that no backup has. Records from the tier seem to name the IDs"
-                    f" {join_abridged(unknown, ', ')}. No other schema gets those; register them again in the"
-                    " registry's IMPORT mode"
-                )
+                why = "No other schema gets those; register them again in the registry's IMPORT mode"
+                ids = f"records from the tier seem to name the IDs {join_abridged(unknown, ', ')}"
+                self.missing[f"the schemas that no backup has ({ids}. {why})"] = None
 
     def open(self, topics: list[TopicToRestore]) -> None:
         """Set the topics' own configs, so that they accept records."""
@@ -652,23 +656,15 @@ class Restorer:
             )
 
     def groups_of(self, topics: list[TopicToRestore]) -> None:
-        """Set the missing positions in the topics that return to the backup's cluster under their own names. Name the
-        other groups."""
+        """Set the positions that the cluster lacks in the topics that keep their names. Name the other groups."""
         self.check_cluster()
-        in_place = self._topics_in_place(topics)
-        others = {topic.name for topic in topics} - in_place
-        without_positions = self._groups.set_positions(in_place - self._refused, only_missing=True)
-        for what in without_positions:
-            del self.missing[self._writer.denied[what]]
-        without_positions += [
-            f"group {name}" for name, rows in self._catalog.groups.items() if any(r.topic in others for r in rows)
-        ]
-        shares = self._catalog.share_groups.items()
-        without_positions += [f"share group {name}" for name, rows in shares if any(row[0] in others for row in rows)]
-        if without_positions:
+        own = _under_own_names(topics) - self._refused
+        if self._cluster_id != self._catalog.cluster:
+            self._groups.set_missing_configs(own)
+        self._groups.set_positions(own, only_missing=True)
+        if groups := self._groups.readers_of({name for name, into in topics if name != into}):
             self.notes.append(
-                f"not restored with -t: the positions of {join_abridged(without_positions, ', ')}. "
-                "See `nebula group reset`"
+                f"a copy under a new name has no positions of {join_abridged(groups, ', ')}. See `nebula group reset`"
             )
 
     def access(self) -> None:
@@ -692,6 +688,11 @@ class Restorer:
         notes, failures = reconcile(self._client, map(target_of, names))
         self.notes += notes
         self.missing |= dict.fromkeys(failures)
+
+
+def _under_own_names(topics: Iterable[TopicToRestore]) -> set[str]:
+    """The topics that get their groups and schedules back. A copy under another name does not."""
+    return {name for name, into in topics if name == into}
 
 
 def _mark_if_ordinary(name: str, saved: CatalogTopic) -> CatalogTopic:

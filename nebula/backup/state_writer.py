@@ -59,7 +59,7 @@ class StateWriter:
         try:
             yield
         except GroupNotEmpty:
-            self.notes.append(f"{what} has members, and keeps its own offsets")
+            self.missing[f"{what} (it has members, and keeps its own offsets)"] = None
         except ClientError as refused:
             if is_transient(refused):
                 raise
@@ -177,8 +177,7 @@ class StateWriter:
                 self._client.alter_quota(quota["entity"], quota["values"])
 
     def mirror(self, options: Mapping[str, Any]) -> bool:
-        """Create a mirror, and return whether it exists.
-        Its source may be gone, or unknown on purpose, so a refusal is only a note."""
+        """Create a mirror, and return whether it exists."""
         node = next(node for node in self._client.nodes() if node.running)
         refused = _refusal(partial(self._client.order, node.id, "mirror-create", json.dumps(options)))
         if refused is not None:
@@ -186,16 +185,15 @@ class StateWriter:
             words = ["nebula", "mirror", "create", options["name"], *selection]
             command = shlex.join([*words, *(f"--{flag}" for flag in ("access", "users") if options.get(flag))])
             why = refused.text.rstrip(".")
-            self.notes.append(
-                f"mirror {options['name']} is not restored, and its topics accept records: {why}. "
-                f"To resume it, run: {command}"
-            )
+            self.missing[
+                f"mirror {options['name']}, whose topics accept records ({why}. To resume it, run: {command})"
+            ] = None
         return refused is None
 
     def _add_acls(self, acls: Sequence[Acl]) -> None:
         refused = _refusal(partial(self._client.add_acls, acls))
         if refused is not None and refused.kafka_code == SECURITY_DISABLED:
-            self.notes.append("the ACLs are skipped: this cluster does not authenticate clients")
+            self.missing["the ACLs (this cluster does not authenticate clients)"] = None
         elif refused is not None:
             for acl in acls:
                 with self.unless_refused(f"the ACL {' '.join(map(str, acl))}"):

@@ -66,8 +66,8 @@ def restore_plan(
     :raises BackupFailed: there is nothing, or the place has the objects of several clusters and none is chosen.
     """
     if restore_point is not None or not isinstance(store, BackupBucket):
-        return RestorePlan(choose_catalog(store, restore_point), {}, [], [])
-    catalog = choose_catalog(store, None) if not tier_only and stored_restore_points(store) else None
+        return RestorePlan(choose_catalog(store, restore_point, asked), {}, [], [])
+    catalog = choose_catalog(store, None, asked) if not tier_only and stored_restore_points(store) else None
     clusters, notes = clusters_in(store), []
     if catalog is None or cluster not in ("", catalog.cluster):
         tiers = {each: TierListing(store, each) for each in clusters}

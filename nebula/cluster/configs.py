@@ -222,7 +222,7 @@ nebula.mirror.promotion string default= since=7 shortcuts=both
   Set by the nodes on a schedule topic or on `_schemas`, until they have finished its promotion. Afterwards it has the result, if they have
   corrected anything.
 nebula.mirror.fenced boolean default=false since=7
-  Set at the source by `nebula mirror promote --fence`, and removed when a mirror adopts the topic. Producers get a retriable error, and no
+  Set at the source by `nebula mirror promote`, and removed when a mirror adopts the topic. Producers get a retriable error, and no
   scheduled record is delivered.
 nebula.mirror.fenced.by string default= since=7 shortcuts=both
   The ID of the cluster that has set the fence. No other cluster's promotion removes that fence when it gives up.

@@ -22,6 +22,8 @@ MIRROR = "nebula.mirror"
 """The config of a mirrored topic. Its value is the mirror's name, a slash, and the id of the source's topic."""
 PROMOTED = "nebula.mirror.promoted"
 """The config of a promoted topic. Its value is the id of the cluster that it has followed."""
+SOURCE_IS_SILENT, SOURCE_HAS_NO_FENCE = "the source does not respond", "only a Nebula source"
+"""The beginnings of two refusals to fence a source, by which `nebula mirror promote` tells them from others."""
 NOT_FENCED = "not fenced at the source"
 """The text of the obstacle `fence`. The commands of earlier releases recognize it by these words."""
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from nebula.broker.mirrors.comparison import obstacle_details
 from nebula.cluster.configs import FENCED, UNFINISHED, UNRECONCILED
+from nebula.cluster.mirrors import SOURCE_HAS_NO_FENCE, SOURCE_IS_SILENT
 from nebula.errors.client import ClientError
 from nebula.errors.words import format_count, join_names, printable
 from nebula.operations import mirrors
@@ -34,11 +35,19 @@ FINISH_S = 60.0
 
 
 def promote_mirror(
-    client: NebulaClient, name: str, feedback: Feedback, *, now: bool, wait: float, fence: bool, accept: Sequence[str]
+    client: NebulaClient,
+    name: str,
+    feedback: Feedback,
+    *,
+    now: bool,
+    wait: float,
+    fence: bool | None,
+    accept: Sequence[str],
 ) -> None:
     """Hold the schedules, fence the source, promote the mirror, and reconcile the schedules.
 
-    :raises OperationFailed: the mirror is not promoted, or its schedules are not reconciled.
+    :param fence: None fences the source if it is Nebula.
+    :raises OperationFailed: the mirror is not promoted, its schedules are not reconciled, or its source stays open.
     """
     (mirror,) = mirrors.statuses(client, name)
     if mirror["state"] == "promoted":
@@ -53,12 +62,17 @@ def promote_mirror(
     schedules = MirroredSchedules(client, feedback)
     schedules.hold(mirror)
     with _signals_as_interrupts(), SourceFence(client, name, fence, feedback) as source:
-        source.extend(mirror)
+        source.extend(mirror, may_fail=now and fence is None)
         if now:
             mirrors.send_operation(client, "promote", name=name, now=True)
         else:
             mirror = _promote_when_ready(
-                client, mirror, wait, {"accept": accept, "fenced": fence}, [schedules.hold, source.extend], feedback
+                client,
+                mirror,
+                wait,
+                lambda: {"accept": accept, "fenced": source.is_wanted},
+                [schedules.hold, source.extend],
+                feedback,
             )
     opened = f"{_format_topic_count(mirror)} open to producers"
     if now:
@@ -75,6 +89,8 @@ def promote_mirror(
         _note_lagging_topics(mirror, feedback)
     _note_paused_schedules(client, mirror, feedback)
     schedules.reconcile()
+    if source.failure:
+        raise OperationFailed(f"{name} is promoted, but its source still accepts records: {source.failure}")
 
 
 def delete_mirror(client: NebulaClient, name: str, feedback: Feedback, *, dry_run: bool) -> None:
@@ -188,26 +204,40 @@ def _await_nodes(client: NebulaClient, topics: Iterable[str], feedback: Feedback
 class SourceFence(AbstractContextManager["SourceFence"]):
     """Fences the source if that is wanted, and opens it again if the block ends without a promotion."""
 
-    def __init__(self, client: NebulaClient, name: str, is_wanted: bool, feedback: Feedback) -> None:
-        self._client, self._name, self._is_wanted = client, name, is_wanted
-        self._feedback = feedback
+    def __init__(self, client: NebulaClient, name: str, fence: bool | None, feedback: Feedback) -> None:
+        self._client, self._name, self._feedback = client, name, feedback
+        self._is_optional, self.is_wanted = fence is None, fence is not False
         self.topics: set[str] = set()
+        self.failure = ""
+        """Why a source that responds is not fenced, if the promotion has gone ahead."""
 
-    def extend(self, mirror: MirrorStatus) -> None:
-        """Fence the mirror's topics, unless they all are fenced."""
+    def extend(self, mirror: MirrorStatus, may_fail: bool = False) -> None:
+        """Fence the mirror's topics, unless they all are fenced.
+
+        :param may_fail: the promotion is urgent, and goes ahead without the fence.
+        """
         topics = {row["topic"] for row in mirror["partitions"]}
         is_reopened = any(each["kind"] == "fence" for each in obstacle_details(mirror))
-        if self._is_wanted and (is_reopened or not topics <= self.topics):
-            self.topics |= topics
-            try:
-                mirrors.send_operation(self._client, "fence", name=self._name)
-            except OperationFailed as failed:
-                if is_reopened and mirrors.statuses(self._client, self._name)[0]["state"] == "promoted":
-                    return  # the status was outdated, and the nodes have found the fence
-                text = f"{self._name} is not promoted, because its source cannot be fenced: {failed}"
+        if not self.is_wanted or (not is_reopened and topics <= self.topics):
+            return
+        self.topics |= topics
+        try:
+            mirrors.send_operation(self._client, "fence", name=self._name)
+        except OperationFailed as failed:
+            why = str(failed).rstrip(".")
+            if is_reopened and mirrors.statuses(self._client, self._name)[0]["state"] == "promoted":
+                return  # the status was outdated, and the nodes have found the fence
+            if (self._is_optional and SOURCE_HAS_NO_FENCE in why) or (may_fail and SOURCE_IS_SILENT in why):
+                self.is_wanted, self.topics = False, set()
+                self._feedback.note(f"note: the source is not fenced, so keep its producers stopped: {why}")
+            elif may_fail:
+                self.failure = why
+            else:
+                text = f"{self._name} is not promoted, because its source cannot be fenced: {why}"
                 raise OperationFailed(
-                    f"{text.rstrip('.')}. To promote it anyway, omit --fence. If the source is gone, add --now"
+                    f"{text}. To promote it anyway, use --no-fence. If the source is gone, use only --now"
                 ) from None
+        else:
             self._feedback.note(f"fenced {format_count(len(self.topics), 'topic')} at the source")
 
     def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
@@ -272,13 +302,13 @@ def _promote_when_ready(
     client: NebulaClient,
     mirror: MirrorStatus,
     wait: float,
-    fields: dict[str, Any],
+    fields: Callable[[], dict[str, Any]],
     observers: Iterable[Callable[[MirrorStatus], None]],
     feedback: Feedback,
 ) -> MirrorStatus:
     """Repeat the request for a promotion until it is done. Return the last status before it.
 
-    :param fields: further fields of the request.
+    :param fields: returns further fields of the request.
     :param observers: they are called with each status.
     :raises OperationFailed: the promotion is not possible within `wait` seconds.
     """
@@ -286,7 +316,7 @@ def _promote_when_ready(
     deadline = time.monotonic() + wait
     shown: list[str] = []
     try:
-        mirrors.send_operation(client, "promote", name=name, **fields)
+        mirrors.send_operation(client, "promote", name=name, **fields())
         while True:
             (latest,) = mirrors.statuses(client, name)
             if latest["state"] == "promoted":
@@ -301,7 +331,7 @@ def _promote_when_ready(
                     feedback.note(f"waiting: {printable(obstacle)}")
             shown = mirror["obstacles"]
             time.sleep(POLL_S)
-            mirrors.send_operation(client, "promote", name=name, again=True, **fields)
+            mirrors.send_operation(client, "promote", name=name, again=True, **fields())
     except (KeyboardInterrupt, OperationFailed):
         mirrors.send_operation(client, "promote", name=name, withdraw=True)
         if mirrors.statuses(client, name)[0]["state"] == "promoted":

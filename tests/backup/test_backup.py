@@ -121,7 +121,7 @@ class BackupTests(BackupCase):
         making.read(ignore)
         catalog = choose_catalog(self.place, None)
         self.assertEqual(list(catalog.topics), ["payments"])
-        self.assertEqual(catalog.incomplete, [["", "topic orders (it was recreated during the backup)"]])
+        self.assertEqual(catalog.incomplete, [["*", "topic orders (it was recreated during the backup)"]])
         self.assertEqual(back_up(self.client, self.place).catalog.records, 300)
 
     @in_tier("gate")
@@ -155,11 +155,13 @@ class BackupTests(BackupCase):
         admin, bob = self.admin_and_bob()
         for rule, is_warned in (
             (Acl("User:bob", "all", "topic", "orders"), True),
+            (Acl("User:bob", "all", "group", "*"), False),
             (Acl("User:bob", "describe", "cluster"), False),
         ):
             admin.add_acls([rule])
             self.assertEqual(
-                "groups that it cannot see" in " ".join(back_up(bob, self.place, ["orders"]).notes), is_warned
+                "groups that this user cannot see" in str(back_up(bob, self.place, ["orders"]).catalog.incomplete),
+                is_warned,
             )
 
     @in_tier("gate")
@@ -190,7 +192,7 @@ class BackupTests(BackupCase):
             admin.add_acls([rule])
             making = back_up(bob, self.place)
             self.assertEqual(list(making.catalog.topics), topics)
-            self.assertEqual("may not describe all topics" in " ".join(making.notes), is_warned, rule)
+            self.assertEqual("topics that this user cannot see" in str(making.catalog.incomplete), is_warned, rule)
 
     @in_tier("gate")
     def test_topics_without_ids(self):
@@ -322,15 +324,6 @@ class BackupTests(BackupCase):
         self.assertEqual(self.client.topic_configs("before")["cleanup.policy"].value, "compact")
 
     @in_tier("gate")
-    def test_fewer_topics_than_before(self):
-        """If this failed, a backup of one topic would replace that of all in the same place without a warning."""
-        for topic in ("a", "b"):
-            self.client.create_topic(topic, 1, 1)
-        back_up(self.client, self.place)
-        self.assertIn("such as b.", back_up(self.client, self.place, ["a"]).notes[0])
-        self.assertEqual(back_up(self.client, self.place, ["a"]).notes, [])
-
-    @in_tier("gate")
     def test_another_cluster(self):
         """Broken: two clusters would mix their records in one place."""
         back_up(self.client, self.place)
@@ -441,9 +434,7 @@ class BackupTests(BackupCase):
         done = restore(
             self.other, self.place, configs={"min.insync.replicas": "1", "retention.ms": "-1"}, on_note=notes.append
         )
-        self.assertEqual(
-            (notes, done.missing), (["the ACLs are skipped: this cluster does not authenticate clients"], [])
-        )
+        self.assertEqual((notes, done.missing), ([], ["the ACLs (this cluster does not authenticate clients)"]))
         self.assertEqual([each.values for each in self.other.quotas()], [quota["values"]])
         self.other.publish("orders", "k", "open")
 

@@ -91,10 +91,10 @@ class StateTests(MemoryCase):
     def test_a_restore_of_one_topic(self):
         """If this failed, -t would change users or running groups, or a deleted topic would return without groups."""
         self.back_up()
-        for self.new.id, topic in ("new", "t"), ("old", "t=copy"):
-            self.restore(topic, notes=["the positions of group g, share group q"])
+        for self.new.id in ("new", "old"):
+            self.restore("t=copy", notes=["no positions of g, q"])
             self.assertFalse(any(self.state(self.new)))
-        self.new.known.clear()
+            self.new.known.clear()
         self.new.set_share_offsets("q", {T0: 3}, {})
         self.restore("t")
         self.assertEqual((self.new.committed, self.new.shares["q"][T0].start), (self.old.committed, 3))
@@ -113,7 +113,7 @@ class StateTests(MemoryCase):
         for method, reported in (
             ("stored_offsets", {"incomplete": ["group g"]}),
             ("share_positions", {"incomplete": ["group q"]}),
-            ("node_configs", {"notes": ["node 1 does not respond"]}),
+            ("node_configs", {"incomplete": ["configs of node 1"]}),
             ("all_groups", {"incomplete": ["some groups"]}),
         ):
             before(self.old, method, NotAuthorised(), times=1)
@@ -140,23 +140,15 @@ class StateTests(MemoryCase):
     def test_state_that_is_not_given_out(self):
         """If this failed, a backup would seem to have state that it lacks."""
         self.old.add_acls([Acl("User:ada", "all", "topic", "hidden", allow=False)])
-        self.back_up(notes=["may not describe all topics"])
+        self.back_up(incomplete=["topics that this user cannot see"])
         self.old.reports |= {"credentials": REFUSAL, "mirrors": REFUSAL}
         self.old.shares["q"][T0] = ShareProgress(1, None)
         for method in ("acls", "group_configs"):
             before(self.old, method, NotAuthorised(kafka_code=CLUSTER_AUTHORIZATION_FAILED))
-        self.back_up(
-            notes=[
-                "configs of groups",
-                "ACLs are not",
-                "passwords are not",
-                "users: ada",
-                "mirrors are not",
-                "groups that it cannot see",
-                "share group q",
-            ]
-        )
-        self.restore(notes=["no credentials for these users.*: ada"])
+        self.patch(self.old, "may_hide_groups", lambda: True)
+        lacking = ["configs of groups", "the ACLs", "passwords", "the mirrors", "groups that this user cannot see"]
+        self.back_up(incomplete=lacking, notes=["users: ada", "share group q"])
+        self.restore(missing=lacking, notes=["no credentials for these users.*: ada"])
 
     def test_refusals_and_outages(self):
         """If this failed, refused state would count as restored, or an outage would open the topics without it."""
@@ -193,7 +185,7 @@ class StateTests(MemoryCase):
         self.new.members = [Node(1, "", 1, False), Node(2, "", 2)]
         before(self.new, "order", NotLeader(), lambda node, *_: node == 1)
         before(self.new, "add_acls", AuthorizationDisabled(kafka_code=SECURITY_DISABLED))
-        self.restore(notes=["no running node 1", "keep their passwords: ada$", "ACLs are skipped"])
+        self.restore(notes=["no running node 1", "keep their passwords: ada$"], missing=["the ACLs"])
         self.assertEqual(self.new.credentials, [["ada", "newer"], ["bob", "hash"]])
 
     def test_a_cluster_that_drops_finished_jobs(self):
@@ -221,10 +213,10 @@ class StateTests(MemoryCase):
         self.assertEqual(self.old.orders, [(3, "backup-done", "now")])
 
     def test_a_share_group_with_members(self):
-        """If this failed, a running group would fail the restore, or keep its position without a word."""
+        """If this failed, a restore would succeed although a running group has kept its own position."""
         self.back_up()
         before(self.new, "set_share_offsets", GroupNotEmpty())
-        self.restore(notes=["share group q has members"])
+        self.restore(missing=["share group q .it has members"])
 
     def test_groups_with_members_stop_a_restore(self):
         """If this failed, running consumers would process a restored topic again."""
@@ -293,7 +285,7 @@ class StateTests(MemoryCase):
         before(self.new, "set_share_offsets", NotAuthorised())
         self.assertRaisesRegex(BackupFailed, "the topics stay closed.* share group q", self.restore)
         self.new.id = "old"
-        self.restore("t", notes=["not restored with -t: the positions of share group q"])
+        self.restore("t", missing=["share group q"])
 
     def test_one_refused_acl(self):
         """If this failed, a refused ACL would keep a later denial from being restored."""
@@ -330,11 +322,11 @@ class MirrorTests(MemoryCase):
         self.back_up()
         before(self.new, "order", InvalidRequest("no source"))
         self.restore(
+            missing=[r"mirror east.* --users\)$"],
             notes=[
                 "may not be exact",
-                "mirror east is not restored.* --users$",
                 f"part of a transaction: {OWN}, _schemas, t",
-            ]
+            ],
         )
         self.assertEqual(self.is_independent(), (True, True))
 
@@ -355,7 +347,7 @@ class MirrorTests(MemoryCase):
         """If this failed, the restored retries would never be delivered."""
         self.back_up_retries()
         before(self.new, "order", InvalidRequest("no source"))
-        self.restore(notes=["may not be exact", "mirror east is not restored", "part of a transaction"])
+        self.restore(missing=["mirror east"], notes=["may not be exact", "part of a transaction"])
         self.assertNotIn(UNRECONCILED, self.new.own_configs("__schedules.retry.q"))
 
     def test_topics_that_were_not_mirrored(self):
@@ -412,7 +404,9 @@ class ScheduleTests(MemoryCase):
         self.assertEqual(
             (self.pending("__schedules.u"), self.new.own_configs("__schedules.u")), ([b"b", b"c"], COMPACTED)
         )
-        self.restore("t", notes=[f"not restored without -t {OWN}$"])
+        self.restore("t=v", notes=[f"not restored without -t {OWN}=__schedules.v$"])
+        self.restore("t", notes=[r"\bt\b"])
+        self.assertEqual(self.pending(OWN), [b"b", b"c"])
 
     def test_a_record_that_neither_topic_has(self):
         """If this failed, its loss would go unreported."""

@@ -87,7 +87,9 @@ class ReadingTests(MemoryCase):
         self.old.create_topic("gone").write("a")
         before(self.old, "fetch", partial(self.old.known.pop, "gone"), times=1)
         before(self.old, "fetch", partial(setattr, self.old.topic(), "id", b"1" * 16))
-        writer = self.back_up(incomplete=["t .it was recreated"], notes=["closed is skipped", "gone was deleted"])
+        writer = self.back_up(
+            incomplete=["closed .it is being restored", "t .it was recreated"], notes=["gone was deleted"]
+        )
         self.assertEqual(writer.catalog.topics, {})
 
     def test_another_cluster(self):
@@ -298,7 +300,7 @@ class CompactionTests(MemoryCase):
         self.old.set_configs("t", COMPACTED)
         self.old.create_topic("u")
         self.back_up()
-        self.back_up(["u"], notes=["lacks topics"])
+        self.back_up(["u"])
         self.assertEqual(self.copied("e"), 5)
 
 
@@ -315,7 +317,7 @@ class ThinningTests(MemoryCase):
     def test_each_selection_is_counted_apart(self):
         """If this failed, backups of one topic would push out the only backup of the others."""
         self.old.create_topic("u").write("x")
-        made = [self.back_up(), self.back_up(["u"], notes=["such as t"]), self.back_up(["u"])]
+        made = [self.back_up(), self.back_up(["u"]), self.back_up(["u"])]
         self.assertEqual(
             (prune(self.place, 1), stored_restore_points(self.place)), (1, [each.catalog.made for each in made[::2]])
         )

@@ -5,8 +5,6 @@ from __future__ import annotations
 from functools import partial
 
 from nebula.backup.cluster_access import StoredOffset
-from nebula.backup.restore_notes import restore_notes
-from nebula.backup.restore_points import choose_catalog
 from nebula.backup.schedule_cut import NO_DELIVERIES
 from nebula.backup.transaction_cut import MARKERS_S, OPEN_S, after_committed, topics_with_commits
 from nebula.errors.client import (
@@ -52,8 +50,8 @@ class TransactionTests(MemoryCase):
         """If this failed, neither the backup nor its restore would say that acknowledged records are lacking."""
         self.log.write("e", producer=1)
         self.log.write("f")
-        self.back_up(notes=["lacks acknowledged records"])
-        self.assert_texts(restore_notes(choose_catalog(self.place, None), (), "new", 1), "may not be exact")
+        self.back_up(incomplete=["acknowledged records behind"])
+        self.restore(missing=["acknowledged records behind"])
 
     def process_one(self):
         self.log.write("x", producer=1)

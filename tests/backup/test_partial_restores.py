@@ -31,9 +31,8 @@ class BackupTests(BackupCase):
         self.assertRaises(Interrupted, restore, self.other, self.place, on_progress=interrupted)
         with NebulaClient(self.new.bootstrap, delivery_timeout=2) as producer:
             self.assertIn("being restored", str(self.assertRaises(ClientError, producer.publish, "orders", "k", "v")))
-        self.assertTrue(
-            any("orders" in note for note in back_up(self.other, BackupDirectory(self.directory + "/other")).notes)
-        )
+        other = back_up(self.other, BackupDirectory(self.directory + "/other"))
+        self.assertIn("topic orders (it is being restored", str(other.catalog.incomplete))
         restore(self.other, self.place)
         self.assertEqual(records(self.other, "orders"), records(self.client, "orders"))
 

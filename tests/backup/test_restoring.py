@@ -114,8 +114,9 @@ class FillingTests(MemoryCase):
         before(self.old, "all_groups", TimedOut())
         self.back_up(incomplete=["some groups", "t-0"])
         self.assertRaisesRegex(BackupFailed, "under one name", self.restore, "t=u", "u")
-        self.restore("u")
-        self.restore("t", missing=["t-0"])
+        self.restore("u=copy")
+        self.restore("u", missing=["some groups"])
+        self.restore("t=other", missing=["t-0"])
 
     def test_records_that_will_expire(self):
         """If this failed, retention would delete restored records without a warning."""
@@ -360,7 +361,7 @@ class NoteTests(MemoryCase):
     def test_differences_from_the_original(self):
         """If this failed, a user would not learn of lacking schemas, topics or replicas."""
         self.old.create_topic("_schemas", replicas=3)
-        whole, selected = self.back_up().catalog, self.back_up(["t"], notes=["lacks topics"]).catalog
+        whole, selected = self.back_up().catalog, self.back_up(["t"]).catalog
         for arguments, *notes in (
             ((whole, (), "new", 2),),
             ((whole, ["t"], "old", 1),),
@@ -369,6 +370,6 @@ class NoteTests(MemoryCase):
             ((whole, (), "new", 3), r"fewer than 3 replicas.*: t\."),
             ((whole, ["t"], "new", 1), "without -t _schemas"),
             ((selected, (), "new", 1), "no other topics and no schemas"),
-            ((selected, (), "old", 1), r"no other topics\."),
+            ((selected, (), "old", 1), "no other topics$"),
         ):
             self.assert_texts(restore_notes(*arguments), *notes)

@@ -116,7 +116,7 @@ class ReferenceTests(TieredCase):
         """If this failed, objects would be trusted silently before their leader has compared them."""
         self.status.update(uploaded=-1, stored_bytes=0)
         with mock.patch.object(cluster_access, "SHORT_TIMEOUT_S", 0):
-            self.back_up(notes=["not verified: whether the tier's objects"])
+            self.back_up(incomplete=["a check that the tier's objects"])
         before(self.old, "pause", partial(self.status.update, stored_bytes=1))
         self.back_up(notes=["t-0 is copied"])
 
@@ -276,7 +276,7 @@ class RecoveryTests(TieredCase):
         self.old.create_topic("_schemas", configs=COMPACTED)
         self.register(1)
         self.new.create_topic("_schemas")
-        self.restore(notes=[NO_BACKUP, "this cluster has a registry", UNKNOWN_END])
+        self.restore(notes=[NO_BACKUP, UNKNOWN_END], missing=["this cluster has a registry"])
         self.back_up()
         self.assertIsNone(restore_plan(self.place, None).schemas)
         for number, topic_id, ids in (2, None, [1, 2]), (3, "f" * 32, [1]):
@@ -288,5 +288,5 @@ class RecoveryTests(TieredCase):
         """If this failed, another schema would get its ID, and records would be decoded wrongly."""
         self.old.publish_later("t", None, b"\0\0\0\0\x09value")
         self.upload(6, 9)
-        self.restore(notes=[NO_BACKUP, UNKNOWN_END, r"name the IDs 9\."])
+        self.restore(notes=[NO_BACKUP, UNKNOWN_END], missing=[r"name the IDs 9\."])
         self.assertEqual(self.schemas(), ["reserved"])

@@ -37,7 +37,7 @@ class BackupTests(RetryCase):
         self.assertEqual(sorted(self.back_up(["t"]).catalog.topics), ALL)
         self.restore(notes=["was created with -t"])
         self.assertEqual((self.new.text("retry.q"), sorted(self.new.shares["q"])), ("b", [RETRIES, T0]))
-        self.assertEqual(list(self.back_up(["other"], notes=["lacks topics"]).catalog.topics), ["other"])
+        self.assertEqual(list(self.back_up(["other"]).catalog.topics), ["other"])
 
     def test_a_users_topic_of_that_name(self):
         """If this failed, a backup would copy a topic that was not selected, or fail because of it."""
@@ -106,7 +106,17 @@ class RestoreTests(RetryCase):
         self.restore("t")
         self.assertEqual((self.new.text("retry.q"), self.new.text()), ("xy", "abcd"))
 
+    def test_retries_go_to_another_cluster_too(self):
+        """If this failed, a queue that is moved with -t would lose its waiting retries, or do so with status 0."""
+        self.new.id = "new"
+        self.restore("t")
+        self.assertEqual((self.new.text("retry.q"), sorted(self.new.shares["q"])), ("b", [RETRIES, T0]))
+        self.new.known.clear()
+        for name in ("retry.q", "__schedules.retry.q"):
+            self.new.create_topic(name)
+        self.restore("t", missing=["the records of retry.q"])
+
     def test_no_retries_without_positions(self):
         """If this failed, a copy of a topic beside the live one would make old jobs run again."""
-        self.restore("t=copy", notes=["not restored with -t"])
+        self.restore("t=copy", notes=["under a new name has no positions"])
         self.assertEqual(self.new.topics(internal=True), ["copy"])

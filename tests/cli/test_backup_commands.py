@@ -8,15 +8,16 @@ from unittest import mock
 
 from nebula import buckets
 from nebula.backup import checking, making, procedures, tier_recovery
-from nebula.backup.catalog import Catalog
+from nebula.backup.catalog import Catalog, CatalogTopic
 from nebula.backup.cluster_access import ClusterAccess
 from nebula.backup.places import BUCKET_FOLDER, BackupFile, place_at
 from nebula.backup.restoring import Restorer
+from nebula.backup.state_reader import StateReader
 from nebula.backup.tier_references import TierListing
 from nebula.cli.bucket_access import is_url
 from nebula.cli.commands import backup
 from nebula.client import NebulaClient
-from nebula.errors.client import NotAuthorised, TimedOut
+from nebula.errors.client import InvalidRequest, NotAuthorised, TimedOut
 from nebula.testing import Broker
 from tests.backup.test_tier_references import MemoryStore
 from tests.cli.fake_cluster import CommandCase, FakeClusterCase, respond
@@ -40,8 +41,12 @@ class StoredBackupTests(CommandCase):
         self.expect(0, f"backup check {self.folder} --strict", "0 batches verified", without=["not "])
         self.store(replace(EMPTY, made=EMPTY.made.replace("-25", "-26"), incomplete=[["", "the groups"]]))
         self.assertEqual(self.columns(0, f"backup list {self.folder}", "complete"), [(True,), (False,)])
+        self.expect(1, f"backup check {self.folder}", "lacks the groups")
+        selected = {"a": CatalogTopic("0" * 32, 1, {}, [(0, 0)], is_selected=True)}
+        self.store(replace(EMPTY, made=EMPTY.made.replace("-25", "-27"), topics=selected))
+        self.expect(1, f"backup check {self.folder}", "lacks the groups")
+        self.store(replace(EMPTY, made=EMPTY.made.replace("-25", "-28")))
         self.expect(0, f"backup check {self.folder}")
-        self.expect(1, f"backup check {self.folder} --strict", "lacks the groups")
 
     def test_a_corrupt_restore_point(self):
         """If this failed, monitoring would not notice a corrupt catalog."""
@@ -57,8 +62,7 @@ class StoredBackupTests(CommandCase):
         self.assertEqual(self.columns(0, f"backup list {self.folder}", "complete"), [(False,)])
         inventory = checking.take_inventory
         self.patch(checking, "take_inventory", lambda place: inventory(place)._replace(unverified=["some offsets"]))
-        self.expect(0, f"backup check {self.folder}", "not verified: some offsets")
-        self.expect(1, f"backup check {self.folder} --strict", "lacks some offsets")
+        self.expect(1, f"backup check {self.folder}", "lacks some offsets")
 
     def test_the_cloud_role_is_used_only_on_request(self):
         """If this failed, a command would use other credentials than were named."""
@@ -112,21 +116,84 @@ class CreationTests(NodeCase):
         self.assertEqual(len(recorded), 3)
 
     def test_strict_accepts_no_warning(self):
-        """If this failed, --strict would pass a truncated file, or a warning would fail every backup."""
+        """If this failed, a truncated file would pass, or a warning would fail every backup."""
         path = self.folder / "kept.tar"
         self.expect(0, f"backup create {path} --strict")
         self.expect(0, f"backup check {path} --strict", without=["warning"])
         os.truncate(path, -(-len(path.read_bytes().rstrip(b"\0")) // 512) * 512)
         self.assertTrue(BackupFile(str(path)).is_cut_off())
-        self.expect(0, f"backup check {path}", "is truncated")
-        self.expect(1, f"backup check {path} --strict", "lacks the end of the file")
+        self.expect(1, f"backup check {path}", "is truncated", "lacks the end of the file")
+        self.expect(1, f"backup restore {path} -t orders=copy --dry-run", "would lack any newer restore point")
         self.expect(1, f"backup create {path} --strict", "is truncated")
         self.patch(ClusterAccess, "record_backup", lambda _access, _made: respond(NotAuthorised()))
         self.expect(0, f"backup create {path}", "has not recorded this backup")
         self.expect(1, f"backup create {path} --strict", "accepts no warning")
 
+    def test_state_that_the_user_may_not_read(self):
+        """If this failed, a backup that ACLs have left incomplete would end with status 0, and so would its restore."""
+        for owner, method, result, missing in (
+            (ClusterAccess, "hides_topics", True, "any topics that this user cannot see"),
+            (ClusterAccess, "may_hide_groups", True, "any groups that this user cannot see"),
+            (StateReader, "acls", NotAuthorised(), "the ACLs"),
+            (StateReader, "group_configs", NotAuthorised(), "the configs of groups"),
+            (StateReader, "credentials", InvalidRequest(), "users and their passwords"),
+        ):
+            with mock.patch.object(owner, method, lambda *_arguments, result=result: respond(result)):
+                self.expect(1, f"backup create {self.place}", f"everything except {missing}")
+            self.expect(1, f"backup check {self.place}", f"lacks {missing}")
+        self.patch(ClusterAccess, "hides_topics", lambda *_arguments: True)
+        self.expect(0, f"backup create {self.place} -t orders")
+
+    def test_a_topic_that_is_being_restored(self):
+        """If this failed, a backup would succeed without one of the cluster's topics."""
+        self.client.alter_topic_configs("orders", {"nebula.restoring": "true"})
+        self.expect(1, f"backup create {self.place}", "except topic orders")
+
+
+class RestorePointTests(NodeCase):
+    def back_up(self, *selections):
+        self.client.create_topic("other", 1)
+        for selection in selections:
+            self.expect(0, f"backup create {self.place} {selection}")
+            self.client.publish("orders", None, "more")
+        for name in ("orders", "other"):
+            self.client.delete_topic(name)
+
+    def test_a_later_selection_does_not_hide_the_whole_backup(self):
+        """If this failed, a restore would bring back one topic of many, or an older state of a named topic."""
+        self.back_up("", "-t orders")
+        restore = f"backup restore {self.place} --dry-run"
+        self.expect(0, restore, "1 offset of", ": orders, other")
+        self.expect(0, f"{restore} -t orders", "2 offsets of")
+        self.expect(0, f"{restore} -t other", ": other")
+        _, (newest,) = self.columns(0, f"backup list {self.place}", "moment")
+        self.expect(0, f"{restore} --at {newest}", "2 offsets of", without=["orders, other"])
+
+    def test_only_selections(self):
+        """If this failed, a restore would succeed with a part of the topics that the place has."""
+        self.back_up("-t orders", "-t other")
+        self.expect(1, f"backup restore {self.place}", "Name some with -t: orders, other")
+        self.expect(0, f"backup restore {self.place} -t orders", "1 offset copied")
+
 
 class RestoreTests(NodeCase):
+    def test_a_topic_brings_its_groups_and_schedules_to_a_new_cluster(self):
+        """If this failed, finished jobs would run again after a restore with -t, and pending ones never."""
+        with self.client.consume("orders", group="workers", protocol="share", timeout=30) as jobs:
+            next(jobs)
+            jobs.commit()
+        self.client.alter_group_configs("workers", {"share.delivery.count.limit": 9})
+        self.client.reset_group("readers", "orders", "latest")
+        self.client.publish("orders", None, "later", at=timedelta(hours=1))
+        self.expect(0, f"backup create {self.place}")
+        new = self.enterContext(Broker(directory=str(self.folder / "new")))
+        self.address, client = new.bootstrap, new.client()
+        self.expect(0, f"backup restore {self.place} -t orders")
+        for group in ("workers", "readers"):
+            self.assertEqual(client.group_offsets(group), {("orders", 0): 1})
+        self.assertEqual(client.group_configs("workers")["share.delivery.count.limit"].value, "9")
+        self.assertEqual(client.schedules("orders")[0].pending, 1)
+
     def test_dry_run_closed_topics_and_cluster_state(self):
         """If this failed, a dry run would write, or the restore of one topic would overwrite the cluster's quotas."""
         restore = f"backup restore {self.place}"
@@ -220,7 +287,7 @@ class RestoreStepTests(FakeClusterCase):
 
     def setUp(self):
         super().setUp()
-        self.restorer = mock.Mock(notes=[], missing={}, check_topics=len, with_retries=list)
+        self.restorer = mock.Mock(notes=[], missing={}, check_topics=len, with_dependents=list)
         self.new_restorer = self.enterContext(mock.patch.object(procedures, "Restorer", return_value=self.restorer))
         catalog = replace(EMPTY, topics={"a": None, "b": None})
         self.plan = mock.Mock(catalog=catalog, names={"id": "b", "a": "b"}, left_out=[], notes=[], schemas=None)

@@ -6,7 +6,7 @@ from copy import deepcopy
 
 from nebula.backup import schedule_reconciliation, schema_ids
 from nebula.cluster.configs import PROMOTION, UNFINISHED, UNRECONCILED
-from nebula.cluster.mirrors import NOT_FENCED
+from nebula.cluster.mirrors import NOT_FENCED, SOURCE_HAS_NO_FENCE, SOURCE_IS_SILENT
 from nebula.errors.client import ConnectionLost, InvalidRequest, TimedOut
 from nebula.operations.promotion import FINISH_S
 from nebula.records.schedules import schedule_topic
@@ -169,7 +169,7 @@ class PromotionTests(MirrorCase):
         self.mirror["obstacles"] = ["it lags"]
         self.effects["promote again"] = in_turn({}, PROMOTED)
         output = "waiting: it lags\ncompared everything\npromoted old: 1 topic open"
-        steps = self.steps_of(0, "promote old --accept losses", output, without=["lags\nwaiting", "note"])
+        steps = self.steps_of(0, "promote old --no-fence --accept losses", output, without=["lags\nwaiting", "note"])
         self.assertEqual(steps, "promote, promote again, promote again")
         terms = {"name": "old", "accept": ["losses"], "fenced": False}
         self.assertEqual([self.fields(0), self.fields(2)], [terms, terms | {"again": True}])
@@ -177,20 +177,20 @@ class PromotionTests(MirrorCase):
     def test_a_timeout_withdraws_the_request(self):
         """If this failed, a mirror would be promoted after its command has failed."""
         self.effects = {}
-        self.assertEqual(self.steps_of(1, "promote old --wait 0", "with --now"), "promote, promote withdraw")
+        self.assertEqual(self.steps_of(1, "promote old --no-fence --wait 0", "with --now"), "promote, promote withdraw")
         self.effects["promote"] = {"obstacles": ["it lags [lag]"]}
-        self.steps_of(1, "promote old --wait 2", "not promoted after 2 s: it lags", "--accept")
+        self.steps_of(1, "promote old --no-fence --wait 2", "not promoted after 2 s: it lags", "--accept")
         self.assertEqual(self.time.elapsed, 2)
         self.effects["promote withdraw"] = PROMOTED
-        self.steps_of(0, "promote old --wait 0", "promoted old")
+        self.steps_of(0, "promote old --no-fence --wait 0", "promoted old")
 
     def test_now_names_what_may_be_lost(self):
         """If this failed, a forced promotion would seem to have lost nothing."""
         self.mirror["partitions"] = [row("a", end=7), row("b", source_end=None), row("c", end=12), row(state="stopped")]
         phrases = "last known lag: 3 records, 0 s; unknown for 2 partitions", "records of a, b and any other topic"
-        self.assertEqual(self.steps_of(0, "promote old --now", *phrases), "promote now")
+        self.assertEqual(self.steps_of(0, "promote old --no-fence --now", *phrases), "promote now")
         self.mirror["partitions"] = [row(source_end=None)]
-        self.steps_of(0, "promote old --now", "last known lag: unknown for 1 partition")
+        self.steps_of(0, "promote old --no-fence --now", "last known lag: unknown for 1 partition")
         self.expect(2, "mirror promote old --now --accept lag")
 
     def test_a_second_promotion_sends_no_order(self):
@@ -205,7 +205,7 @@ class PromotionTests(MirrorCase):
         for number, handler in before.items():
             self.addCleanup(signal.signal, number, signal.signal(number, handler))
         self.effects["promote"] = lambda: seen.extend(map(signal.getsignal, before)) or PROMOTED
-        self.steps_of(0, "promote old")
+        self.steps_of(0, "promote old --no-fence")
         self.assertEqual(seen, [signal.default_int_handler, signal.SIG_IGN])
         self.assertEqual(signal.getsignal(signal.SIGTERM), signal.SIG_DFL)
 
@@ -252,10 +252,30 @@ class FenceTests(MirrorCase):
         self.effects = {"promote": KeyboardInterrupt(), "promote withdraw": PROMOTED}
         self.assertEqual(self.steps_of(130, "promote old --fence", "already"), "fence, promote, promote withdraw")
 
-    def test_no_fence_without_the_option(self):
-        """If this failed, a promotion would close a source that is still in use."""
+    def test_a_nebula_source_is_fenced_unless_it_is_a_drill(self):
+        """If this failed, the source would acknowledge records that never arrive, or a drill would close it."""
         self.mirror["obstacles"] = [NOT_FENCED]
-        self.assertEqual(self.steps_of(0, "promote old"), "promote, promote again")
+        self.assertEqual(self.steps_of(0, "promote old --no-fence"), "promote, promote again")
+        self.mirror["obstacles"] = []
+        self.assertEqual(self.steps_of(0, "promote old"), "fence, promote, promote again")
+        self.assertEqual(self.steps_of(0, "promote old --now"), "fence, promote now")
+        self.effects["fence"] = REFUSAL
+        self.assertEqual(self.steps_of(1, "promote old", "--no-fence"), "fence, fence withdraw")
+
+    def test_a_source_that_has_no_fences(self):
+        """If this failed, a migration from Kafka would need a flag, or --fence would be ignored."""
+        self.effects["fence"] = InvalidRequest(f"{SOURCE_HAS_NO_FENCE} can be fenced", kafka_code=INVALID_REQUEST)
+        self.assertEqual(self.steps_of(0, "promote old", "is not fenced"), "fence, promote, promote again")
+        self.assertIs(self.fields(1)["fenced"], False)
+        self.steps_of(1, "promote old --fence", "cannot be fenced")
+
+    def test_a_failover_does_not_depend_on_the_fence(self):
+        """If this failed, a lost source would prevent the failover, or an open one would pass for fenced."""
+        self.effects["fence"] = InvalidRequest(SOURCE_IS_SILENT, kafka_code=INVALID_REQUEST)
+        self.assertEqual(self.steps_of(0, "promote old --now", "is not fenced"), "fence, promote now")
+        self.steps_of(1, "promote old", "cannot be fenced")
+        self.effects["fence"] = REFUSAL
+        self.assertEqual(self.steps_of(1, "promote old --now", "still accepts records"), "fence, promote now")
 
     def test_a_topic_that_replaces_another_is_fenced(self):
         """If this failed, producers could write to a new topic at the source after the promotion."""
@@ -280,11 +300,13 @@ class DeletionTests(MirrorCase):
         for lag, steps in ((0, "delete"), (1, "delete, reserve IDs"), (None, "delete, reserve IDs")):
             self.mirror["partitions"] = [row(lag_records=5), row("_schemas", lag_records=lag)]
             self.assertEqual(self.steps_of(0, "delete old --yes"), steps)
-        self.assertEqual(self.steps_of(0, "promote old --now"), "promote now")
+        self.assertEqual(self.steps_of(0, "promote old --no-fence --now"), "promote now")
         self.status["finishes_promotions"] = False
-        self.assertEqual(self.steps_of(0, "promote old"), "promote, promote again")
+        self.assertEqual(self.steps_of(0, "promote old --no-fence"), "promote, promote again")
         self.effects["reserve IDs"] = TimedOut()
-        self.assertEqual(self.steps_of(0, "promote old --now", "given out again"), "promote now, reserve IDs")
+        self.assertEqual(
+            self.steps_of(0, "promote old --no-fence --now", "given out again"), "promote now, reserve IDs"
+        )
 
     def test_a_mirror_is_selected_by_its_whole_name(self):
         """If this failed, the state of another mirror would decide about a deletion or a promotion."""
@@ -311,10 +333,14 @@ class ScheduleTests(MirrorCase):
         self.status["finishes_promotions"] = False
         self.assertEqual(self.steps_of(0, "delete old"), "")
         self.assertEqual(self.steps_of(0, "delete old --yes"), "hold orders, delete, reconcile orders")
-        self.assertEqual(self.steps_of(0, "promote old"), "hold orders, promote, promote again, reconcile orders")
+        self.assertEqual(
+            self.steps_of(0, "promote old --no-fence"), "hold orders, promote, promote again, reconcile orders"
+        )
         self.effects |= {"promote": {"partitions": [row(end=11), row(SCHEDULES)]}, "hold orders": in_turn({}, REFUSAL)}
-        self.assertIn("promote, hold orders, promote again, reconcile", self.steps_of(0, "promote old"))
-        self.assertEqual(self.steps_of(1, "promote old --now", "may be lost or repeated"), "hold orders, promote now")
+        self.assertIn("promote, hold orders, promote again, reconcile", self.steps_of(0, "promote old --no-fence"))
+        self.assertEqual(
+            self.steps_of(1, "promote old --no-fence --now", "may be lost or repeated"), "hold orders, promote now"
+        )
 
     def test_the_result_of_the_nodes_decides(self):
         """If this failed, a promotion that has lost scheduled records would succeed."""
@@ -327,27 +353,27 @@ class ScheduleTests(MirrorCase):
                 (UNFINISHED + "{}", 1, "The nodes go on"),
             ):
                 self.configs[SCHEDULES][PROMOTION] = text
-                self.steps_of(status, "promote old --now", phrase)
+                self.steps_of(status, "promote old --no-fence --now", phrase)
                 self.assertEqual(self.time.elapsed, FINISH_S if text.startswith(UNFINISHED) else 0)
 
     def test_a_rerun_reconciles_only_its_own_topics(self):
         """If this failed, the schedules of another mirror or of a restore would be delivered early."""
         self.mirror.update(PROMOTED)
-        self.assertEqual(self.steps_of(0, "promote old"), "reconcile orders")
+        self.assertEqual(self.steps_of(0, "promote old --no-fence"), "reconcile orders")
         self.configs[SCHEDULES]["nebula.restoring"] = "true"
-        self.assertEqual(self.steps_of(0, "promote old"), "")
+        self.assertEqual(self.steps_of(0, "promote old --no-fence"), "")
 
     def test_paused_schedules_are_named(self):
         """If this failed, schedules would stay paused unnoticed."""
         self.configs[SCHEDULES][UNRECONCILED] = "{}"
-        self.steps_of(0, "promote old", without=["paused"])
+        self.steps_of(0, "promote old --no-fence", without=["paused"])
         self.mirror["partitions"] = [row()]
         for command in ("promote old", "delete old --yes"):
             self.steps_of(0, command, "the schedules of orders were not mirrored")
         self.configs[SCHEDULES][UNRECONCILED] = ""
-        self.steps_of(0, "promote old", without=["paused"])
+        self.steps_of(0, "promote old --no-fence", without=["paused"])
         self.responses["topic_configs"] = TimedOut()
-        self.steps_of(0, "promote old", "not verified: whether schedules")
+        self.steps_of(0, "promote old --no-fence", "not verified: whether schedules")
 
     def test_a_failure_of_any_topic_fails(self):
         """If this failed, the result of one topic would hide the lost schedules of another."""
@@ -362,4 +388,4 @@ class ScheduleTests(MirrorCase):
         """If this failed, an outdated result would fail the command."""
         self.mirror.update(PROMOTED)
         self.configs[SCHEDULES] |= {PROMOTION: UNFINISHED, "nebula.mirror": "other/1"}
-        self.steps_of(0, "promote old")
+        self.steps_of(0, "promote old --no-fence")

@@ -1,4 +1,4 @@
-"""Fences the topics of a Nebula source, for `nebula mirror promote --fence`.
+"""Fences the topics of a Nebula source, for `nebula mirror promote`.
 
 A fenced topic rejects producers and scheduled deliveries.
 """
@@ -12,7 +12,7 @@ from nebula.broker.mirrors.comparison import some
 from nebula.broker.mirrors.sources import SourceClient, concurrently, describe_error
 from nebula.broker.mirrors.types import MirrorRefused
 from nebula.cluster.configs import FENCED, FENCED_BY
-from nebula.cluster.mirrors import SetMirror
+from nebula.cluster.mirrors import SOURCE_HAS_NO_FENCE, SOURCE_IS_SILENT, SetMirror
 from nebula.errors.client import ClientError, InvalidConfig, NoSuchTopic
 
 
@@ -26,13 +26,15 @@ async def set_fence(
     try:
         await client.refresh([])
     except ClientError as failed:
-        raise MirrorRefused(f"the source does not respond ({describe_error(failed)})") from None
+        raise MirrorRefused(f"{SOURCE_IS_SILENT} ({describe_error(failed)})") from None
     if (client.cluster.metadata.cluster_id or "") != mirror.cluster_id:
         raise MirrorRefused("the source's addresses now lead to another cluster")
     change = {FENCED: "true" if is_fenced else None, FENCED_BY: own_id if is_fenced else None}
 
     async def apply(topic: str) -> None:
         configs = await _read_configs(client, topic)
+        if FENCED not in configs:
+            raise InvalidConfig(f"the source has no config {FENCED}")
         if configs.get(FENCED) != "true" or configs.get(FENCED_BY) == own_id:
             await client.call(partial(client.core.admin.alter_configs, topic, change))
 
@@ -43,7 +45,9 @@ async def set_fence(
     if errors := {topic: error for topic, error in errors.items() if not isinstance(error, harmless)}:
         first_error = next(iter(errors.values()))
         if isinstance(first_error, InvalidConfig):
-            raise MirrorRefused("only a Nebula source at cluster level 7 can be fenced. Deny writes there with an ACL")
+            raise MirrorRefused(
+                f"{SOURCE_HAS_NO_FENCE} at cluster level 7 can be fenced. Deny writes there with an ACL"
+            )
         raise MirrorRefused(f"the source has not changed {some(errors)} ({describe_error(first_error)})")
 
 

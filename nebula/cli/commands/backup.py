@@ -88,7 +88,7 @@ def _open(place: str, keys_file: str | None, use_role: bool, warn: Callable[[str
     help="Number of restore points to keep in a directory or bucket, for each selection of topics.",
 )
 @click.option(
-    "--strict", is_flag=True, help="Also exit with status 1 after a warning, such as that ACLs may hide topics."
+    "--strict", is_flag=True, help="Also exit with status 1 after a warning, such as that transactions never paused."
 )
 @bucket_options
 @brokers_option
@@ -104,8 +104,8 @@ def create(
     """Back up the cluster to PLACE: a directory, a file whose name ends with .tar, or s3://BUCKET/PREFIX.
 
     Producers and consumers keep working. If PLACE has an earlier backup, only new data is copied. If the command is
-    interrupted, rerun it. Partitions and groups that cannot be read are reported and keep their state from the previous
-    backup; the command then exits with status 1. The cluster may also be Apache Kafka.
+    interrupted, rerun it. Whatever cannot be read, or is hidden by ACLs, is reported and keeps its state from the
+    previous backup; the command then exits with status 1. The cluster may also be Apache Kafka.
     """
     from nebula.backup.checking import join_abridged
     from nebula.backup.cluster_access import ClusterAccess
@@ -126,10 +126,7 @@ def create(
     )
     _print_note(text + ("; it refers to the tier for the uploaded ones" if writer.referenced else ""))
     if catalog.incomplete:
-        raise _failure(
-            f"the backup has everything except {join_abridged([what for _topic, what in catalog.incomplete])}. "
-            "Run `nebula doctor`"
-        )
+        raise _failure(f"the backup has everything except {join_abridged([what for _, what in catalog.incomplete])}")
     if strict and (warnings := warnings + writer.notes):
         raise _failure(f"the restore point is stored, but --strict accepts no warning: {join_abridged(warnings)}")
 
@@ -170,15 +167,16 @@ def list_(place: str, s3_keys_file: str | None, s3_role: bool, output: str) -> i
     "--topic",
     "topics",
     multiple=True,
-    help="Restore only this topic, given as NAME or NAME=NEW_NAME, without users and ACLs. Groups get their positions"
-    " only if it returns to its own cluster under its own name. In a bucket, NAME may be a topic ID.",
+    help="Restore only this topic, given as NAME or NAME=NEW_NAME, without users and ACLs. Under its own name, it gets"
+    " its schedules and its groups' positions too. In a bucket, NAME may be a topic ID.",
 )
 @click.option(
     "--at",
     "restore_point",
     help="Use the newest restore point at or before this time: "
     "a value from `nebula backup list`, a date (the end of that day), a local "
-    "time such as 2026-11-25T10:00:00, or an age such as 2d. Default: the newest.",
+    "time such as 2026-11-25T10:00:00, or an age such as 2d. Default: the newest one of the whole cluster, or with "
+    "the named topics.",
 )
 @click.option(
     "-c", "--config", "configs", multiple=True, metavar="NAME=VALUE", help="Override a config of the restored topics."
@@ -298,19 +296,17 @@ def _cluster_id(brokers: BrokerList) -> str:
 
 @click.command()
 @click.argument("place", type=click.Path())
-@click.option(
-    "--strict",
-    is_flag=True,
-    help="Also exit with status 1 if the newest restore point is incomplete or not verified, or a .tar file is"
-    " truncated.",
-)
+@click.option("--strict", is_flag=True, hidden=True, expose_value=False)  # the manual of 0.7.0 shows it
 @bucket_options
-def check(place: str, strict: bool, s3_keys_file: str | None, s3_role: bool) -> None:
-    """Verify the whole backup in PLACE. If a file is corrupt or missing, report it and exit with status 1."""
+def check(place: str, s3_keys_file: str | None, s3_role: bool) -> None:
+    """Verify the whole backup in PLACE.
+
+    The exit status is 1 if a file is corrupt, truncated or missing, or if the newest restore point is incomplete.
+    """
     from nebula.backup.checking import GIVEN_UP, join_abridged, take_inventory, verify_backup
     from nebula.backup.places import BackupFile
     from nebula.backup.restore_notes import inexact_copy_notes
-    from nebula.backup.restore_points import choose_catalog
+    from nebula.backup.restore_points import newest_catalogs
 
     store = _open(place, s3_keys_file, s3_role)
     inventory = take_inventory(store)
@@ -322,13 +318,10 @@ def check(place: str, strict: bool, s3_keys_file: str | None, s3_role: bool) -> 
     finally:
         if given_up:
             _print_note(f"not in the backup: {join_abridged(given_up)} ({GIVEN_UP})")
-    if inventory.unverified:
-        why = "Below cluster level 6, the bucket does not say whether retention has deleted them"
-        _print_note(f"not verified: {join_abridged(inventory.unverified)} are no longer in the tier. {why}")
-    newest = choose_catalog(store, None)
-    for note in inexact_copy_notes(newest, newest.topics):
+    newest = {each.selection: each for each in reversed(list(newest_catalogs(store)))}.values()
+    for note in (note for catalog in newest for note in inexact_copy_notes(catalog, catalog.topics)):
         _print_note(note)
-    lacking = [what for _topic, what in newest.incomplete] + inventory.unverified
+    lacking = [what for catalog in newest for _topic, what in catalog.incomplete] + inventory.unverified
     lacking += ["the end of the file"] if isinstance(store, BackupFile) and store.is_cut_off() else []
-    if strict and lacking:
+    if lacking:
         raise _failure(f"the backup lacks {join_abridged(lacking)}. Run `nebula backup create` again")

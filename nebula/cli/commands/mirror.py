@@ -126,11 +126,16 @@ def verify(name: str, records: bool, running: bool, accept: tuple[str, ...], bro
     help="Timeout in seconds.",
 )
 @click.option(
-    "--fence", is_flag=True, help="First close the topics at a Nebula source, so that no producer writes there."
+    "--fence/--no-fence",
+    default=None,
+    help="First close the topics at the source, so that no producer writes there. Default: if the source is Nebula"
+    " and, with --now, responds. A drill that keeps the source in use needs --no-fence.",
 )
 @accept_option
 @brokers_option
-def promote(name: str, now: bool, wait: float, fence: bool, accept: tuple[str, ...], brokers: BrokerList) -> None:
+def promote(
+    name: str, now: bool, wait: float, fence: bool | None, accept: tuple[str, ...], brokers: BrokerList
+) -> None:
     """Make the topics of the mirror NAME ordinary ones. First stop the source's producers and consumers.
 
     The command waits until the comparison of `nebula mirror verify` finds no difference, no known loss and no active

@@ -94,7 +94,7 @@ class MoveTests(SynchronousTestCase):
         self.write_both_forms()
         eventually("the copy is complete", lambda: copy.client.offsets("orders") == {0: (0, 5)})
         self.assertEqual(records(copy.client, "orders"), records(self.client, "orders"))
-        copy.mirror("promote", "new")
+        copy.mirror("promote", "new", "--no-fence")
 
     def test_compaction_and_a_restart(self):
         """If this failed, compaction would remove a marker's members, and a start would find the earlier ones."""

@@ -21,6 +21,7 @@ from nebula.client.core.administration.admin import Config
 from nebula.client.core.administration.groups import GroupRow
 from nebula.client.core.connections.cluster import Metadata
 from nebula.client.core.consuming.offsets import COMMITTED, EARLIEST
+from nebula.cluster.configs import FENCED
 from nebula.errors.client import from_kafka
 from nebula.model import TopicPartition
 from nebula.records.batch import read_header, stamp
@@ -113,6 +114,7 @@ class Source:
     def __init__(self):
         self.cluster_id = "the-source"
         self.topics, self.groups, self.share_defaults, self.quotas = {}, {}, {}, {}
+        self.has_fences = True
         self.offsets, self.queues, self.group_configs = defaultdict(dict), defaultdict(dict), {}
         self.acls, self.credentials, self.hidden = [], [], set()
         self.failures = {}
@@ -220,7 +222,10 @@ class SourceCore:
 
     async def configs(self, topic, _deadline, _kind=None):
         source = self._source("configs")
-        return _described(source.topics[topic].configs if topic else source.share_defaults)
+        if not topic:
+            return _described(source.share_defaults)
+        defaults = {FENCED: Config(FENCED, "false", True, False, 5)} if source.has_fences else {}
+        return defaults | _described(source.topics[topic].configs)
 
     async def alter_configs(self, name, change, _deadline):
         topic = self._source("alter_configs").topics[name]

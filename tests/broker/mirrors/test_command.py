@@ -106,7 +106,9 @@ class FollowingTests(SynchronousTestCase):
         count = sum(len(records(old, topic)) for topic in ("orders", "_schemas"))
         self.assertIn(f"compared: {count} records", pair.new.mirror("verify", "old", "--records"))
         self.assertIn("is not KIND or KIND:NAME", pair.new.run("mirror", "promote", "old", "--accept", "all").err)
-        self.assertRegex(pair.new.mirror("promote", "old"), r"(?s)compared: 1 offset of 1 group\n.*3 topics open")
+        self.assertRegex(
+            pair.new.mirror("promote", "old", "--no-fence"), r"(?s)compared: 1 offset of 1 group\n.*3 topics open"
+        )
         self.assertIn("is promoted", pair.new.run("mirror", "verify", "old").err)
         self.assertIn("already", pair.new.mirror("promote", "old"))
         pair.wait_for_copy("orders")
@@ -187,7 +189,7 @@ class FollowingTests(SynchronousTestCase):
         pair.new.mirror("create", "old")
         for topic in ("orders", "table"):
             pair.wait_for_copy(topic)
-        pair.new.mirror("promote", "old", "--now")
+        pair.new.mirror("promote", "old", "--now", "--no-fence")
         writer = pair.old.broker.client(transactional_id="t")
         with contextlib.suppress(KeyError), writer.transaction():
             writer.publish("table", "t", "aborted")

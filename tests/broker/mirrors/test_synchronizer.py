@@ -11,7 +11,7 @@ from nebula.broker.mirrors.sources import MirrorSource, SourceClient
 from nebula.broker.mirrors.types import MirrorRefused
 from nebula.cluster.configs import FENCED, FENCED_BY
 from nebula.cluster.mirrors import MIRROR, PROMOTED, ReportMirrorLoss, SetMirror
-from nebula.errors.client import ConnectionLost, InvalidConfig, NoSuchTopic, NotAuthorised
+from nebula.errors.client import ConnectionLost, NoSuchTopic, NotAuthorised
 from nebula.model import NebulaError
 from nebula.wire import errors
 from tests.broker.mirrors.manual_mirror import START_MS, ManualMirrorCase, SourceCore, batch_of
@@ -252,9 +252,10 @@ class FenceTests(ManualMirrorCase):
         self.source.failures["alter_configs"] = NotAuthorised()
         for withdraw in (False, True):
             self.assertRaisesRegex(MirrorRefused, "has not changed orders", self.order, "fence", withdraw=withdraw)
-        self.source.failures["alter_configs"] = InvalidConfig()
+        self.source.has_fences = False  # Kafka, whose user needs no permission to alter configs
         self.assertRaisesRegex(MirrorRefused, "only a Nebula source", self.order, "fence")
         self.order("fence", withdraw=True)
+        self.source.has_fences = True
         self.source.failures["alter_configs"] = NoSuchTopic()
         self.order("fence")
         self.source.failures["refresh"] = ConnectionLost("reset")

@@ -152,7 +152,8 @@ class Switches(MirrorMachine):
 
     def promote(self, name: str, way: str) -> Ran:
         standby = self.standby
-        options = ["--now"] if "now" in way else ["--wait", "30", *["--fence"] * (way == "fenced")]
+        options = ["--now"] if "now" in way else ["--wait", "30"]
+        options += [] if way == "fenced" else ["--no-fence"]
         if "killed" in way:
             order = mirrors.send_operation
 
@@ -283,7 +284,7 @@ class Failovers(MirrorMachine):
         site.client.publish(LOG, "own", "record")
         site.mirror("create", self.name)
         self.wait_for_mirror()
-        result = site.run("mirror", "promote", self.name, "--accept", f"topics:{LOG}", "--wait", "30")
+        result = site.run("mirror", "promote", self.name, "--no-fence", "--accept", f"topics:{LOG}", "--wait", "30")
         has_schedules = schedule_topic(LOG) in site.client.topics(internal=True)
         self.require((result.code, has_schedules) == (0, False), "schedules are copied without their topic", result)
         self.world.stop(site)
@@ -299,7 +300,7 @@ class Failovers(MirrorMachine):
         if is_narrowed:
             site.mirror("create", name, "--topics", TABLE)
         self.apply([("schedule",)])
-        result = site.run("mirror", "promote", name, "--wait", "30")
+        result = site.run("mirror", "promote", name, "--no-fence", "--wait", "30")
         selected = {
             topic: topic_contents for topic, topic_contents in world.live.contents().items() if topic != "dlq.letters"
         }
@@ -312,7 +313,7 @@ class Failovers(MirrorMachine):
         site = self.follow([*drawn, ("write", LOG), ("commit", LOG), ("finish_jobs", LOG)])
         site.mirror("create", self.name, "--groups", pattern)
         self.apply([("write", LOG), ("commit", LOG), ("finish_jobs", LOG)])
-        result = site.run("mirror", "promote", self.name, "--wait", "30")
+        result = site.run("mirror", "promote", self.name, "--no-fence", "--wait", "30")
         if "no group is copied" not in result.err:
             self.require_equal("promote", result, self.world.live.contents(), site.contents())
         self.require(result.code == 0, "promote failed", result)
@@ -332,7 +333,7 @@ class Failovers(MirrorMachine):
         refused = self.wait_for_mirror()
         self.require(not refused, "compaction stops a mirror", site.status(self.name))
         site.wait("a round", lambda: site.contents()[TABLE].configs == world.live.contents()[TABLE].configs)
-        result = site.run("mirror", "promote", self.name, "--wait", "2")
+        result = site.run("mirror", "promote", self.name, "--no-fence", "--wait", "2")
         self.require(
             result.code and re.search(rf"{TABLE}-0.*\[losses]", result.err), "lost tombstones are not named", result
         )
@@ -365,7 +366,7 @@ class Failovers(MirrorMachine):
             world.start(site)
         self.require(not self.wait_for_mirror(), "compaction stops a mirror", site.status(self.name))
         is_equal = site.contents()[TABLE].records == world.live.contents()[TABLE].records
-        result = site.run("mirror", "promote", self.name, "--wait", "30" if is_equal else "2")
+        result = site.run("mirror", "promote", self.name, "--no-fence", "--wait", "30" if is_equal else "2")
         self.require(
             (result.code == 0) == is_equal and (is_equal or "[losses]" in result.err), "a wrong result", result
         )
@@ -394,7 +395,7 @@ class Failovers(MirrorMachine):
             state = bool(self.wait_for_mirror()), bool(site.status(self.name)["lost_tombstones"])
         expected = history == "other record" and not is_slow, history == "missing record" or is_slow
         self.require(state == expected, "a wrong state", site.status(self.name))
-        result = site.run("mirror", "promote", self.name, "--wait", "30" if history == "same" else "2")
+        result = site.run("mirror", "promote", self.name, "--no-fence", "--wait", "30" if history == "same" else "2")
         is_named = result.code and f"{TABLE}-0" in result.err
         self.require(result.code == 0 if history == "same" else is_named, "two histories are joined", result)
         world.stop(site)
@@ -459,7 +460,7 @@ class Failovers(MirrorMachine):
                 if not is_lag_known:
                     self.world.stop(site)
                     self.world.start(site)
-                output = site.mirror("promote", self.name, "--now")
+                output = site.mirror("promote", self.name, "--no-fence", "--now")
         self.require(re.search(rf"the last records of .*{LOG}.*skip", output), "skipped input is not named", output)
         self.world.stop(site)
 
@@ -472,7 +473,7 @@ class Failovers(MirrorMachine):
         if is_source_lost:
             world.stop(world.live)
             site.wait("the failure", lambda: site.status(self.name)["error"])
-        output = site.mirror("promote", self.name, "--now")
+        output = site.mirror("promote", self.name, "--no-fence", "--now")
         self.require(f"created again at the source: {LOG}" in output, "a known difference is not named", output)
         self.require("unknown for" in output, "an unknown lag passes for 0", output)
         world.stop(site)
@@ -493,7 +494,7 @@ class Failovers(MirrorMachine):
             jobs.reject(next(jobs))
             jobs.commit()
         site = self.follow([])
-        output = site.mirror("promote", self.name, "--wait", "30")
+        output = site.mirror("promote", self.name, "--no-fence", "--wait", "30")
         self.require(f"run again here: {QUEUE}" in output, "a repeated job is not named", output)
         self.world.stop(site)
         client.alter_topic_configs(letters, {FENCED: None})
@@ -515,7 +516,7 @@ class Failovers(MirrorMachine):
         site.client.create_topic("empty", 1)
         site.client.publish("empty", None, "deleted at the source", at=timedelta(days=300))
         self.wait_for_mirror()
-        output = site.mirror("promote", self.name, "--accept", f"topics:{LOG}", "--wait", "30")
+        output = site.mirror("promote", self.name, "--no-fence", "--accept", f"topics:{LOG}", "--wait", "30")
         for expected in (f"{schedule_topic('empty')} and gone", f"nebula schedule reconcile {LOG}"):
             self.require(expected in output, "a topic that differs is not named", output)
         world.stop(site)

@@ -85,7 +85,7 @@ class QueueCopies(CopyMachine):
         live, more = self.world.live, set()
         site.mirror("create", "old", "--topics", LOG)
         if "now" not in way:
-            site.mirror("promote", "old", "--wait", "30", *["--fence"] * (way == "fenced"))
+            site.mirror("promote", "old", "--wait", "30", *["--no-fence"] * (way != "fenced"))
             return more
         site.wait("the mirror", lambda: not site.run("mirror", "verify", "old").code)
         with (
@@ -97,5 +97,5 @@ class QueueCopies(CopyMachine):
                 more = self.postpone()
                 site.wait("the jobs", lambda: site.client.offsets(LOG)[0][1] == live.client.offsets(LOG)[0][1])
                 site.run("mirror", "verify", "old", "--running")  # it waits for a round
-            site.mirror("promote", "old", "--now")
+            site.mirror("promote", "old", "--now", "--no-fence")
         return more
