@@ -122,7 +122,7 @@ class PlannedTopic(NamedTuple):
 
 
 class Rescue:
-    """One rescue. `notes` collects warnings for the user, and `missing` lists what the cluster has rejected."""
+    """One rescue. `notes` collects warnings for the user, and `missing` lists what is not rescued."""
 
     def __init__(
         self,
@@ -222,11 +222,8 @@ class Rescue:
             count, newest_ms = 0, -1
             start = files.start.log_start
             if start < files.start.position.offset:
-                self.notes.append(
-                    f"{tp}: offsets {start} to {files.start.position.offset - 1} are only in tiered storage, and are "
-                    "not rescued."
-                    f" Read them from the bucket with `{self._restore_command(tp.topic)}`"
-                )
+                why = f"they are only in tiered storage; read them with `{self._restore_command(tp.topic)}`"
+                self.missing[f"offsets {start} to {files.start.position.offset - 1} of {tp} ({why})"] = None
             for _file, batch, batch_state in classified_batches(files, start):
                 records = min(batch.header.count, batch.end.offset - start)
                 if batch_state not in self._states:
@@ -236,7 +233,8 @@ class Rescue:
                 if 0 <= batch.header.max_timestamp < cutoffs_ms[name]:
                     expired[name] += records
             if files.corruptions or files.quarantined:
-                self.notes.append(f"{tp}: this replica is corrupt or incomplete. Another one may have more records")
+                why = "this replica is corrupt or incomplete; another one may have more"
+                self.missing[f"some records of {tp} ({why})"] = None
             self.counts.append(sum(1 for _ in self._records(tp, files)) if target_of(name) else count)
             if name in self._existing:
                 self._compare_records(cluster, tp, files, spans.get(self.into(tp)), newest_ms)
@@ -263,10 +261,7 @@ class Rescue:
                 )
             return
         if not self._survivor.has_all_groups:
-            self.notes.append(
-                "this node lacks some partitions of the internal topics, so the positions of some groups "
-                "are not rescued"
-            )
+            self.missing["the positions of some groups (this node lacks partitions of the internal topics)"] = None
         if (
             state is not None
             and not self.is_full_rescue
@@ -278,12 +273,14 @@ class Rescue:
         """Name the schemas, schedules and retries that `-t` leaves out."""
         available = {tp.topic for tp, _files in self._survivor.partitions}
         self.notes += omitted_schemas(available, names, "rescued")
+        if self._target is not None:  # as with a restore, a copy under another name gets only the records
+            return
         for name in sorted(available.intersection(map(schedule_topic, names)).difference(names)):
-            self.notes.append(f"the pending schedules of {target_of(name)} are not rescued without -t {name}")
+            self.missing[f"the pending schedules of {target_of(name)} (add -t {name})"] = None
         for group in sorted({group for tp, groups in self._shares.items() if tp.topic in names for group in groups}):
             if (name := retry_topic(group)) not in names and group in self._shares.get(TopicPartition(name, 0), ()):
-                advice = f"rescue {name} and {schedule_topic(name)} too"
-                self.notes.append(f"the jobs of {group} that wait for a retry will not run, unless you {advice}")
+                advice = f"add -t {name} -t {schedule_topic(name)}"
+                self.missing[f"the jobs of {group} that wait for a retry ({advice})"] = None
 
     def _overrides(self, name: str) -> dict[str, str]:
         """The configs on the command line that apply to a topic. Schemas and schedules stay compacted."""
@@ -430,9 +427,8 @@ class Rescue:
             own.pop(STARTS_CONFIG, None)  # the records get other offsets
         if self._survivor.is_data_directory and (absent := sorted(set(range(count)) - local_partitions)):
             numbers = ", ".join(map(str, absent))
-            self.notes.append(
-                f"{name}: this node has no replica of partition {numbers}; rescue another node's directory for it"
-            )
+            why = "this node has no replica; rescue another node's directory for it"
+            self.missing[f"partition {numbers} of {name} ({why})"] = None
         limits = {key: effective_config(known.configs, key) for key in INHERITED} if known is not None else {}
         before, after = (each.get("cleanup.policy", "") for each in (own | limits, self._configs))
         if "compact" in after and "compact" not in before:

@@ -109,7 +109,7 @@ class RescueTests(SynchronousTestCase):
         self.assertIn("replace those in the cluster: middle", ran.err)
         self.assertEqual(self.client.group_offsets("unknown"), {SECOND: 1})
         shutil.rmtree(*glob(f"{self.data}/partitions/*-__consumer_offsets-0"))
-        self.assertIn("the positions of some groups are not rescued", self.rescue(self.data).err)
+        self.assertIn("will not be rescued: the positions of some groups", self.rescue(self.data).err)
 
     def test_one_partition(self) -> None:
         """If this failed, a partition that is rescued by itself would get default retention,

@@ -179,7 +179,7 @@ class RecordTests(RescueCase):
         for name in ("-t-0", "00000000-"):
             (path,) = self.directory(name).glob("*.log")
             path.write_bytes(path.read_bytes().replace(b"\2c\2c", b"\2c\2?").replace(b"disk-1", b"disk-?"))
-        self.rescue(notes=["cannot be read here", "t-0: this replica is corrupt"])
+        self.rescue(missing=["cannot be read here", "t-0: this replica is corrupt"])
         self.assertEqual(self.new.own_configs("t"), {"retention.ms": "-1"})
 
     def test_partitions_of_other_nodes(self):
@@ -189,7 +189,7 @@ class RecordTests(RescueCase):
         for name in ("u", OFFSETS):
             shutil.rmtree(self.directory(f"-{name}-1"))
         self.new.create_topic("u")
-        self.rescue("u", notes=["no replica of partition 1", "some groups are not rescued", "the others are added"])
+        self.rescue("u", missing=["partition 1 of u", "positions of some groups"], notes=["the others are added"])
         self.assertEqual((self.new.topics(), self.new.partition_count("u")), (["u"], 2))
 
     def test_schemas(self):
@@ -214,7 +214,7 @@ class RecordTests(RescueCase):
         for name in (b"lacking", b"compacted"):
             self.write(OWN, name, None, [(DELIVERED, b"0")])
         self.write(OWN, *Receipt(self.topic_id, "", 5, 2, {0: 6}).stored())
-        self.rescue("t", notes=["pending schedules of t are not rescued"])
+        self.rescue("t", missing=["pending schedules of t"])
         job = self.rescue("t", OWN, missing=["has compacted: 'compacted'"])
         self.assertEqual(
             ([each.value for each in self.new.consume(OWN)], job.counts), ([b"lacking", b"pending"], [4, 2])
@@ -280,7 +280,7 @@ class RecordTests(RescueCase):
         replica.local_goal = 4
         cleaner = Cleaner(JobsAtTurnEnd(self.node.turns), self.node.drain.call_replica, self.node.replicas.has)
         self.node.result(cleaner.move, replica)
-        self.rescue("t", notes=[f"offsets 1 to 3 are only in tiered storage.* -t {self.topic_id}="])
+        self.rescue("t", missing=[f"offsets 1 to 3 of t-0 .they are only in tiered storage.* -t {self.topic_id}="])
         self.assertEqual(self.new.text(), "e")
 
 

@@ -322,7 +322,7 @@ class TieredBackupTests(TierCase):
         directory = self.mktemp()
         shutil.copytree(self.old.cluster.node.settings.data_dir, directory, ignore=shutil.ignore_patterns("*.sock"))
         ran = nebula("log", "rescue", directory, "-t", "clicks", "--to", "rescued", "--yes", "-b", self.old.bootstrap)
-        self.assertEqual(ran.code, 0, ran.err)
+        self.assertEqual(ran.code, 1, ran.err)
         self.assertIn("are only in tiered storage", ran.err)
         _nebula, *advised = ran.err.split("`")[1].split()
         self.assertEqual(nebula(*advised, "--s3-keys-file", self.server.keys_file, "-b", self.old.bootstrap).code, 0)

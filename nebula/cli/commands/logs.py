@@ -228,7 +228,8 @@ def rescue(
     Every record keeps its topic, partition, order, key, headers and timestamp, and gets a new offset. Records that were
     deleted, and those of aborted transactions, are skipped. Topics are created with their configs and partition counts.
     Groups, users, ACLs and quotas are restored if DIRECTORY contains them. A rerun skips the records that the
-    cluster still has. A partition is skipped, with status 1, if its records would be repeated, reordered or changed.
+    cluster still has. A partition is skipped if its records would be repeated, reordered or changed. The exit
+    status is 1 then, and if DIRECTORY lacks records or positions.
     """
     from nebula.backup.catalog import BackupFailed
     from nebula.backup.checking import join_abridged

@@ -154,8 +154,8 @@ class BitRotTests(SynchronousTestCase):
         done = subprocess.run([sys.executable, "-c", SCRIPT, *command], capture_output=True, text=True, timeout=90)
         # The node runs, so its journal is empty only just after a checkpoint. The consumers may have committed.
         optional = ("journal is not empty", "do not get a position")
-        warning, result = (line for line in done.stderr.splitlines() if not any(each in line for each in optional))
-        self.assertIn("t-0: this replica is corrupt or incomplete", warning)
+        result, *failure = (line for line in done.stderr.splitlines() if not any(each in line for each in optional))
+        self.assertIn("t-0 (this replica is corrupt or incomplete", " ".join(failure))
         self.assertRegex(result, "^[0-9]+ records of 3 partitions published")
         found = self.read("rescued", int(result.split()[0]))
         missing = [number for number, value in enumerate(self.acked) if value not in set(found)]
