@@ -148,7 +148,9 @@ class BackupWriter:
             selected = [*topics, *(name for name in names if target_of(name) in topics)]
             self._retry_topics = sorted({*retries_to_back_up(self._cluster, topics, names)}.difference(selected))
             names = list(dict.fromkeys([*selected, *self._retry_topics]))
-        describe = partial(_describe_topic, self._cluster, catalog=self.catalog)
+        describe = partial(
+            _describe_topic, self._cluster, defaults=self.catalog.defaults, incomplete=self.catalog.incomplete
+        )
         described = {
             name: description
             for name, description in zip(names, send_concurrently(describe, names), strict=True)
@@ -651,7 +653,7 @@ class BackupWriter:
 
 
 def _describe_topic(
-    cluster: ClusterAccess, name: str, catalog: Catalog
+    cluster: ClusterAccess, name: str, defaults: Mapping[str, str], incomplete: list[list[str]]
 ) -> tuple[CatalogTopic, dict[str, Config]] | None:
     """Return a topic without its offsets, and all its configs. Return None if it is being restored itself."""
     info = cluster.client.describe_topic(name, offsets=False)
@@ -660,11 +662,11 @@ def _describe_topic(
     # so values are compared and not sources.
     in_force = {key: each.value for key, each in configs.items() if each.value is not None}
     given = configs_set_at(configs, TOPIC_SOURCE)
-    own = without_closing_configs(inherited_differences(in_force, topic_defaults(catalog.defaults)) | given)
+    own = without_closing_configs(inherited_differences(in_force, topic_defaults(defaults)) | given)
     if given.get(MIRROR) and target_of(name):  # a restored mirror adopts the topic
         own[UNRECONCILED] = WAS_MIRRORED
     if given.get(RESTORING) == "true":
-        catalog.incomplete.append([WHOLE_CLUSTER, f"topic {name} (it is being restored from a backup)"])
+        incomplete.append([WHOLE_CLUSTER, f"topic {name} (it is being restored from a backup)"])
         return None
     replicas = max(len(part.replicas) for part in info.partitions)
     topic = CatalogTopic(

@@ -139,7 +139,7 @@ class ScheduleTests(SynchronousTestCase):
             shutil.copytree(disk / "earlier" / path.relative_to(disk / "new"), path)
         with Broker() as new:
             ran = nebula("log", "rescue", str(disk / "new/data_n1"), "--yes", "-b", new.bootstrap)
-            self.assertEqual(ran.code, 0, ran)
+            self.assertEqual((ran.code, f"some records of {behind}-" in ran.err), (1, True), ran)
             return all_delivered(new)
 
     def test_the_target_is_behind(self) -> None:

@@ -179,7 +179,7 @@ class RecordTests(RescueCase):
         for name in ("-t-0", "00000000-"):
             (path,) = self.directory(name).glob("*.log")
             path.write_bytes(path.read_bytes().replace(b"\2c\2c", b"\2c\2?").replace(b"disk-1", b"disk-?"))
-        self.rescue(missing=["cannot be read here", "t-0: this replica is corrupt"])
+        self.rescue(notes=["cannot be read here"], missing=["t-0 .this replica is corrupt"])
         self.assertEqual(self.new.own_configs("t"), {"retention.ms": "-1"})
 
     def test_partitions_of_other_nodes(self):

@@ -10,9 +10,9 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.apis.acls import MAX_ACLS_PER_REQUEST, parse_rule
 from nebula.broker.kafka.auth.authentication import FIRST_USER
 from nebula.broker.kafka.auth.stored_credentials import parse_credential
-from nebula.broker.mirrors.comparison import some
+from nebula.broker.mirrors.comparison import Comparison, some
 from nebula.broker.mirrors.sources import SourceClient
-from nebula.client.core.administration.acls import AclFilter, acl_fields
+from nebula.client.core.administration.acls import Acl, AclFilter, acl_fields
 from nebula.client.core.administration.admin import describe_quotas
 from nebula.cluster.access.quotas import AlterQuotas, plain_entity
 from nebula.cluster.access.users import DropCredential, SetCredential
@@ -24,6 +24,8 @@ from nebula.model import NebulaError
 from nebula.wire import errors
 
 Submit = Callable[[Command], Awaitable[None]]
+ACCESS = "access"
+"""The name under which --accept takes the ACLs that are not copied."""
 MAX_MARKS = 1000
 """The number of keys in one `MarkMirrorCopies`."""
 
@@ -108,17 +110,26 @@ async def copy_users(name: str, client: SourceClient, cluster: ClusterView, subm
     return [f"{text}: {some(local_only)}"] if local_only else []
 
 
-async def copy_acls(name: str, client: SourceClient, cluster: ClusterView, submit: Submit) -> list[str]:
-    """Make the ACLs that the mirror `name` has added equal to the source's. Return notes on what is left out.
+async def source_acls(client: SourceClient) -> list[Acl] | None:
+    """The source's ACLs; None if it has no authorizer."""
+    try:
+        return await client.call(partial(client.core.acls.listed, AclFilter()))
+    except ClientError as failure:
+        if failure.kafka_code != errors.SECURITY_DISABLED:
+            raise
+        return None
+
+
+async def copy_acls(
+    name: str, client: SourceClient, cluster: ClusterView, submit: Submit, comparison: Comparison
+) -> list[str]:
+    """Make the ACLs that the mirror `name` has added equal to the source's, and return notes.
+    One that cannot be copied is an obstacle.
 
     Other ACLs stay. They may be earlier copies, as after a restore,
     so a note reports those that the source does not have.
     """
-    try:
-        acls = await client.call(partial(client.core.acls.listed, AclFilter()))
-    except ClientError as failure:
-        if failure.kafka_code != errors.SECURITY_DISABLED:
-            raise
+    if (acls := await source_acls(client)) is None:
         return ["ACLs are not copied, because the source has no authorizer"]
     access = cluster.state.access
     notes = []
@@ -127,7 +138,7 @@ async def copy_acls(name: str, client: SourceClient, cluster: ClusterView, submi
         try:
             source_rules.add(parse_rule(acl_fields(acl)))
         except NebulaError as error:
-            notes.append(f"the ACL {' '.join(map(str, acl))} is not copied: {error}")
+            comparison.add("configs", "ACLs are not copied", ACCESS, f"{' '.join(map(str, acl))} ({error})")
     if extra := access.acls.rules - source_rules - cluster.state.mirrors.acls.get(name, set()):
         owners = ", ".join(sorted({rule.principal.removeprefix("User:") for rule in extra}))
         text = f"this cluster keeps {format_count(len(extra), 'ACL')} that the source does not have"

@@ -45,7 +45,7 @@ class GroupConfigCopy:
             except NotAuthorised:
                 self._refusal = "the source's user lacks `describe-configs` on the cluster"
         if self._refusal:
-            comparison.notes.append(f"group configs are not copied, because {self._refusal}")
+            comparison.add("configs", f"group configs are not copied, because {self._refusal}", "*")
         if listing is None:
             return
         listed = set(listing)
@@ -53,7 +53,9 @@ class GroupConfigCopy:
         outcomes = await concurrently([partial(self._copy_group, name, name in listed, comparison) for name in names])
         for name, error in zip(names, outcomes, strict=True):
             if isinstance(error, Exception):
-                comparison.notes.append(f"the configs of group {name} are not copied: {describe_error(error)}")
+                comparison.add(
+                    "configs", "the configs of groups are not copied", name, f"{name} ({describe_error(error)})"
+                )
         own = {name for name, differs in zip(names, outcomes, strict=True) if differs is True}
         for groups, difference in ((own & listed, "differ"), (own - listed, "have none")):
             if groups:

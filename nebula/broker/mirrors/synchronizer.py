@@ -8,6 +8,7 @@ So a new leader needs nothing from the former one. `status`, `verify` and `promo
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
 
@@ -17,7 +18,7 @@ from twisted.internet.defer import TimeoutError
 from nebula.broker.control.change_refusals import result_or_raise
 from nebula.broker.control.creation import TopicCreation
 from nebula.broker.control.view import ClusterView
-from nebula.broker.mirrors.access_copy import copy_acls, copy_quotas, copy_users
+from nebula.broker.mirrors.access_copy import ACCESS, copy_acls, copy_quotas, copy_users, source_acls
 from nebula.broker.mirrors.calls import poll_record_comparison
 from nebula.broker.mirrors.compaction_changes import PARTITIONS_AT_ONCE, PossibleLosses
 from nebula.broker.mirrors.comparison import ACTIVITY, LASTING, NEEDS_FENCE, Comparison, ObstacleKind, limited
@@ -43,6 +44,8 @@ from nebula.errors.client import ClientError
 from nebula.errors.words import format_count
 from nebula.model import GroupID, NebulaError, NotLeading, TopicPartition
 
+NAMES_ONLY = re.compile(r"([\w.|-]|\\[.-])*")
+"""Matches a pattern that is a list of names."""
 ROUND_S, PROMOTING_ROUND_S, POLL_S = 5.0, 0.5, 0.1
 PROMOTION_LEASE_S = 5.0
 """How long a request for a planned promotion holds.
@@ -194,10 +197,14 @@ class MirrorSynchronizer:
             if self._checks_acls():
                 if mirror.users:
                     comparison.notes += await copy_users(self._name, self._client, self._cluster, self._submit)
-                comparison.notes += await copy_acls(self._name, self._client, self._cluster, self._submit)
+                comparison.notes += await copy_acls(self._name, self._client, self._cluster, self._submit, comparison)
             else:
                 what = "users and ACLs" if mirror.users else "ACLs"
-                comparison.notes.append(f"{what} are not copied, because this cluster does not authenticate clients")
+                text = f"{what} are not copied, because this cluster does not authenticate clients"
+                if comparison.is_complete and await source_acls(self._client):
+                    comparison.add("configs", text, ACCESS)
+                else:
+                    comparison.notes.append(text)
         comparison.notes += self._topic_copy.notes()
         await self._check_visibility(mirror, comparison)
         try:
@@ -218,7 +225,7 @@ class MirrorSynchronizer:
         self._losses.end_round(comparison)
 
     async def _check_visibility(self, mirror: SetMirror, comparison: Comparison) -> None:
-        """Report that the source may hide names. That is an obstacle if the mirror is to copy all of them.
+        """Report that the source may hide names. That is an obstacle unless the mirror names what it copies.
 
         Each refusal is in the source's audit log, so periodic rounds ask only once.
         """
@@ -230,7 +237,7 @@ class MirrorSynchronizer:
             if pattern and (noun not in self._hides or (comparison.is_complete and self._hides[noun])):
                 self._hides[noun] = await self._client.hides(noun)
             text = f"the source's user may not describe every {noun}, so some may be missing"
-            if self._hides.get(noun) and pattern == ".*":
+            if self._hides.get(noun) and not NAMES_ONLY.fullmatch(pattern):
                 comparison.add(kind, text, "*")
             elif self._hides.get(noun):
                 comparison.notes.append(text)

@@ -75,6 +75,14 @@ class AclTests(ManualMirrorCase):
             self.next_round()
         self.assertEqual(before_each, [set(), rules(DENY), rules(ALLOW, DENY), rules(DENY)])
 
+    def test_acls_that_are_not_copied_prevent_a_promotion(self):
+        """If this failed, a promotion would succeed without a denial that --access was to copy."""
+        self.source.acls = [DENY._replace(principal="nobody")]
+        self.follow(access=True)
+        self.assertFalse(self.promote())
+        self.assert_obstacles(r"ACLs are not copied: nobody.*\[configs\]")
+        self.assertTrue(self.promote("configs:access"))
+
     def test_acls_that_cannot_be_listed(self):
         """If this failed, an error would remove the copies, or a refusal would not block the promotion."""
         self.source.acls = [DENY]
@@ -184,7 +192,7 @@ class GroupConfigTests(ManualMirrorCase):
             self.source.failures = {method: NotAuthorised()}
             self.next_round()
             self.assertEqual(self.state.group_configs, {"jobs": {LIMIT: "3"}})
-            self.assertIn("are not copied", self.notes())
+            self.assert_obstacles(r"are not copied.*\[configs\]")
         self.source.failures, self.source.share_defaults = {}, {f"group.{LIMIT}": "7"}
         self.assertTrue(self.promote())
         self.assertIn(f"which are not copied: group.{LIMIT}=7.", "\n".join(self.status()["report"]))

@@ -174,7 +174,7 @@ class PromotionTests(ManualMirrorCase):
         self.follow(topics="orders", groups="billing")
         self.assert_obstacles()
         self.assertIn("may not describe every topic", self.notes())
-        self.follow(groups=".*")
+        self.follow(topics="ord.*", groups=".*")
         self.assert_obstacles(r"every topic.*\[topics\]", r"every group.*\[offsets\]")
         self.source.hidden.clear()
         self.assertTrue(self.promote())

@@ -124,7 +124,7 @@ class BackupTests(MachineCase):
         self.assertEqual(self.live.run("backup", "restore", self.place, "-t", LOG).code, 0)
         self.assertEqual(self.live.contents(), before)
         result = self.live.run("backup", "restore", self.place, "-t", f"{LOG}=copy")
-        self.assertIn("the positions of group billing, share group mailers", result.err)
+        self.assertIn("no positions of billing, mailers", result.err)
         self.assertEqual(self.live.contents()["copy"].positions, {})
 
     def test_one_backup_is_restored_twice(self) -> None:
@@ -218,13 +218,13 @@ class BackupTests(MachineCase):
         self.assertEqual(self.live.run("backup", "create", tar, "--strict").code, 0)
         with mock.patch.object(ClusterAccess, "hides_topics", return_value=True):
             self.assertEqual(
-                [self.live.run("backup", "create", tar, *flags).code for flags in ((), ["--strict"])], [0, 1]
+                [self.live.run("backup", "create", tar, *flags).code for flags in ((), ["--strict"])], [1, 1]
             )
         os.truncate(tar, len(Path(tar).read_bytes().rstrip(b"\0")) - 10)
         with mock.patch.object(ClusterAccess, "available_offsets", return_value={}):
             self.assertEqual(self.live.run("backup", "create", self.place).code, 1)
         for place in (tar, self.place):
-            self.assertEqual([nebula("backup", "check", place, *flags).code for flags in ((), ["--strict"])], [0, 1])
+            self.assertEqual([nebula("backup", "check", place, *flags).code for flags in ((), ["--strict"])], [1, 1])
 
     def test_the_addresses_of_two_clusters(self) -> None:
         """If this failed, a restore would fail over to another cluster in the middle of a step, and change that one."""
@@ -283,7 +283,7 @@ class BackupTests(MachineCase):
         """If this failed, the name of a group could steer the terminal of a user who restores a backup."""
         self.live.client.reset_group("a\x1b[2J\nb", LOG, "latest")
         self.live.run("backup", "create", self.place)
-        self.assertIn(r"group a\x1b[2J\nb", self.live.run("backup", "restore", self.place, "-t", f"{LOG}=copy").err)
+        self.assertIn(r"of a\x1b[2J\nb", self.live.run("backup", "restore", self.place, "-t", f"{LOG}=copy").err)
         with mock.patch.object(ClusterAccess, "stored_offsets", side_effect=TimedOut("no response")):
             self.assertIn(r"group a\x1b[2J\nb", self.live.run("backup", "create", self.place).err)
 
@@ -681,7 +681,7 @@ class SwitchTests(MachineCase):
         self.assertRegex(
             pair.new.run("mirror", "verify", "old").out, r"every topic.*\[topics\]\n.*every group.*\[offsets\]"
         )
-        old.add_acls([Acl("User:bob", "describe", "group", "*")])
+        old.add_acls([Acl("User:bob", "describe", "group", "*"), Acl("User:bob", "describe-configs", "cluster")])
         pair.new.mirror("create", "old", "--topics", "orders")
         self.assertIn("note: the source's user may not describe every topic", pair.new.mirror("promote", "old"))
 
