@@ -66,8 +66,10 @@ class CopyMachine(RuleBasedStateMachine):
         self.require(not self.world.reused_ids, "a schema ID was given out twice", self.world.reused_ids)
 
     def require_equal(self, what: str, result: Ran, before: Contents, copy: Contents, after: Contents | None = None):
-        """Check that a command has succeeded, and has named each difference that it has left."""
-        self.require(result.code == 0, f"{what} failed", result)
+        """Check that a command has succeeded, and has named each difference that it has left.
+        A site without a sources file gets everything of a standby's backup but its mirror."""
+        lacks_mirror = re.search(r"except for mirror [^;]*has no sources file[^;]*$", result.err)
+        self.require(result.code == (1 if lacks_mirror else 0), f"{what} failed", result)
         for difference in differences(before, copy, after):
             self.require(
                 difference.name and difference.name in result.out + result.err,

@@ -449,7 +449,7 @@ class TierTests(MachineCase):
         registered."""
         _before, url = self.lose_with_a_schema(has_backup=False, is_uploaded=False)
         result = self.world.live.run("backup", "restore", url)
-        self.assertEqual((result.code, "seem to name the IDs 1." in result.err), (0, True), result)
+        self.assertEqual((result.code, "seem to name the IDs 1." in result.err), (1, True), result)
         self.machine.apply([("register",)])
 
     def test_a_cluster_with_its_own_registry(self) -> None:
@@ -458,7 +458,7 @@ class TierTests(MachineCase):
         _before, url = self.lose_with_a_schema(has_backup=False, is_uploaded=True)
         self.world.register()
         result = self.world.live.run("backup", "restore", url)
-        self.assertEqual((result.code, "this cluster has a registry" in result.err), (0, True), result)
+        self.assertEqual((result.code, "this cluster has a registry" in result.err), (1, True), result)
 
     def test_the_backup_of_a_predecessor(self) -> None:
         """If this failed, a restore would take a dead cluster's backup for the newest data, or invent a partition
