@@ -163,6 +163,8 @@ RECURRING_SCHEDULES: Level = EIGHTH
 CONSOLE_POSITIONS: Level = NINTH
 """The console forwards the requests for a group's position to its coordinator.
 Two nodes that support them use them at once."""
+RELAYED_REQUESTS: Level = TENTH
+"""Nodes execute the requests of a console user's client for their peers. Two nodes that support it use it at once."""
 JOB_STEERING: Level = NINTH
 """The peer calls that list and steer jobs, and resends of selected dead letters."""
 NEXT_JOBS_REQUEST: Level = NINTH

@@ -14,7 +14,6 @@ from nebula.client.core.administration.admin import (
     Quorum,
     Quota,
     TopicInfo,
-    User,
     alter_quota,
     describe_quorums,
     describe_quotas,
@@ -24,6 +23,7 @@ from nebula.client.core.administration.admin import (
 )
 from nebula.client.core.administration.groups import GroupInfo, GroupReset, GroupRow, Lag, MemberInfo
 from nebula.client.core.administration.open_transactions import OpenTransaction, abort_transaction, open_transactions
+from nebula.client.core.administration.users import User
 from nebula.client.core.jobs.resending import Resend, Resent
 from nebula.client.core.producing.schedules import TopicSchedules, list_schedules, schedule_key, topic_for_schedules
 from nebula.client.core.values import MAX_TIMEOUT_S, invalid_argument

@@ -11,11 +11,13 @@ without recent records, it is the log's end. So the request names the jobs to sk
 from __future__ import annotations
 
 import struct
+from bisect import bisect_right
 from collections.abc import Iterable, Sequence
+from itertools import accumulate
 from typing import NamedTuple
 
 from nebula.model import Offset, TopicPartition
-from nebula.records.committed_progress import MAX_METADATA_BYTES, count_within, finished_of, metadata_of, unfinished_of
+from nebula.records.committed_progress import MAX_METADATA_BYTES, finished_of, metadata_of, unfinished_of
 from nebula.records.committed_retries import decode_retries, encode_retries
 from nebula.records.job_selection import JobRange
 
@@ -26,8 +28,29 @@ FINISHED_STATES = (2, 4)
 """The states "acknowledged" and "archived" of KIP-932."""
 
 
+class RecordOffsets:
+    """The offsets of a partition that have records."""
+
+    def __init__(self, runs: Sequence[range], unread: range) -> None:
+        """:param runs: ascending ranges of records. :param unread: later offsets, each of which may have a record."""
+        self.runs, self.unread = runs, unread
+        self._ranges = [*runs, unread] if unread else runs
+        self._sums = list(accumulate(map(len, self._ranges), initial=0))
+
+    def count(self, first: Offset, end: Offset) -> int:
+        """The number of records from `first` to before `end`."""
+        return max(0, self._before(end) - self._before(first))
+
+    def _before(self, offset: Offset) -> int:
+        index = bisect_right(self._ranges, offset, key=lambda each: each.start)
+        return self._sums[index] - max(0, self._ranges[index - 1].stop - offset) if index else 0
+
+
+ALL_OFFSETS = RecordOffsets((), range(MAX_OFFSET))
+
+
 class PartitionReset(NamedTuple):
-    """A new position, and its effects. The counts are of offsets, some of which may have no record."""
+    """A new position, and its effects. The counts are as exact as the `RecordOffsets` with which it was planned."""
 
     offset: Offset
     """The first unfinished record at or after the target."""
@@ -43,14 +66,18 @@ class PartitionReset(NamedTuple):
     """The packed spans to store, for a share group."""
     skips_before: Offset = 0
     """A share group's jobs before this offset are skipped, even if they wait in its retry topic."""
+    counted: range = range(0)
+    """The offsets on which the counts depend."""
 
 
-def plan_commit_reset(committed: tuple[Offset, str], target: Offset, may_keep: bool) -> PartitionReset:
+def plan_commit_reset(
+    committed: tuple[Offset, str], target: Offset, may_keep: bool, records: RecordOffsets = ALL_OFFSETS
+) -> PartitionReset:
     """Plan a consumer group's reset. A negative committed offset stands for none.
 
     :param may_keep: false for the targets "earliest" and "latest", which are exact.
     """
-    plan = _plan(committed[0], finished_of(committed), target, may_keep)
+    plan = _plan(committed[0], finished_of(committed), target, may_keep, records)
     if not (may_keep and 0 <= committed[0] < target):
         return plan
     unfinished, end = unfinished_of(committed)
@@ -60,13 +87,15 @@ def plan_commit_reset(committed: tuple[Offset, str], target: Offset, may_keep: b
     return plan._replace(metadata=metadata + encode_retries(plan.offset, retries, MAX_METADATA_BYTES - len(metadata)))
 
 
-def skip_records(committed: tuple[Offset, str], offsets: set[Offset]) -> PartitionReset | None:
+def skip_records(
+    committed: tuple[Offset, str], offsets: set[Offset], records: RecordOffsets = ALL_OFFSETS
+) -> PartitionReset | None:
     """Plan a consumer group's commit in which these records are finished too. None if its metadata cannot say so."""
     unfinished, end = unfinished_of(committed)
     end = max(committed[0], end)
     if committed[0] < 0 or (new_end := max(end, max(offsets) + 1)) - end > 8 * MAX_METADATA_BYTES:
         return None
-    unfinished.update(range(end, new_end))
+    unfinished.update(each for each in range(end, new_end) if records.count(each, each + 1))
     remaining = sorted(unfinished - offsets)
     first, metadata = (remaining[0], metadata_of(remaining, new_end)) if remaining else (new_end, "")
     if remaining and not metadata:
@@ -76,11 +105,13 @@ def skip_records(committed: tuple[Offset, str], offsets: set[Offset]) -> Partiti
     return PartitionReset(first, len(unfinished) - len(remaining), metadata=metadata)
 
 
-def plan_share_reset(start: Offset, spans: bytes, target: Offset, may_keep: bool, is_latest: bool) -> PartitionReset:
+def plan_share_reset(
+    start: Offset, spans: bytes, target: Offset, may_keep: bool, is_latest: bool, records: RecordOffsets = ALL_OFFSETS
+) -> PartitionReset:
     """Plan a share group's reset from its start offset and packed spans. See `plan_commit_reset`."""
     rows = list(PACKED_SPAN.iter_unpack(spans))
     finished = [range(first, end) for first, end, state, *_rest in rows if state in FINISHED_STATES]
-    plan = _plan(start, finished, target, may_keep)
+    plan = _plan(start, finished, target, may_keep, records)
     if not (may_keep and 0 <= start < target):
         return plan._replace(skips_before=target) if is_latest else plan
     later = (PACKED_SPAN.pack(max(first, plan.offset), end, *rest) for first, end, *rest in rows if end > plan.offset)
@@ -97,14 +128,17 @@ def jobs_to_deliver(tp: TopicPartition, start: Offset, spans: Iterable[Sequence[
     return [*found, JobRange(*tp, at, MAX_OFFSET)]
 
 
-def _plan(current: Offset, finished: Sequence[range], target: Offset, may_keep: bool) -> PartitionReset:
-    if current < 0:
-        return PartitionReset(target)
-    skipped = max(0, target - current) - count_within(finished, current, target)
-    later = count_within(finished, target, finished[-1].stop) if finished else 0
+def _plan(
+    current: Offset, finished: Sequence[range], target: Offset, may_keep: bool, records: RecordOffsets
+) -> PartitionReset:
+    current = max(0, current)  # a group without a position has finished nothing
+    counted = range(min(current, target), max(current, target, finished[-1].stop if finished else 0))
+    earlier = sum(records.count(max(each.start, current), min(each.stop, target)) for each in finished)
+    later = sum(records.count(max(each.start, target), each.stop) for each in finished)
+    skipped = records.count(current, target) - earlier
     if not may_keep or target <= current:
-        return PartitionReset(target, skipped, repeated=max(0, current - target) + later)
+        return PartitionReset(target, skipped, repeated=records.count(target, current) + later, counted=counted)
     for each in finished:
         if target in each:
             target = each.stop
-    return PartitionReset(target, skipped, kept=later)
+    return PartitionReset(target, skipped, kept=later, counted=counted)

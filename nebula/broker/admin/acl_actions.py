@@ -5,16 +5,14 @@ from __future__ import annotations
 import shlex
 from collections.abc import Callable
 
-from nebula.broker.admin.internal_calls import InternalCalls
 from nebula.broker.admin.permissions import operation_of, principal_of, resource_of, words
 from nebula.broker.admin.tables import ActionBody, ActionOutcome, BadRequest, text
+from nebula.broker.admin.user_clients import UserClients
 from nebula.broker.health.monitoring.cluster_snapshot import ClusterSnapshot
 from nebula.broker.kafka.connection import Caller
+from nebula.client.core.administration.acls import Acl, AclFilter
 from nebula.cluster.access.acls import ANYWHERE, CLUSTER_NAME, Filter, Operation, Pattern, Resource, Rule, describe_rule
 from nebula.errors.permissions import user_name
-
-DENY, ALLOW = 2, 3
-"""The ACL permission types of Kafka's protocol."""
 
 
 def rule_of(body: ActionBody) -> Rule:
@@ -37,11 +35,11 @@ class Granter:
     def __init__(
         self,
         snapshot: ClusterSnapshot,
-        internal_calls: InternalCalls,
+        clients: UserClients,
         check: Callable[[Caller, Operation, Resource, str], None],
     ) -> None:
         self._snapshot = snapshot
-        self._internal_calls = internal_calls
+        self._clients = clients
         self._check = check
 
     async def add(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
@@ -50,16 +48,7 @@ class Granter:
         if rule in self._snapshot.state.access.acls.rules:
             raise BadRequest(f"This ACL already exists: {describe_rule(rule)}.", "", 409)
         if execute:
-            row = {
-                "principal": rule.principal,
-                "host": rule.host,
-                "operation": rule.operation,
-                "resource_type": rule.resource,
-                "resource_name": rule.name,
-                "resource_pattern_type": rule.pattern,
-                "permission_type": ALLOW if rule.allow else DENY,
-            }
-            await self._internal_calls.run("CreateAcls", {"creations": [row]}, reader, "results")
+            await self._clients.run(reader, lambda core, deadline: core.acls.add([_acl(rule)], deadline))
         return ActionOutcome(
             f"{'Added' if execute else 'This would be added'}: {describe_rule(rule)}.",
             _rule_command("add", rule, exact=True),
@@ -73,18 +62,16 @@ class Granter:
             raise BadRequest(f"There is no such ACL: {describe_rule(rule)}.", "", 404)
         similar = acls.listed(Filter(rule.principal, None, rule.operation, rule.resource, Pattern.ANY, rule.name))
         if execute:
-            row = {
-                "principal_filter": rule.principal,
-                "host_filter": rule.host,
-                "operation": rule.operation,
-                "resource_type_filter": rule.resource,
-                "resource_name_filter": rule.name,
-                "pattern_type_filter": rule.pattern,
-                "permission_type": ALLOW if rule.allow else DENY,
-            }
-            await self._internal_calls.run("DeleteAcls", {"filters": [row]}, reader, "filter_results")
+            acl = _acl(rule)
+            wanted = AclFilter(*acl[:4], "prefix" if acl.prefix else "literal", acl.allow, acl.host)
+            await self._clients.run(reader, lambda core, deadline: core.acls.remove(wanted, deadline))
         verb = "Removed" if execute else "This would be removed"
         return ActionOutcome(f"{verb}: {describe_rule(rule)}.", _rule_command("remove", rule, len(similar) > 1))
+
+
+def _acl(rule: Rule) -> Acl:
+    operation, kind, is_prefix = words(rule.operation.name), words(rule.resource.name), rule.pattern is Pattern.PREFIXED
+    return Acl(rule.principal, operation, kind, rule.name, is_prefix, rule.allow, rule.host)
 
 
 def _rule_command(action: str, rule: Rule, exact: bool) -> str:

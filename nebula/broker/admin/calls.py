@@ -9,10 +9,10 @@ from nebula.broker.admin.event_archive import ArchivedPeriod
 from nebula.broker.admin.partition_search import NotHere, SearchedPiece
 from nebula.broker.admin.responses.jobs import JobRow
 from nebula.broker.admin.tables import BadRequest
-from nebula.broker.calls.declaration import CALL_NUMBER, LEADER_TERM, READ_ONLY, peer_call
+from nebula.broker.calls.declaration import CALL_NUMBER, LEADER_TERM, READ_ONLY, ReceiverChecks, peer_call
 from nebula.broker.tiers.partition import PartitionTierStatus
 from nebula.cluster.access.acls import Rule
-from nebula.levels import FOURTH, JOB_STEERING, QUEUE_REPORTS, SECOND, SEVENTH, TIERS
+from nebula.levels import FOURTH, HTTP_DATA, JOB_STEERING, QUEUE_REPORTS, RELAYED_REQUESTS, SECOND, SEVENTH, TIERS
 from nebula.model import NotLeading, Offset
 from nebula.records.job_selection import JobSelection, ListedState
 from nebula.storage import CorruptLog, NotLocal
@@ -107,9 +107,20 @@ def read_jobs(query: JobQuery, part: JobPart, start: int, count: int, /) -> tupl
     """Up to `count` jobs in a partition that the receiver leads, and the position at which more may follow."""
 
 
+@peer_call("relay", ReceiverChecks("the producer's epoch and sequence number"), since=HTTP_DATA, timeout_s=5.0)
+def forward_kafka_request(frame: str, principal: str, host: str, /) -> str:
+    """Execute a Kafka request for a user of the HTTP API or of the console.
+    The request and the response are in base64."""
+
+
+@peer_call("relay_in_term", LEADER_TERM, since=RELAYED_REQUESTS, timeout_s=5.0)
+def forward_coordinator_request(frame: str, principal: str, host: str, /) -> str:
+    """The same for a request that changes a group or takes over a transactional ID, as its coordinator."""
+
+
 @peer_call("errand", LEADER_TERM, BadRequest, since=SECOND)
 def run_console_request(api: str, body: Mapping[str, Any], principal: str, host: str, /) -> Any:
-    """Execute a Kafka request for a console user, as a coordinator or a partition's leader."""
+    """Execute a Kafka request in JSON for a console user. Nodes after 0.7.0 send only OffsetFetch."""
 
 
 @peer_call("yield", CALL_NUMBER, since=SECOND)

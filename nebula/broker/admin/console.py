@@ -36,16 +36,17 @@ from nebula.broker.admin.console_users import ConsoleUsers
 from nebula.broker.admin.event_archive import ArchivedPeriod
 from nebula.broker.admin.failures import FailureHandlers
 from nebula.broker.admin.groups import GroupDetails, GroupHandlers
-from nebula.broker.admin.internal_calls import InternalCalls, with_retries
 from nebula.broker.admin.jobs.actions import JobActions
 from nebula.broker.admin.jobs.listing import JobLister
 from nebula.broker.admin.jobs.operations import job_operations
+from nebula.broker.admin.leader_calls import LeaderCalls, with_retries
 from nebula.broker.admin.merged_events import MergedEvents
 from nebula.broker.admin.node_actions import NodeRemoval
-from nebula.broker.admin.partition_search import RAW, PartitionSearcher, RecordFilter, SearchedPiece
+from nebula.broker.admin.partition_search import PartitionSearcher
 from nebula.broker.admin.permissions import AclHandlers, needed
 from nebula.broker.admin.raft import DIGITS, LETTERS, NOBODY, SEVERAL, UNHEARD, RaftHandlers
 from nebula.broker.admin.record_actions import RecordActions
+from nebula.broker.admin.relay import KafkaRelay
 from nebula.broker.admin.responses.changes import ActionResponse
 from nebula.broker.admin.responses.cluster import (
     ClusterResponse,
@@ -80,8 +81,8 @@ from nebula.broker.admin.timelines import (
     timeline,
 )
 from nebula.broker.admin.topics import TopicHandlers, no_topic
-from nebula.broker.admin.transaction_actions import TransactionAborter
 from nebula.broker.admin.transactions import transactions
+from nebula.broker.admin.user_clients import UserClients
 from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.links import Links
@@ -97,7 +98,6 @@ from nebula.broker.health.monitoring.traffic_history import sum_traffic
 from nebula.broker.kafka.api_table import Calls
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import ANONYMOUS, Caller
-from nebula.broker.kafka.publish import InProcessPublisher
 from nebula.broker.lifecycle.operations import AdminOperation, AdminReport, ReportAcl
 from nebula.broker.lifecycle.service import NodeService
 from nebula.broker.mirrors.types import MirrorStatus
@@ -129,7 +129,7 @@ class Console(NodeService):
         readers: ConsoleUsers,
         links: Links,
         kafka: Calls,
-        publisher: InProcessPublisher,
+        relay: KafkaRelay,
         *,
         cluster: ClusterView,
         identity: Identity,
@@ -165,7 +165,8 @@ class Console(NodeService):
         permissions = AclHandlers(self._snapshot, authorizer, self._clock, lambda node: calls.ask(node, list_used_acls))
         group_details = GroupDetails(cluster, settings, calls, wall_ms)
         tiers = TierHandlers(self._snapshot, tier_url, lambda node, topic: calls.ask(node, get_tier_status, topic))
-        internal_calls = InternalCalls(cluster, self._clock, kafka)
+        self.clients = UserClients(cluster, relay, self._clock, wall_ms)
+        leader_calls = LeaderCalls(cluster, self._clock, kafka)
         self._path_handlers = PathHandlers(
             snapshot=self._snapshot,
             events=events,
@@ -183,14 +184,14 @@ class Console(NodeService):
             mirror_statuses=mirror_statuses,
             schedules=ScheduleHandlers(self._snapshot, schedules, settings.console_values),
             failures=FailureHandlers(failures, authorizer, settings.console_values),
-            jobs=JobLister(cluster, internal_calls, authorizer, self._clock, settings.console_values),
+            jobs=JobLister(cluster, leader_calls, authorizer, self._clock, settings.console_values),
         )
         self._streams = LiveStreams(events, self._answer)
         self._rounds = ReportRounds(self._snapshot, calls, self._clock, turns, events.add, self._update_streams)
         self._searches = 0
-        run_console_request.serve(calls, internal_calls.here)
+        run_console_request.serve(calls, leader_calls.here)
         transfer_leaderships.serve(calls, hand_over)
-        self._actions, self._jobs = self._make_actions(internal_calls, publisher, group_details)
+        self._actions, self._jobs = self._make_actions(leader_calls, group_details)
 
     async def _update_streams(self) -> bool:
         await self._events.settle_in_slices(self._turns.next)
@@ -205,24 +206,13 @@ class Console(NodeService):
         search_records.serve(calls, self._searcher.scan)
         list_used_acls.serve(calls, lambda: needed(self._authorizer))
 
-    def _make_actions(
-        self, calls: InternalCalls, publisher: InProcessPublisher, group_details: GroupDetails
-    ) -> tuple[Actions, JobActions]:
-        snapshot = self._snapshot
-        check = self._readers.check
-
-        def read(topic: str, partition: int, low: Offset, high: Offset) -> Awaitable[SearchedPiece]:
-            async def attempt() -> SearchedPiece:
-                wanted = {**RecordFilter().said, "marked": True, RAW: True}
-                group = await calls.led_group(topic, partition)
-                return await self._cluster.ask_leader(group, search_records, topic, partition, low, high, wanted, True)
-
-            return with_retries(self._clock, attempt)
-
-        records = RecordActions(snapshot, publisher, read, calls, check)
+    def _make_actions(self, calls: LeaderCalls, group_details: GroupDetails) -> tuple[Actions, JobActions]:
+        snapshot, clients, check = self._snapshot, self.clients, self._readers.check
+        records = RecordActions(snapshot, clients, check)
         jobs = JobActions(
             cluster=self._cluster,
             calls=calls,
+            clients=clients,
             records=records,
             failures=self._failures,
             check=check,
@@ -231,16 +221,13 @@ class Console(NodeService):
         )
         actions = Actions(
             snapshot=snapshot,
-            internal_calls=calls,
+            clients=clients,
             records=records,
             jobs=jobs,
             group_details=group_details,
-            aborter=TransactionAborter(
-                snapshot, calls, lambda node: self._calls.ask(node, list_open_transactions), check
-            ),
             span=self._span,
-            mover=NodeRemoval(snapshot, calls, self._hand_over, check),
-            granter=Granter(snapshot, calls, check),
+            mover=NodeRemoval(snapshot, clients, self._hand_over, check),
+            granter=Granter(snapshot, clients, check),
             check=check,
             chaos=self._chaos,
         )
@@ -409,8 +396,9 @@ class Console(NodeService):
         yield from job_operations(self.report, self._jobs)
 
     def stopping(self) -> None:
-        """Stop polling the other nodes."""
+        """Stop polling the other nodes, and end the actions in progress."""
         self._rounds.stop()
+        self.clients.stop()
 
 
 ResponseBody = dict[str, Any]
@@ -493,7 +481,7 @@ class PathHandlers:
             "topics": self._topic,
             "schedules": schedules.one,
             "tiers": lambda name, _query, _reader: tiers.one(name),
-            "groups": self._group,
+            "groups": self._group_page,
             "jobs": self._job_page,
         }
 
@@ -544,6 +532,12 @@ class PathHandlers:
         is_current = query_text(query, "current") == "1"
         response = await self._groups.one(name, is_current)
         await self._failures.add_to(response, reader, is_current)
+        return response
+
+    async def _group_page(self, name: str, query: Query, reader: Caller) -> GroupResponse:
+        response = await self._group(name, query, reader)
+        if (queue := response["queue"]) is not None:
+            queue["ready_is_exact"] = await self._jobs.count_ready(response, reader) is not None
         return response
 
     async def _job_page(self, name: str, query: Query, reader: Caller) -> JobsResponse:

@@ -19,6 +19,7 @@ from nebula.broker.kafka.auth.exchange import AuthenticatedUser, CredentialsReje
 from nebula.broker.kafka.connection import ANONYMOUS, Caller, KafkaConnection, RefusedBatches
 from nebula.broker.replicas.commit_budget import BudgetAccount
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
+from nebula.errors.client import NotAuthorised
 
 PLAIN = "PLAIN"
 """The SASL mechanism that corresponds to HTTP's Basic authentication."""
@@ -158,7 +159,7 @@ class ConsoleUsers:
     def check(self, reader: Caller, operation: Operation, resource: Resource, name: str) -> None:
         """:raises BadRequest: the reader lacks this permission."""
         if not self._authorizer.may(reader, operation, resource, name):
-            raise BadRequest(self._authorizer.denied(reader, operation, resource, name), "", 403)
+            raise BadRequest(self._authorizer.denied(reader, operation, resource, name), "", 403, NotAuthorised.code)
 
     @contextmanager
     def without_suggestions(self, reader: Caller) -> Iterator[None]:

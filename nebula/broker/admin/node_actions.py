@@ -6,22 +6,19 @@ from collections.abc import Awaitable, Callable
 
 from attrs import define
 
-from nebula.broker.admin.internal_calls import TIMEOUT_MS, InternalCalls
 from nebula.broker.admin.responses.changes import ChangedValue
 from nebula.broker.admin.tables import ActionBody, ActionOutcome, BadRequest, suggest_name, text
+from nebula.broker.admin.user_clients import UserClients
 from nebula.broker.health.monitoring.cluster_snapshot import ClusterSnapshot
 from nebula.broker.health.monitoring.partition_health import partitions_in_words
-from nebula.broker.kafka.apis.config_codes import RESOURCE_BROKER
-from nebula.broker.kafka.apis.config_tunnel import OPERATION_PREFIX
 from nebula.broker.kafka.connection import Caller
+from nebula.client.core.administration.admin import reassign, unregister
+from nebula.client.core.client import Core
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.placement import plan_drain
 from nebula.errors.words import format_count
-from nebula.levels import DRAIN_ORDER
-from nebula.model import NodeName
-
-PARTITIONS_PER_REQUEST = 200
-"""The maximum number of partitions in one reassignment request."""
+from nebula.model import NodeName, TopicPartition
+from nebula.supervisor.names import machine_of
 
 
 @define(eq=False, repr=False, slots=False)
@@ -29,7 +26,7 @@ class NodeRemoval:
     """The steps of removing a node: transferring its leaderships, moving its replicas, and unregistering it."""
 
     _snapshot: ClusterSnapshot
-    _internal_calls: InternalCalls
+    _clients: UserClients
     _hand_over: Callable[[NodeName], Awaitable[object]]
     """Makes a node transfer its leaderships."""
     _check: Callable[[Caller, Operation, Resource, str], None]
@@ -65,27 +62,24 @@ class NodeRemoval:
             for other in self._snapshot.nodes
             if other != name and other in self._snapshot.reporting - state.drained
         ]
-        moves, stuck = plan_drain(partitions, name, others, bool(body.get("fewer")), state.racks)
+        machines = {each: machine_of(each) for each in self._snapshot.nodes}
+        moves, stuck = plan_drain(partitions, name, others, bool(body.get("fewer")), state.racks, machines)
         if stuck:
             names = ", ".join(f"{topic}-{index}" for topic, index in stuck[:3])
             problem = f"No other node can take the replicas of {names}{' and others' if len(stuck) > 3 else ''}."
             raise BadRequest(
                 problem,
-                "Start another node first, or set `fewer` to lower the replication factor of these partitions.",
+                "Start another node first, or allow fewer replicas for these partitions.",
                 409,
             )
-        if execute and state.finalized(DRAIN_ORDER):
-            order = {"name": f"{OPERATION_PREFIX}drain", "config_operation": 0, "value": name}
-            resource = {
-                "resource_type": RESOURCE_BROKER,
-                "resource_name": str(self._snapshot.id_of(self._snapshot.me)),
-                "configs": [order],
-            }
-            request = {"resources": [resource], "validate_only": False}
-            await self._internal_calls.run("IncrementalAlterConfigs", request, reader, "responses")
-        rows = list(moves.items())
-        for first in range(0, len(rows) if execute else 0, PARTITIONS_PER_REQUEST):
-            await self._move(rows[first : first + PARTITIONS_PER_REQUEST], reader)
+        id_of = self._snapshot.id_of
+
+        async def start(core: Core, deadline: float) -> None:
+            await core.admin.order(id_of(self._snapshot.me), "drain", name, deadline)
+            await reassign(core.cluster, {TopicPartition(*tp): [*map(id_of, to)] for tp, to in moves.items()}, deadline)
+
+        if execute:
+            await self._clients.run(reader, start)
         changes = tuple[ChangedValue, ...](
             {"what": f"{topic}-{index}", "from": ", ".join(partitions[topic, index]), "to": ", ".join(replicas)}
             for (topic, index), replicas in moves.items()
@@ -93,20 +87,9 @@ class NodeRemoval:
         count = format_count(len(moves), "replica")
         return ActionOutcome(
             f"{count} {'move' if execute else 'would move'} from {name} to other nodes.",
-            f"nebula members drain {name}",
+            f"nebula members drain {name}{' --fewer' if body.get('fewer') else ''}",
             changes,
         )
-
-    async def _move(self, moves: list[tuple[tuple[str, int], list[NodeName]]], reader: Caller) -> None:
-        topics: dict[str, list[dict[str, object]]] = {}
-        for (topic, index), replicas in moves:
-            row = {"partition_index": index, "replicas": [self._snapshot.id_of(each) for each in replicas]}
-            topics.setdefault(topic, []).append(row)
-        request = {
-            "topics": [{"name": topic, "partitions": parts} for topic, parts in topics.items()],
-            "timeout_ms": TIMEOUT_MS,
-        }
-        await self._internal_calls.run("AlterPartitionReassignments", request, reader, "responses.partitions")
 
     def _check_removable(self, name: NodeName) -> None:
         """:raises BadRequest: the node cannot be removed yet."""
@@ -125,7 +108,8 @@ class NodeRemoval:
         if not execute:
             self._check_removable(name)
         else:
-            await self._internal_calls.run("UnregisterBroker", {"broker_id": self._snapshot.id_of(name)}, reader)
+            node = self._snapshot.id_of(name)
+            await self._clients.run(reader, lambda core, deadline: unregister(core.cluster, node, deadline))
         return ActionOutcome(
             f"{name} {'was' if execute else 'would be'} removed from the cluster.",
             f"nebula members remove {name} --yes",

@@ -125,6 +125,7 @@ async def queue_report(
     await gatherResults([Deferred.fromCoroutine(each) for each in requests])
     return {
         "ready": totals["ready"],
+        "ready_is_exact": False,
         "running": totals["running"],
         "delayed": totals["delayed"],
         "given_up": totals["given_up"],

@@ -4,12 +4,14 @@ and the parameters of actions."""
 from __future__ import annotations
 
 import difflib
+import json
 import math
 from bisect import bisect_left
 from collections.abc import Iterable, Mapping, Sequence
+from hashlib import sha256
 from typing import Any, NamedTuple, TypeVar, cast
 
-from nebula.broker.admin.responses.changes import ChangedValue
+from nebula.broker.admin.responses.changes import ActionPlan, ChangedValue
 from nebula.broker.admin.responses.lists import PageNumbers
 from nebula.broker.admin.source import Query
 from nebula.model import NebulaError
@@ -30,9 +32,9 @@ class BadRequest(NebulaError):
 
     code = "NEB-2401"
 
-    def __init__(self, text: str, remedy: str = "", status: int = 400) -> None:
+    def __init__(self, text: str, remedy: str = "", status: int = 400, code: str = "") -> None:
         super().__init__(text)
-        self.remedy, self.status = remedy, status
+        self.remedy, self.status, self.code = remedy, status, code or self.code
 
 
 def not_caught_up() -> BadRequest:
@@ -166,3 +168,20 @@ class ActionOutcome(NamedTuple):
     """The command that does the same; None if there is none."""
     changes: tuple[ChangedValue, ...] = ()
     warning: str | None = None
+    offsets: Mapping[str, int] = {}
+    """The offsets to which a preview has applied. Its confirmation gets them from `planned_offsets`."""
+    identity: object = None
+    """A JSON value that, like `changes`, must be the same at the confirmation."""
+
+    def plan(self) -> ActionPlan:
+        digest = sha256(json.dumps([self.changes, self.identity]).encode()).hexdigest()[:16]
+        return {"digest": digest, "offsets": dict(self.offsets)}
+
+
+def planned_offsets(body: ActionBody) -> dict[str, int] | None:
+    """The offsets of the preview that an action confirms; None without one. :raises BadRequest: they are malformed."""
+    if (plan := body.get("plan")) is None:
+        return None
+    if not isinstance(plan, dict) or not isinstance(offsets := plan.get("offsets"), dict):
+        raise BadRequest(f"plan is {plan!r:.100}.", "It must be the `plan` of a preview.")
+    return {name: body_integer(offsets, name, 0, 1 << 62) for name in offsets}

@@ -23,6 +23,7 @@ from nebula.broker.process.turns import Pace
 from nebula.cluster.config_units import in_words
 from nebula.cluster.configs import DEFINITIONS, Definition
 from nebula.cluster.topics import Topic
+from nebula.errors.client import NoSuchTopic
 
 STATES = get_args(PartitionState)
 
@@ -134,7 +135,9 @@ def existing_topic(name: str, snapshot: ClusterSnapshot) -> Topic:
 
 def no_topic(name: str, snapshot: ClusterSnapshot) -> BadRequest:
     """The error for a topic that does not exist."""
-    return BadRequest(f"There is no topic {name!r}.", suggest_name(name, snapshot.state.topics.topics), 404)
+    return BadRequest(
+        f"There is no topic {name!r}.", suggest_name(name, snapshot.state.topics.topics), 404, NoSuchTopic.code
+    )
 
 
 def config_rows(

@@ -20,6 +20,8 @@ from nebula.wire.next_jobs import AcceptedRange, PartitionJobs
 
 ANONYMOUS = "User:ANONYMOUS"
 """The principal of unauthenticated clients."""
+IN_PROCESS = -1
+"""The listener of a client that runs inside the node. It addresses each node by its name and its ID."""
 HandleNextJobs = Callable[[bool, int, Iterable[AcceptedRange]], list[PartitionJobs] | Deferred[list[PartitionJobs]]]
 
 

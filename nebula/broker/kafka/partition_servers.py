@@ -17,7 +17,7 @@ from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.links import Addresses, Links
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.calls import report_follower_reads
-from nebula.broker.kafka.connection import Caller
+from nebula.broker.kafka.connection import IN_PROCESS, Caller
 from nebula.broker.kafka.refusals import CallRefused
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replica_manager import Replicas
@@ -138,6 +138,8 @@ class PartitionServers:
         return rows
 
     def _address(self, info: NodeInfo, caller: Caller) -> tuple[str, int]:
+        if caller.listener == IN_PROCESS:
+            return info.name, info.node_id
         if info.name == self._cluster.me.node:
             advertised = self._listeners.address_for_client(caller.listener, caller.local)
             if advertised is not None:

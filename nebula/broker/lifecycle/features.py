@@ -17,6 +17,7 @@ from nebula.broker.admin.console import Console
 from nebula.broker.admin.console_users import ConsoleUsers, http_caller
 from nebula.broker.admin.jobs.reading import JobReader
 from nebula.broker.admin.partition_search import PartitionSearcher
+from nebula.broker.admin.relay import KafkaRelay
 from nebula.broker.admin.transactions import open_here
 from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.identity import Identity
@@ -229,6 +230,10 @@ def registry(node: NodeParts) -> SchemaRegistry:
     )
 
 
+def relay(node: NodeParts) -> KafkaRelay:
+    return KafkaRelay(node.view, node.broker.calls.dispatch, node.calls)
+
+
 def rest(node: NodeParts) -> RestService:
     return RestService(
         registry=find_feature(node, registry),
@@ -237,12 +242,10 @@ def rest(node: NodeParts) -> RestService:
         authorizer=node.broker.authorizer,
         settings=node.env.settings,
         topics=node.broker.topics,
-        peer_calls=node.calls,
-        calls=node.broker.calls,
+        relay=find_feature(node, relay),
         clock=node.env.clock,
         jobs=node.env.new_thread,
         reader=node.http_users.reader,
-        caller=http_caller,
         identity=node.identity,
         budget=node.broker.budget,
     )
@@ -260,7 +263,7 @@ def console(node: NodeParts) -> Console:
         node.http_users,
         node.peers,
         broker.calls,
-        broker.publisher,
+        find_feature(node, relay),
         cluster=node.view,
         identity=node.identity,
         settings=node.env.settings,
@@ -298,6 +301,7 @@ FEATURES: tuple[Callable[[NodeParts], NodeService], ...] = (
     load,
     last_backup,
     registry,
+    relay,
     rest,
     console,
 )

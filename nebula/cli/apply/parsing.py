@@ -27,7 +27,7 @@ from nebula.cli.apply.locations import toml_string
 from nebula.cli.commands.acl import CURLY, bare_user, parse_rules, reject_invisible_characters, unmatchable_topic
 from nebula.client import Acl
 from nebula.client.core.administration.acls import THE_CLUSTER
-from nebula.client.core.administration.admin import check_password
+from nebula.client.core.administration.users import check_password
 from nebula.client.core.values import setting_text
 from nebula.cluster.access.acls import ANYWHERE, EVERY, MAX_NAME_LENGTH
 from nebula.cluster.access.quotas import IP, KEYS, AlterQuotas, Entity, quota_change_error

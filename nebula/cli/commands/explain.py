@@ -13,13 +13,14 @@ from nebula.cli import names
 from nebula.cli.advice import with_cluster
 from nebula.cli.celery_priorities import note_priority_topics
 from nebula.cli.cluster import BrokerList, brokers_option, connect, is_nebula, parse_partition, unreachable_reason
-from nebula.cli.commands.transactions import age, typed_name
+from nebula.cli.commands.transactions import age
 from nebula.cli.doctor.failures import describe_failures
 from nebula.cli.doctor.restricted_queues import describe_restrictions
 from nebula.cli.group_life import describe_problems, describe_remedies, rebalances
 from nebula.cli.health import group_lag, is_healthy, node_names, note_missing_offsets, out_of_sync, with_reported_isr
 from nebula.cli.output import format_count, printable
 from nebula.cli.terminal import TERMINAL
+from nebula.client.core.administration.open_transactions import typed_name
 from nebula.concurrency import map_concurrently
 from nebula.errors.client import ClientError, InvalidGroup, NoSuchTopic, NotAuthorised, UnsupportedByBroker
 from nebula.errors.words import format_duration, lost_advice

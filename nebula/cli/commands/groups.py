@@ -402,12 +402,13 @@ def _effects(name: str, reset: GroupReset, is_done: bool, has_retries: bool) -> 
     """The records that a reset skips, repeats and keeps."""
     skips, repeats = ("skips", "repeats") if is_done else ("would skip", "would repeat")
     finished = "has finished or is waiting to retry" if has_retries else "has finished"  # its offsets do not tell which
+    bound = "" if reset.is_exact else "up to "
     if reset.skipped:
-        yield f"this {skips} up to {format_count(reset.skipped, 'record')} that {name} has not consumed"
+        yield f"this {skips} {bound}{format_count(reset.skipped, 'record')} that {name} has not consumed"
     if reset.discarded_retries:
         yield _discards(reset.discarded_retries, is_done)
     if reset.repeated:
-        yield f"this {repeats} up to {format_count(reset.repeated, 'record')} that {name} {finished}"
+        yield f"this {repeats} {bound}{format_count(reset.repeated, 'record')} that {name} {finished}"
     if reset.kept:
         yield f"this keeps {format_count(reset.kept, 'later record')} that {name} {finished}"
 

@@ -109,7 +109,10 @@ def list_(
 
 
 def _show_sums(group: str, page: JobPage, restrictions: list[str]) -> None:
-    counts = ", ".join(f"{'?' if count is None else f'{count:,}'} {name}" for name, count in page.counts.items())
+    numbers = {name: "?" if count is None else f"{count:,}" for name, count in page.counts.items()}
+    if page.counts["ready"] and not page.ready_is_exact:
+        numbers["ready"] = f"at most {numbers['ready']}"
+    counts = ", ".join(f"{number} {name}" for name, number in numbers.items())
     click.echo(printable(f"{group}: {counts}"))
     click.echo(with_cluster("".join(f"{printable(line)}\n" for line in restrictions)))
     if errors := page.errors:

@@ -10,10 +10,10 @@ import click
 from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import format_count, output_option, printable, show
+from nebula.client.core.administration.open_transactions import OpenTransaction, select_for_abort, typed_name
 
 if TYPE_CHECKING:
     from nebula.client import NebulaClient
-    from nebula.client.core.administration.open_transactions import OpenTransaction
 
 AT = "nebula.cli.commands.transactions:"
 COMMANDS = {
@@ -30,11 +30,6 @@ def txn() -> None:
 def age(transaction: OpenTransaction) -> float:
     """The seconds for which a transaction has been open."""
     return max(0.0, time.time() - transaction.since_ms / 1000)
-
-
-def typed_name(transaction: OpenTransaction) -> str:
-    """The name by which a user selects a transaction: its transactional ID or, if it hangs, its producer ID."""
-    return transaction.name or str(transaction.producer_id)
 
 
 @click.command("list")
@@ -83,12 +78,10 @@ def abort(name: str, yes: bool, brokers: BrokerList) -> None:
     read_committed consumers never receive its records, and its producer is fenced.
     """
     with connect(brokers) as client:
-        transactions = [each for each in client.open_transactions() if typed_name(each) == name]
-        if not transactions:
+        listed = client.open_transactions()
+        if name not in map(typed_name, listed):
             _note_partitions_without_leader(client)
-            raise click.UsageError(f"no transaction {name!r} is open; `nebula txn list` lists the open transactions")
-        if transactions[0].state == "PrepareCommit":
-            raise click.ClickException(f"the transaction {name} is committed, and cannot be aborted")
+        transactions = select_for_abort(listed, name)
         if yes:
             for each in transactions:
                 client.abort_transaction(each)

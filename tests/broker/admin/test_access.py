@@ -52,13 +52,20 @@ class PermissionTests(AccessCase):
         """If this failed, a user could make or preview a change without the permission that a client needs."""
         for name, body, *permissions in (
             ("publish", ORDERS, "write topic orders"),
-            ("topic-resend", ORDERS, "read topic orders", "read group orders-resent"),
+            (
+                "topic-resend",
+                ORDERS,
+                "read topic orders",
+                "read group orders-resent",
+                "write transactional_id orders-resent",
+            ),
             ("topic-configure", ORDERS, "alter_configs topic orders"),
             ("topic-delete", ORDERS, "delete topic orders"),
             ("group-reset", GROUP | ORDERS | {"to": "latest"}, "read group g", "read topic orders"),
             ("group-configure", GROUP, "alter_configs group g"),
             ("group-delete", GROUP, "delete group g"),
-            ("transaction-abort", {"transaction": "7"}, "describe transactional_id 7", "alter cluster"),
+            ("topic-grow", ORDERS | {"partitions": 9}, "alter topic orders"),
+            ("schedule-cancel", ORDERS | {"id": "a"}, "write topic orders"),
             *((f"node-{verb}", NODE, "alter cluster") for verb in ("yield", "drain", "remove")),
             *((f"right-{verb}", ACL, "alter cluster") for verb in ("add", "remove")),
         ):

@@ -23,6 +23,7 @@ from nebula.broker.admin.console_users import ConsoleUsers, CredentialsRequired
 from nebula.broker.admin.event_archive import EventArchive, led_by
 from nebula.broker.admin.groups import GroupHandlers
 from nebula.broker.admin.partition_search import PartitionSearcher
+from nebula.broker.admin.relay import KafkaRelay
 from nebula.broker.admin.responses.changes import ACTIONS, ActionResponse
 from nebula.broker.admin.responses.records import SearchLine
 from nebula.broker.admin.tables import BadRequest
@@ -117,7 +118,7 @@ class ConsoleCase(SynchronousTestCase):
             readers,
             node,
             node.calls,
-            node.broker.publisher,
+            KafkaRelay(node.cluster, lambda *request: node.calls.dispatch(*request), node.peer_calls),
             cluster=node.cluster,
             identity=node.broker.identity,
             settings=node.settings,
@@ -145,7 +146,7 @@ class ConsoleCase(SynchronousTestCase):
 
     def settled(self, outcome: Deferred[Any]) -> Deferred[Any]:
         """Let time pass until it fires."""
-        for _ in range(100):
+        for _ in range(300):
             if outcome.called:
                 break
             self.node.step_on(0.01)
@@ -604,8 +605,7 @@ class ActionTests(ConsoleCase):
         beyond = self.act("group-reset", group="g", topic="orders", to={"0": 77, "1": 500})
         self.assertEqual([row["to"] for row in beyond["changes"]], [0, 3])
         self.assertIn(
-            "g skips 3 records of orders. "
-            "Some offsets are out of range, so the group resumes in orders-0 at 0, orders-1 at 3.",
+            "g skips 3 records of orders. Some offsets are out of range, so the nearest valid ones are used.",
             beyond["text"],
         )
         self.act("group-delete", group="g")

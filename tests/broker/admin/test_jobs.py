@@ -23,7 +23,7 @@ from nebula.records.retries import RetryOwner, RetryState
 from nebula.records.schedules import Schedule
 from nebula.wire import errors
 from tests.broker.admin.test_console import ConsoleCase
-from tests.broker.http.nodes import ALICE, ROOT, SECURED, allow_all_but, allow_only, append, finish
+from tests.broker.http.nodes import ALICE, ROOT, SECURED, allow_all_but, allow_only, append, end_transaction, finish
 from tests.broker.http.responses import unlike
 from tests.support.simulator.threads import JobsAtOnce
 
@@ -175,6 +175,26 @@ class QueueTests(JobCase):
         self.assertEqual(self.page()["counts"], {"running": 0, "retrying": 1, "dead": 1, "ready": 5})
         self.assertEqual(self.audited[:2], [("DiscardJobs", ["g", "by error"]), ("RetryJobs", ["g", "orders-0@2"])])
 
+    def test_a_confirmation_leaves_later_failures_alone(self):
+        """If this failed, confirming the discard of 3 jobs would also delete those that have failed meanwhile."""
+        plan = self.act("job-discard", group="g", all=True, preview=True)["plan"]
+        state = RetryState("orders", 0, 9, 1000, 2, 2, 5000, LATER_MS, "HTTP 503")
+        value, headers = Schedule(state.due_ms, b"k", b"9", state.headers([])).stored()
+        append(self.node, "__schedules.retry.g", value, key=value, headers=headers)
+        self.assertEqual(self.act("job-discard", group="g", all=True, plan=plan)["text"], "3 jobs of g were discarded.")
+        self.assertEqual(self.listed(state="retrying"), "retrying 9")
+
+    def test_only_records_count_as_ready_jobs(self):
+        """If this failed, markers and aborted records would be counted as jobs, or an estimate would look exact."""
+        for producer, is_committed in (1, False), (2, True):
+            append(self.node, "orders", b"v", producer=producer)
+            end_transaction(self.node, "orders", producer, is_committed)
+        page = self.page(rows="0", state="dead")
+        self.assertEqual((page["counts"]["ready"], page["ready_is_exact"]), (3, True))
+        self.assertEqual(self.get("groups", "g", current="1")["queue"]["ready"], 3)
+        self.patch(listing, "MAX_COUNTED_JOBS", 2)
+        self.assertEqual(((page := self.page())["counts"]["ready"], page["ready_is_exact"]), (6, False))
+
     def test_a_pause_keeps_retries_waiting(self):
         """If this failed, the retries of a paused queue would become ready, and could no longer be discarded."""
         self.act("group-pause", group="g")
@@ -236,3 +256,10 @@ class ConsumerGroupTests(JobCase):
             self.assertIn("2 jobs", self.act("job-discard", group="g", jobs=jobs, preview=is_preview)["text"])
         append(self.node, "orders", b"8")
         self.assertEqual(self.listed(), "retrying 1, ready 4, ready 6, ready 8")
+
+    def test_a_skip_that_other_consumers_would_ignore(self):
+        """If this failed, a discarded record would still reach a consumer that reads only the committed offset."""
+        self.act("group-reset", group="g", topic="orders", to={"1": 0})
+        self.assertEqual(self.refused("job-discard", group="g", jobs=["orders-0@1"], preview=True).status, 409)
+        self.assertIn("1 job", self.act("job-discard", group="g", jobs=["orders-0@0"])["text"])
+        self.assertEqual(self.listed().partition(",")[0], "ready 1")

@@ -20,29 +20,26 @@ class NodeActionTests(ReportedCase):
     def setUp(self):
         super().setUp()
         self.requests, self.transferred = [], []
-        calls = SimpleNamespace(run=lambda api, body, _user, rows="": succeed(self.requests.append((api, body, rows))))
+
+        def record(name):
+            return lambda *arguments: succeed(self.requests.append((name, *arguments[1:-1])))
+
+        self.patch(node_actions, "reassign", record("reassign"))
+        self.patch(node_actions, "unregister", record("unregister"))
+        core = SimpleNamespace(cluster=None, admin=SimpleNamespace(order=record("order")))
+        calls = SimpleNamespace(run=lambda _user, call: call(core, 0.0))
         self.actions = node_actions.NodeRemoval(
             self.snapshot, calls, lambda name: succeed(self.transferred.append(name)), lambda *_permission: None
         )
 
     def test_a_drain_moves_every_replica(self):
         """If this failed, a preview would move replicas, or a drained node would keep some or get new ones."""
-        self.patch(node_actions, "PARTITIONS_PER_REQUEST", 2)
         self.create("a", "n1 n2", "n1 n3", "n1 n2", "n1 n2")
         preview = self.successResultOf(self.actions.drain(N2, ROOT, False))
         self.assertEqual((preview.changes[0], self.requests), ({"what": "a-0", "from": "n1, n2", "to": "n1, n3"}, []))
         self.assertIn("3 replicas move", self.successResultOf(self.actions.drain(N2, ROOT, True)).text)
-        order, *moves = (body for _api, body, _rows in self.requests)
-        self.assertEqual((order["resources"][0]["configs"][0]["value"], order["validate_only"]), ("n2", False))
-        self.assertEqual(
-            [row for body in moves for row in body["topics"][0]["partitions"]],
-            [{"partition_index": index, "replicas": [1, 3]} for index in (0, 2, 3)],
-        )
-        self.assertEqual([rows for *_, rows in self.requests], ["responses", *["responses.partitions"] * 2])
-        self.requests.clear()
-        self.state.level = DRAIN_ORDER - 1
-        self.successResultOf(self.actions.drain(N2, ROOT, True))
-        self.assertEqual({api for api, *_ in self.requests}, {"AlterPartitionReassignments"})
+        moves = {("a", index): [1, 3] for index in (0, 2, 3)}
+        self.assertEqual(self.requests, [("order", "drain", "n2"), ("reassign", moves)])
 
     def test_a_drain_needs_a_node_that_can_take_the_replicas(self):
         """If this failed, replicas would move to a drained or stopped node, or be dropped without consent."""
@@ -62,7 +59,7 @@ class NodeActionTests(ReportedCase):
         self.stop("n2")
         for doing in False, True:
             self.successResultOf(self.actions.remove(N2, ROOT, doing))
-            self.assertEqual(self.requests, [("UnregisterBroker", {"broker_id": 2}, "")] * doing)
+            self.assertEqual(self.requests, [("unregister", 2)] * doing)
         self.create("a", "n2", "n1", "n1")
         self.state.carry_out(Reassign("a", 0, ("n1",)))
         self.state.carry_out(Reassign("a", 1, ("n2",)))
@@ -86,8 +83,7 @@ class NodeActionTests(ReportedCase):
         self.state.carry_out(Reassign("a", 1, ("n3",)))
         self.state.level = DRAIN_ORDER
         self.successResultOf(self.actions.drain(N2, ROOT, True))
-        _order, moves = (body for _api, body, _rows in self.requests)
-        moved = [(topic["name"], row["partition_index"]) for topic in moves["topics"] for row in topic["partitions"]]
+        _order, (_call, moved) = self.requests
         self.assertCountEqual(moved, [("a", 0), ("__consumer_offsets", 0)])
 
     def test_a_drain_is_recorded_only_if_it_can_be_complete(self):
@@ -95,7 +91,7 @@ class NodeActionTests(ReportedCase):
         self.successResultOf(self.actions.drain(N2, ROOT, True))
         self.create("a", "n2", "n1 n2 n3")
         self.assertEqual(self.refusal(self.actions.drain(N2 | {"fewer": False}, ROOT, True)).status, 409)
-        self.assertEqual([api for api, *_ in self.requests], ["IncrementalAlterConfigs"])
+        self.assertEqual([api for api, *_ in self.requests], ["order", "reassign"])
 
     def test_a_drain_keeps_replicas_in_different_racks(self):
         """If this failed, the loss of one rack would take both replicas after a drain."""

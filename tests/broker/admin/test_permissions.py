@@ -43,7 +43,7 @@ class PermissionTests(ConsoleCase):
         self.node.submit(AddRules((READ._replace(operation=Operation.WRITE, name="dead"),)))
         self.act("publish", topic="dead", value="made up", headers=[{"name": "dead.topic", "value": "orders"}])
         refused = self.refused("topic-resend", topic="dead")
-        self.assertEqual((refused.status, "--allow orders" in refused.remedy), (403, True))
+        self.assertEqual((refused.status, "--allow orders" in str(refused)), (403, True))
         self.node.submit(RemoveRules((Filter(name="dead"),)))
         self.assertEqual(self.act("topic-resend", topic="dead")["text"], "1 record went back to orders.")
 

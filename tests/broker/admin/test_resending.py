@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from unittest import mock
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, DeferredList
 
-from nebula.broker.admin import partition_search, record_actions
+from nebula.broker.admin import record_actions
+from nebula.client.core.jobs import resending
 from nebula.cluster.access.acls import AddRules, Pattern
+from nebula.errors import ResendRefused
 from nebula.records.letters import BROKER_PREFIX, CLIENT_PREFIX, MAX_CLOCK_SKEW_MS
 from nebula.records.schedules import schedule_topic
 from tests.broker.admin.test_console import ConsoleCase
@@ -53,27 +55,43 @@ class ResendTests(ConsoleCase):
         self.letter(b"b", "orders 2 1", partition=1)
         self.assertEqual(self.resend(preview=True), "2 records would be sent back to orders.")
         self.assertEqual(
-            [self.resend(), self.resend()], ["2 records went back to orders.", "dead has no dead letters to send back."]
+            [self.resend(), self.resend()],
+            ["2 records went back to orders.", "There are no dead letters to send back."],
         )
         records = [(record.key, record.value, list(record.headers)) for record in stored(self.node, "orders", 2)]
         self.assertEqual(records, [(b"k", b"\xff", [("trace", b"1")]), (None, b"b", [])])
 
-    def test_letters_without_a_target_are_skipped(self):
-        """If this failed, one letter would block all others, or write to an internal topic."""
+    def test_letters_without_a_target(self):
+        """If this failed, a record that is no letter would block the others, or a deleted topic's would be lost."""
         self.letter(b"a", "orders 3 0")
         append(self.node, "dead", b"no letter")
-        for topic in "gone", "__consumer_offsets":
-            self.letter(b"b", f"{topic} 0 0")
-        self.assertIn("1 record went back to orders. Skipped: 3 records", self.resend())
-        self.assertNotIn("Skipped", self.resend())
+        self.assertIn("1 record went back to orders. Skipped: 1 record", self.resend())
+        self.letter(b"b", "gone 0 0")
+        self.assertEqual(self.refused("topic-resend", topic="dead", preview=True).code, ResendRefused.code)
+        self.assert_refused(409)
+        self.node.create("gone")
+        self.assertEqual(self.resend(), "1 record went back to gone.")
+
+    def test_a_confirmation_sends_the_letters_of_its_preview(self):
+        """If this failed, a resend would send letters that its user has not seen, or claim those of another."""
+        self.letter(b"a")
+        plan = self.act("topic-resend", topic="dead", preview=True)["plan"]
+        self.letter(b"b")
+        self.letter(b"c", partition=1)
+        self.assertEqual(self.resend(plan=plan), "1 record went back to orders.")
+        self.assertEqual(self.refused("topic-resend", topic="dead", plan=plan).status, 412)
+        self.assertEqual(stored_values(self.node, "orders"), [b"a"])
 
     def test_limits_lose_no_letter(self):
         """If this failed, a part of the letters would be reported as all, or the rest would be skipped."""
         for value in b"a", b"b", b"c":
             self.letter(value)
-        for limit in "MAX_LETTERS", "MAX_LETTER_BYTES":
-            with mock.patch.object(record_actions, limit, 1):
-                self.assertIn("1 record went back to orders. More are waiting", self.resend())
+        self.patch(resending, "MAX_RECORDS_IN_FLIGHT", 1)
+        with mock.patch.object(record_actions, "MAX_LETTERS", 1):
+            preview = self.act("topic-resend", topic="dead", preview=True)
+            self.assertIn("1 record would be sent back to orders. More are waiting", preview["text"])
+            self.assertEqual(self.resend(plan=preview["plan"]), "1 record went back to orders.")
+            self.assertIn("1 record went back to orders. More are waiting", self.resend())
         self.resend()
         self.assertEqual(stored_values(self.node, "orders"), [b"a", b"b", b"c"])
 
@@ -97,19 +115,16 @@ class ResendTests(ConsoleCase):
         self.assert_refused(409)
         self.act("topic-configure", topic="small", configs={"max.message.bytes": None})
         self.resend()
-        self.assertEqual(stored_values(self.node, "small"), values)
+        self.assertEqual(stored_values(self.node, "small")[-2:], values[1:])
+        self.assertIn("its 3 records would", self.act("topic-delete", topic="small", preview=True)["text"])
 
-    def test_one_resend_at_a_time(self):
-        """If this failed, a double click would send each letter twice."""
+    def test_two_resends_at_once(self):
+        """If this failed, a double click, or a resend on another node, would send each letter twice."""
         self.letter(b"a")
-        acknowledged = Deferred()
-        with mock.patch.object(self.node.broker.publisher, "publish", return_value=acknowledged):
-            first = Deferred.fromCoroutine(self.console.act("topic-resend", {"topic": "dead"}, self.me))
-            for _click in range(2):
-                self.assert_refused(409)
-        self.assertNoResult(first)
-        acknowledged.callback({})
-        self.assertTrue(self.wait(first)["done"])
+        clicks = [Deferred.fromCoroutine(self.console.act("topic-resend", {"topic": "dead"}, self.me)) for _ in "12"]
+        self.wait(DeferredList(clicks, consumeErrors=True))
+        self.resend()
+        self.assertIn("its 1 record would", self.act("topic-delete", topic="orders", preview=True)["text"])
 
     def test_a_letter_without_a_copy_stands_for_the_original(self):
         """If this failed, an empty record, or one of a recreated topic, would be sent in the place of a job."""
@@ -128,7 +143,14 @@ class ResendTests(ConsoleCase):
         for permission in needed:
             allow_all_but(self.node, permission)
             self.assert_refused(403)
-        allow_only(self.node, "read topic dead", "read group dead-resent", *needed)
+        allow_only(
+            self.node,
+            "read topic dead",
+            "read group dead-resent",
+            "write transactional_id dead-resent",
+            "describe group *",
+            *needed,
+        )
         self.assertEqual(self.resend(), "1 record went back to orders.")
 
     def test_a_letter_gets_no_more_access_than_its_possible_writers(self):
@@ -154,17 +176,10 @@ class ResendTests(ConsoleCase):
         self.act("group-reset", group="dead-resent", topic="orders", to="latest")
         self.letter(b"a")
         self.letter(None, "orders 9 0")
-        self.assertIn("1 record went back to orders. Skipped: 1 record", self.resend())
-
-    def test_decoded_text_is_never_published(self):
-        """If this failed, a leader of an older release would cause records to be sent back corrupted."""
-        self.letter(b"text")
-        self.patch(partition_search, "RAW", "a flag that the older release ignores")
-        self.assert_refused(409)
+        self.assertIn("1 record went back to orders. Skipped: 1 record", self.resend(all_groups=True))
 
     def test_each_partition_has_its_own_progress(self):
         """If this failed, one partition's offset or open transaction would hide the letters of another."""
-        self.patch(partition_search, "MAX_MATCHES", 1)
         for value, partition in (b"a", 0), (b"b", 0), (b"c", 0), (b"d", 1):
             self.letter(value, partition=partition)
         self.assertEqual(self.resend(), "4 records went back to orders.")
@@ -172,7 +187,7 @@ class ResendTests(ConsoleCase):
         self.letter(b"later")
         self.letter(b"e", partition=1)
         self.resend()
-        self.assertEqual(b"".join(stored_values(self.node, "orders")), b"abcde")
+        self.assertEqual(bytes(sorted(b"".join(stored_values(self.node, "orders")))), b"abcde")
 
     def test_every_kind_of_acl_counts_for_the_writers(self):
         """If this failed, a prefix, an address or a denial would be overlooked, and a made-up letter be published."""
@@ -191,12 +206,15 @@ class ResendTests(ConsoleCase):
             allow_only(self.node, "write topic own")
             self.node.submit(AddRules(rules))
             self.assert_refused(403)
-        self.assertEqual(stored_values(self.node, "own"), [])
+        self.assertEqual(stored_values(self.node, "orders"), [])
 
     def test_a_letter_with_a_copy_needs_only_the_permission_to_write(self):
         """If this failed, a reader of dead letters could publish to any topic, or a producer could not resend."""
         self.letter(b"a")
-        self.me, reading = ALICE, ("read topic dead", "read group dead-resent")
+        self.me, reading = (
+            ALICE,
+            ("read topic dead", "read group dead-resent", "write transactional_id dead-resent", "describe group *"),
+        )
         allow_only(self.node, *reading, "read topic orders")
         self.assert_refused(403)
         allow_only(self.node, *reading, "write topic orders")

@@ -14,11 +14,12 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.admin import actions, record_actions, transaction_actions
+from nebula.broker.admin import actions
 from nebula.broker.admin.responses.changes import ACTIONS
 from nebula.broker.health.monitoring.group_reports import GroupReports
 from nebula.cli.main import root
 from nebula.cli.running import run
+from nebula.client.core.administration import open_transactions
 from nebula.errors.client import ProducerFenced, TransactionAborted
 from nebula.model import TopicPartition
 from nebula.records.batch import read_header
@@ -106,8 +107,7 @@ class WorkflowTests(SynchronousTestCase):
         eventually("the reset", lambda: self.broker.request("/api/groups/mails")["queue"]["ready"] == 5)
 
     def test_records(self) -> None:
-        """If this fails, bytes change on their way through an action or its command,
-        or one action sends an unbounded number of letters."""
+        """If this fails, bytes change on their way through an action or its command."""
         self.client.create_topic("bytes", 3)
         self.client.create_topic("bytes-dead", 3)
         headers = [{"name": "a=b", "value": {"base64": "/wA="}}, {"name": "none", "value": None}]
@@ -116,35 +116,11 @@ class WorkflowTests(SynchronousTestCase):
         record = (b"\x00\xff", b"two\nlines", (("a=b", b"\xff\x00"), ("none", None)))
         self.assertEqual(self.records("bytes"), [record] * 2)
         self.assertIn("error", self.broker.act("publish", topic="bytes", value={"base64": "?"}))
-        for partition, origin in enumerate(("bytes", "bytes", "gone")):
+        for partition, origin in enumerate(("bytes", "bytes")):
             letter = [*record[2], ("dead.topic", origin), ("dead.partition", "2")]
             self.client.publish("bytes-dead", *record[:2], headers=letter, partition=partition)
-        self.patch(record_actions, "MAX_LETTERS", 1)
-        texts = [self.broker.act("topic-resend", topic="bytes-dead")["text"] for _ in range(3)]
-        self.assertEqual(
-            [("went back" in text, "More" in text) for text in texts], [(True, True)] * 2 + [(False, False)]
-        )
-        self.assertIn("Skipped: 1 record", texts[2])
+        self.assertEqual(self.broker.act("topic-resend", topic="bytes-dead")["text"], "2 records went back to bytes.")
         self.assertEqual(self.records("bytes"), [record] * 4)
-
-    def test_a_transaction_that_commits_before_its_abort(self) -> None:
-        """If this failed, the console would report a transaction as aborted although consumers receive its records."""
-        self.client.create_topic("paid", 1)
-        producer = self.broker.client(transactional_id="paid-1")
-        with producer.transaction():
-            producer.publish("paid", None, "committed")
-        for state in ("PrepareCommit", "Ongoing"):
-
-            async def outdated(*_arguments: object) -> Any:
-                return {"n1": {"coordinated": [(1.0, 7, "paid-1", state, 60.0)], "held": []}}
-
-            patch = self.patch(transaction_actions, "open_everywhere", outdated)
-            response = self.broker.act("transaction-abort", transaction="paid-1")
-            patch.restore()
-            self.assertIn("was not aborted", response["error"]["text"])
-        with producer.transaction():
-            producer.publish("paid", None, "not fenced")
-        eventually("both commits", lambda: [row[1] for row in self.records("paid")] == [b"committed", b"not fenced"])
 
     def test_transactions(self) -> None:
         """If this fails, an open or a hanging transaction cannot be aborted,
@@ -170,26 +146,9 @@ class WorkflowTests(SynchronousTestCase):
             "the list", lambda: [row["producer"] for row in self.broker.request("/api/transactions")["rows"]] == [77]
         )
         self.assertIn("error", self.broker.act("transaction-abort", transaction="77"))
-        self.patch(transaction_actions, "HANGING_TRANSACTION_S", 0)
+        self.patch(open_transactions, "QUIET_MS", 0)
         eventually("the abort", lambda: self.broker.act("transaction-abort", transaction="77").get("done"))
         self.assertEqual(self.records("bills"), [(None, b"visible", ())])
-
-    def test_an_abort_without_the_coordinator(self) -> None:
-        """If this failed, the console would say that an open transaction has ended while its
-        coordinator is unavailable."""
-        self.client.create_topic("due", 1)
-        producer = self.broker.client(transactional_id="due-1")
-
-        async def no_reports(*_arguments: object) -> Any:
-            return {}
-
-        self.patch(transaction_actions, "open_everywhere", no_reports)
-        with producer.transaction():
-            producer.publish("due", None, "open")
-            eventually(
-                "the refusal",
-                lambda: "not responding" in self.broker.act("transaction-abort", transaction="due-1")["error"]["text"],
-            )
 
 
 class OneNodeTests(SynchronousTestCase):

@@ -72,7 +72,8 @@ def stored(node, topic, partition=0):
     """The records of a partition."""
     replica = replica_of(node, topic, partition)
     chunks = finish(node, replica.await_batches(replica.log_start, 1 << 20, replica.high_watermark)).chunks
-    return [record for chunk in chunks for position, _header in walk(chunk) for record in read_records(chunk, position)]
+    batches = [(chunk, position) for chunk in chunks for position, header in walk(chunk) if not header.is_control]
+    return [record for batch in batches for record in read_records(*batch)]
 
 
 def stored_values(node, topic, partition=0):

@@ -5,16 +5,16 @@ from __future__ import annotations
 import shlex
 from collections.abc import Awaitable, Callable
 from functools import partial
-from itertools import groupby
 from typing import Literal, NamedTuple
 
 from attrs import define
 
 from nebula.broker.admin.failures import require_coordinator
-from nebula.broker.admin.internal_calls import InternalCalls, with_retries
 from nebula.broker.admin.jobs.listing import parse_selection, require_level
+from nebula.broker.admin.leader_calls import LeaderCalls, with_retries
 from nebula.broker.admin.record_actions import RecordActions
-from nebula.broker.admin.tables import ActionBody, ActionOutcome, BadRequest, text
+from nebula.broker.admin.tables import ActionBody, ActionOutcome, BadRequest, planned_offsets, text
+from nebula.broker.admin.user_clients import TIMEOUT_S, UserClients
 from nebula.broker.control.view import ClusterView
 from nebula.broker.health.failures.service import FailureCounts
 from nebula.broker.health.monitoring.report_types import DetailedGroupReport
@@ -23,11 +23,11 @@ from nebula.broker.kafka.connection import Caller
 from nebula.broker.process.clock import Clock
 from nebula.broker.schedules.steering import ask_for_step
 from nebula.broker.schedules.types import RetryAction, SteeringStep
+from nebula.client.core.administration.jobs import JobCalls, skip_jobs
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.admission import TopicNotWritable
 from nebula.errors.words import format_count
 from nebula.model import NebulaError
-from nebula.records.group_resets import skip_records
 from nebula.records.job_selection import ALL_JOBS, JobSelection
 from nebula.records.retries import retry_topic
 
@@ -69,7 +69,8 @@ class JobActions:
     """Executes and previews the actions on jobs, for the console and for clients."""
 
     _cluster: ClusterView
-    _calls: InternalCalls
+    _calls: LeaderCalls
+    _clients: UserClients
     _records: RecordActions
     _failures: FailureCounts
     _check: Callable[[Caller, Operation, Resource, str], None]
@@ -113,22 +114,13 @@ class JobActions:
             members = format_count(len(group["members"]), "active member")
             raise BadRequest(f"The consumer group {name} has {members}.", "To skip a job, stop them first.", 409)
         self._check(caller, Operation.READ, Resource.GROUP, name)
-        ends = {(row["topic"], row["partition"]): row["end"] for row in group["partitions"]}
-        commits, skipped = [], 0
-        for (topic, partition), ids in groupby(jobs.ids, lambda each: (each.topic, each.partition)):
+        known = {(row["topic"], row["partition"]) for row in group["partitions"]}
+        ids = [each for each in jobs.ids if each[:2] in known]
+        for topic in sorted({each.topic for each in jobs.ids}):
             self._check(caller, Operation.READ, Resource.TOPIC, topic)
-            if (end := ends.get((topic, partition), 0)) is None:
-                raise BadRequest(f"{topic}-{partition} is unavailable.", "Run `nebula doctor`.", 503)
-            if offsets := {each.offset for each in ids if each.offset < end}:
-                committed = (await self._calls.committed(name, topic, [partition], caller))[partition]
-                if (plan := skip_records(committed, offsets)) is None:
-                    remedy = "Let the group finish earlier jobs first."
-                    raise BadRequest(f"A job is too far beyond the offset in {topic}-{partition}.", remedy, 409)
-                commits += [(topic, {partition: (plan.offset, plan.metadata)})] if plan.skipped else []
-                skipped += plan.skipped
-        for topic, commit in commits if execute else ():
-            await self._calls.commit(name, topic, commit, caller)
-        return skipped
+        return await self._clients.run(
+            caller, lambda core, deadline: skip_jobs(core.cluster, name, ids, deadline, not execute)
+        )
 
     # The actions of the console.
 
@@ -139,17 +131,20 @@ class JobActions:
         request = JobRequest.parse(verb, body, caller)
         audit = partial(self._audit.changed, caller, AUDIT_NAMES[verb], request.subjects())
         try:
-            outcome = await (self._resend if verb == "resend" else self._steer)(request, execute)
+            outcome = await (self._resend if verb == "resend" else self._steer)(request, body, execute)
         except NebulaError as error:
             if execute:
                 audit(str(error) or error.code)
             raise
         if execute:
             audit()
-        return outcome._replace(command=request.command())
+        flag = " --all-groups" if verb == "resend" and body.get("all_groups") is True else ""
+        return outcome._replace(command=request.command() + flag)
 
-    async def _steer(self, request: JobRequest, execute: bool) -> ActionOutcome:
-        count, step, until = 0, None, self._clock.seconds() + ACTION_S
+    async def _steer(self, request: JobRequest, body: ActionBody, execute: bool) -> ActionOutcome:
+        """With a plan, leave out the jobs that have failed since its preview."""
+        count, until, planned = 0, self._clock.seconds() + ACTION_S, planned_offsets(body)
+        step = None if planned is None else SteeringStep(0, 0, planned.get("retries", 0))
         while step is None or (step.start < step.end and self._clock.seconds() < until):
             step = await with_retries(self._clock, partial(self.step, request, step, execute))
             count += step.retries
@@ -162,19 +157,13 @@ class JobActions:
         elif not count:
             sentence = f"{request.group} has no such waiting job."
         warning = "A discarded job never runs again, and leaves no dead letter."
-        return ActionOutcome(sentence, warning=warning if count and request.verb == "discard" else None)
+        return ActionOutcome(
+            sentence, warning=warning if count and request.verb == "discard" else None, offsets={"retries": step.start}
+        )
 
-    async def _resend(self, request: JobRequest, execute: bool) -> ActionOutcome:
+    async def _resend(self, request: JobRequest, body: ActionBody, execute: bool) -> ActionOutcome:
         _verb, group, jobs, caller = request
-        self._check(caller, Operation.DESCRIBE, Resource.GROUP, group)
-        require_level(self._cluster)
-        letters = await self._failures.dead_letters(group, 0.0)
-        topics = sorted({each.topic for each in letters.counts})
-        for topic in topics:
-            self._check(caller, Operation.READ, Resource.TOPIC, topic)
-        outcomes = [await self._records.resend_letters(topic, group, jobs, caller, execute) for topic in topics]
-        sentences = [each.text for each in outcomes] or [f"No dead letter of {group} was found."]
-        if letters.uncounted:
-            sentences.append(f"The letters in {format_count(letters.uncounted, 'partition')} are not counted yet.")
-        warning = next((each.warning for each in outcomes if each.warning), None)
-        return ActionOutcome(" ".join(sentences), warning=warning)
+        topics = await self._clients.run(
+            caller, lambda core, _deadline: JobCalls(core.cluster, group, TIMEOUT_S).letter_topics()
+        )
+        return await self._records.resend_letters(topics, group, jobs, body, caller, execute)

@@ -7,6 +7,7 @@ and a position in it. Jobs move while they are listed, and a list may therefore 
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Iterator
 from typing import Literal, NamedTuple
 
@@ -14,7 +15,7 @@ from attrs import define
 from twisted.internet.defer import Deferred, TimeoutError
 
 from nebula.broker.admin.calls import JobPart, JobQuery, read_jobs
-from nebula.broker.admin.internal_calls import InternalCalls
+from nebula.broker.admin.leader_calls import LeaderCalls
 from nebula.broker.admin.responses.groups import GroupFailures, GroupResponse, JobError
 from nebula.broker.admin.responses.jobs import JobRow, JobsResponse, JobTotals
 from nebula.broker.admin.source import Query
@@ -34,6 +35,8 @@ from nebula.records.schedules import schedule_topic
 
 PAGE_S, PART_S = 1.0, 8.0
 """Seconds after which a page begins no further part, and the timeout of one part."""
+MAX_COUNTED_JOBS = 1000
+"""The ready jobs up to which they are counted by reading. A page that is open asks once a second."""
 _CURSOR = re.compile(r"([0-3])~([\w.-]{1,249})~([0-9]{1,9})~([0-9a-f]{1,40})")
 
 
@@ -78,7 +81,7 @@ class JobLister:
     """
 
     _cluster: ClusterView
-    _calls: InternalCalls
+    _calls: LeaderCalls
     _authorizer: Authorizer
     _clock: Clock
     _shows_values: bool
@@ -98,8 +101,7 @@ class JobLister:
         if has_schedules and "retrying" in states and self._cluster.state.topics.retries_of(query.group) is None:
             problems.append(f"The topic {retry_topic(query.group)} is not marked as this group's, so it is not listed.")
         deadline = self._clock.seconds() + PAGE_S
-        visible, ready = [each for each in parts if self._may(reader, Operation.DESCRIBE, each.topic)], 0
-        for key in visible:
+        for key in (each for each in parts if self._may(reader, Operation.DESCRIBE, each.topic)):
             position: int | None = start if key == first else 0
             while position is not None and len(rows) < count and self._clock.seconds() < deadline:
                 reading = self._read(query, key, group["protocol"] == "share", position, count - len(rows), reader)
@@ -109,22 +111,48 @@ class JobLister:
                     found, position, reason = [], None, str(error).rstrip(".") or "its leader has not responded"
                     problems.append(f"The {key.state} jobs in {key.topic}-{key.partition} are missing: {reason}.")
                 rows += self._permitted(found, reader)
-                ready += len(found) if key.rank == READY else 0
             if position is not None:
                 cursor = f"{key.rank}~{key.topic}~{key.partition}~{position:x}"
                 break
         totals = _totals(group, failures)
-        is_complete = query.jobs == ALL_JOBS and not (first.topic or cursor or problems) and visible == parts
-        if is_complete and "ready" in states:  # a difference of offsets includes transaction markers
-            totals["ready"] = ready
+        counted = None if first.topic or query.form != "short" else await self.count_ready(group, reader)
+        if counted is not None:
+            totals["ready"] = counted
         return {
             "counts": totals,
+            "ready_is_exact": counted is not None or not totals["ready"],
             "errors": [*failures["retry_errors"], *_letter_errors(failures)],
             "letter_topics": failures["topics"],
             "rows": rows,
             "next": cursor,
             "incomplete": " ".join(problems[:3]) or None,
         }
+
+    async def count_ready(self, group: GroupResponse, reader: Caller) -> int | None:
+        """Count a group's ready jobs by reading them, because a difference of offsets includes transaction markers and
+        aborted records. The numbers in `group` are corrected too. None if the jobs are too many, or cannot be read.
+        """
+        failures, queue = group["failures"], group["queue"]
+        if failures is None or (bound := _totals(group, failures)["ready"]) is None or bound > MAX_COUNTED_JOBS:
+            return None
+        query, counts = JobQuery(group["group"], ALL_JOBS, "short"), Counter[tuple[str, int]]()
+
+        async def count() -> None:
+            for key in (each for each in _unfinished_parts(group) if each.rank == READY):
+                position: int | None = 0
+                while position is not None:
+                    rows, position = await self._read(query, key, queue is not None, position, MAX_PAGE_ROWS, reader)
+                    counts[key.topic, key.partition] += len(rows)
+
+        try:
+            await with_timeout(self._clock, PAGE_S, Deferred.fromCoroutine(count()))
+        except (NebulaError, TimeoutError):
+            return None
+        if queue is not None:
+            queue["ready"] = counts.total()
+            for row in queue["partitions"]:
+                row["ready"] = counts[row["topic"], row["partition"]]
+        return counts.total()
 
     def _parts(self, group: GroupResponse, failures: GroupFailures, query: JobQuery) -> Iterator[PartKey]:
         """The parts that may have selected jobs."""
@@ -148,7 +176,7 @@ class JobLister:
         if key.rank == DEAD:
             commit = (await self._calls.resent_offsets(key.topic)).get(key.partition, (0, ""))
         elif not is_queue and key.topic != schedule_topic(retry_topic(query.group)):
-            commit = (await self._calls.committed(query.group, key.topic, [key.partition], reader))[key.partition]
+            commit = await self._calls.committed(query.group, key.topic, key.partition, reader)
         part = JobPart(key.state, key.topic, topic.topic_id, key.partition, commit)
         raft_group = await self._calls.led_group(key.topic, key.partition)
         return await self._cluster.ask_leader(raft_group, read_jobs, query, part, start, count)

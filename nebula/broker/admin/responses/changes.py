@@ -17,6 +17,13 @@ ChangedValue = TypedDict(
 ChangedValue.__doc__ = "One value that an action changes."
 
 
+class ActionPlan(TypedDict):
+    """The state that a preview has shown."""
+
+    digest: Annotated[str, "stands for the state that must not change"]
+    offsets: Annotated[dict[str, int], "the offsets up to which the action applies"]
+
+
 class ActionResponse(TypedDict):
     """The effect of an action or, with `preview`, the effect that it would have."""
 
@@ -25,6 +32,10 @@ class ActionResponse(TypedDict):
     command: Annotated[str | None, "the equivalent `nebula` command; without `--yes` if it deletes records or offsets"]
     changes: Annotated[list[ChangedValue], "the changed values, at most 500"]
     warning: Annotated[str | None, "a consequence to consider first, such as the deletion of records"]
+    plan: Annotated[
+        ActionPlan | None,
+        "of a preview. With it as the parameter `plan`, the action does what was shown, or nothing and has status 412",
+    ]
 
 
 class FaultRow(TypedDict):
@@ -50,19 +61,21 @@ ACTIONS = {
         '`topic`, `key`, `value` (each a string, `{"base64": '
         '"AP8="}` or `null`), `headers` (`[{"name", "value"}]`), `partition`'
     ),
-    "topic-resend": "`topic`, optionally `group`. Resends up to 1,000 of its dead letters",
+    "topic-resend": "`topic`, optionally `group`, `all_groups`. Resends about 10,000 of its dead letters",
     "topic-create": '`topic`, `partitions`, `replicas`, `configs` (`{"retention.ms": "3d"}`); only `topic` is required',
     "topic-configure": "`topic`, `configs`; `null` restores a default",
+    "topic-grow": "`topic`, `partitions`: the new total",
+    "schedule-cancel": "`topic`, `id`",
     "topic-delete": "`topic`, and optionally its `id`, so that a later topic of that name is not deleted",
     "group-reset": '`group`, `topic`, `to`: `earliest`, `latest`, a Unix time, or an offset for each partition (`{"0": '
     "17}`). "
-    "`partition` limits the first three to one partition",
+    "`partition` limits the first three to one partition, in which `next` skips one record",
     "group-configure": "`group`, `configs`; `null` restores a default",
     "group-pause": "`group`, optionally `seconds`. Pauses a queue",
     "group-resume": "`group`",
     "job-retry": "`group`, and one of `jobs` (a list of IDs), `error` and `all` (`true`). Runs waiting retries now",
     "job-discard": "as for `job-retry`. Deletes waiting retries, or skips the `jobs` of a consumer group",
-    "job-resend": "as for `job-retry`. Resends up to 1,000 dead letters of each topic",
+    "job-resend": "as for `job-retry`, and `all_groups`. Resends about 10,000 dead letters of each topic",
     "transaction-abort": "`transaction`, as in `/api/transactions`",
     "group-delete": "`group`",
     "node-yield": (

@@ -65,6 +65,7 @@ class QueueReport(QueueCounts):
         int, "jobs given up, as counted in memory by the current leaders: a lower bound after a failover"
     ]
     partitions: Annotated[list[QueuePartition], "the partitions that were counted, at most 500"]
+    ready_is_exact: Annotated[bool, "false if the numbers of ready jobs are upper bounds, as above 1,000"]
     limits: Annotated[list[str], "the limits that hold back waiting jobs, as text; at most 10 for each node"]
     uncounted: Annotated[int, "partitions that are missing from the counts"]
     dead_letter_topic: Annotated[str | None, "the topic for jobs that are given up"]

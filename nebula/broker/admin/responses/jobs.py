@@ -31,15 +31,14 @@ class JobTotals(TypedDict):
     running: Annotated[int | None, "jobs that workers hold"]
     retrying: Annotated[int | None, "jobs that wait for another attempt"]
     dead: Annotated[int | None, "dead letters that are not resent"]
-    ready: Annotated[
-        int | None, "jobs that wait for a worker. Transaction markers count too, unless this page lists all jobs"
-    ]
+    ready: Annotated[int | None, "jobs that wait for a worker. See `ready_is_exact`"]
 
 
 class JobsResponse(TypedDict):
     """A page of a group's jobs."""
 
     counts: Annotated[JobTotals, "the number of jobs by state"]
+    ready_is_exact: Annotated[bool, "false if the number of ready jobs is an upper bound, as above 1,000"]
     errors: Annotated[list[JobError], "the 20 most frequent errors of retries, and those of dead letters"]
     letter_topics: Annotated[list[DeadLetterTopic], "the topics that hold its dead letters"]
     rows: Annotated[list[JobRow], "by state, then by partition and offset; stored retries by their due times"]

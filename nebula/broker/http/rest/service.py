@@ -12,8 +12,8 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
 from nebula import __version__
+from nebula.broker.admin.relay import KafkaRelay
 from nebula.broker.admin.source import HttpCall, HttpReply
-from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.creation import TopicCreation
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.view import ClusterView
@@ -21,7 +21,6 @@ from nebula.broker.disk.system import StoppableJobRunner
 from nebula.broker.http.rest.records import HttpRecords, RecordRequestRefused
 from nebula.broker.http.rest.registry import SchemaRegistry
 from nebula.broker.http.rest.schedules import HttpSchedules
-from nebula.broker.kafka.api_table import Calls
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.lifecycle.service import NodeService
@@ -52,20 +51,15 @@ class RestService(NodeService):
         settings: NodeSettings,
         registry: SchemaRegistry,
         topics: TopicCreation,
-        peer_calls: PeerCalls,
-        calls: Calls,
+        relay: KafkaRelay,
         clock: DatedClock,
         jobs: Callable[[], StoppableJobRunner],
         reader: Callable[[str, str], Caller],
-        caller: Callable[[str, str], Caller],
         identity: Identity,
         schedules: Schedules,
         budget: CommitBudget,
     ) -> None:
-        """:param reader: authenticates an `Authorization` header from an address.
-
-        :param caller: creates a `Caller` from a principal and an address.
-        """
+        """:param reader: authenticates an `Authorization` header from an address."""
         self._cluster, self._authorizer, self._settings, self._reader = cluster, authorizer, settings, reader
         self._identity = identity
         self._examined_insecure = False
@@ -75,10 +69,8 @@ class RestService(NodeService):
         self._records = HttpRecords(
             cluster=cluster,
             authorizer=authorizer,
-            dispatch=calls.dispatch,
-            calls=peer_calls,
+            relay=relay,
             clock=clock,
-            caller=caller,
             in_thread=in_thread,
             waiting=partial(run_in_thread, self._threads[1], False),
             schemas=self.registry,

@@ -1,7 +1,8 @@
 """The client's admin requests.
 
-- `admin`: topics, configs, replicas, quotas and users.
+- `admin`: topics, configs, replicas and quotas. `users`: users and their passwords.
 - `groups`: the members, lag and offsets of groups.
+- `record_counts`: counts records for previews.
 - `acls`: ACLs.
 - `open_transactions`: lists and aborts transactions.
 - `bulk_requests`: requests for many topics or groups at once.

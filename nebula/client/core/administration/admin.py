@@ -1,4 +1,4 @@
-"""The admin requests for topics, configs, replicas, quotas and users."""
+"""The admin requests for topics, configs, replicas and quotas."""
 
 from __future__ import annotations
 
@@ -17,9 +17,6 @@ from nebula.client.core.values import setting_text
 from nebula.errors.client import (
     ClientError,
     ConnectionLost,
-    InvalidArgument,
-    InvalidRequest,
-    NotAuthorised,
     TimedOut,
     from_kafka,
 )
@@ -27,7 +24,6 @@ from nebula.model import TopicPartition
 from nebula.records.schedules import target_of
 from nebula.wire import errors
 from nebula.wire.queue_restrictions import PAUSED_UNTIL
-from nebula.wire.scram import HASHES, ITERATIONS, NUMBERS, is_ambiguous, salt_password
 
 if TYPE_CHECKING:
     from nebula.wire import bodies
@@ -207,8 +203,9 @@ class TopicCalls:
         partitions: int = -1,
         replicas: int = -1,
         configs: Mapping[str, Any] | None = None,
+        dry: bool = False,
     ) -> None:
-        """Create a topic, and return when it can be used.
+        """Create a topic, and return when it can be used. With `dry`, only validate the request.
 
         :raises TopicExists: it exists.
         :raises InvalidTopic: its name is not valid.
@@ -227,17 +224,20 @@ class TopicCalls:
         body: bodies.CreateTopicsRequest = {
             "topics": [row],
             "timeout_ms": self._timeout_ms(deadline),
-            "validate_only": False,
+            "validate_only": dry,
         }
-        await self.change(apis.CREATE_TOPICS, body, f"creating topic {name!r}", deadline, errors.TOPIC_ALREADY_EXISTS)
+        already_created = None if dry else errors.TOPIC_ALREADY_EXISTS
+        await self.change(apis.CREATE_TOPICS, body, f"creating topic {name!r}", deadline, already_created)
+        if dry:
+            return
         self._cluster.metadata.topics.pop(name, None)  # the cached metadata may describe a deleted topic of that name
         await self._cluster.topic(name, deadline)
 
-    async def delete(self, name: str, deadline: float) -> None:
-        """Delete a topic with all its records. :raises NoSuchTopic: there is none of this name."""
+    async def delete(self, name: str, deadline: float, topic_id: bytes = b"") -> None:
+        """Delete a topic with all its records. :raises NoSuchTopic: there is none of this name, or with `topic_id`."""
         # A schedule topic may have gone with its target, and the broker then accepts its name.
-        is_gone = target_of(name) and await self._cluster.missing_topics([name], deadline)
-        topic_id = b"" if is_gone else (await self._existing(name, deadline, "DELETE")).id
+        if not topic_id and not (target_of(name) and await self._cluster.missing_topics([name], deadline)):
+            topic_id = (await self._existing(name, deadline, "DELETE")).id
         # By its ID, so that a request which arrives late does not delete a later topic of this name.
         row: bodies.DeleteTopicsRequestTopics = (
             {"name": None, "topic_id": topic_id} if any(topic_id) else {"name": name, "topic_id": bytes(16)}
@@ -251,16 +251,16 @@ class TopicCalls:
         await self.change(apis.DELETE_TOPICS, body, f"deleting topic {name!r}", deadline, already_deleted)
         self._cluster.metadata.topics.pop(name, None)
 
-    async def add_partitions(self, name: str, total: int, deadline: float) -> None:
+    async def add_partitions(self, name: str, total: int, deadline: float, dry: bool = False) -> None:
         """Add partitions until the topic has `total`.
         New records of a key may then go to another partition than before."""
         row: bodies.CreatePartitionsRequestTopics = {"name": name, "count": total, "assignments": None}
         body: bodies.CreatePartitionsRequest = {
             "topics": [row],
             "timeout_ms": self._timeout_ms(deadline),
-            "validate_only": False,
+            "validate_only": dry,
         }
-        already_added = errors.INVALID_PARTITIONS
+        already_added = None if dry else errors.INVALID_PARTITIONS
         await self.change(apis.CREATE_PARTITIONS, body, f"adding partitions to {name!r}", deadline, already_added)
         await self._cluster.refresh([name])
 
@@ -389,19 +389,26 @@ class TopicCalls:
         if result["error_code"]:
             raise from_kafka(result["error_code"], result["error_message"] or name)
 
-    async def alter_configs(self, name: str, changes: Mapping[str, Any], deadline: float, kind: int = TOPIC) -> None:
+    async def alter_configs(
+        self, name: str, changes: Mapping[str, Any], deadline: float, kind: int = TOPIC, dry: bool = False
+    ) -> None:
         """Set configs; None resets one to its default.
 
         :raises InvalidConfig: a name is unknown, or a value is not valid.
         """
-        await self._edit_configs(name, config_edits(changes), deadline, kind)
+        await self._edit_configs(name, config_edits(changes), deadline, kind, dry)
 
     async def _edit_configs(
-        self, name: str, rows: list[bodies.IncrementalAlterConfigsRequestConfigs], deadline: float, kind: int
+        self,
+        name: str,
+        rows: list[bodies.IncrementalAlterConfigsRequestConfigs],
+        deadline: float,
+        kind: int,
+        dry: bool = False,
     ) -> None:
         body: bodies.IncrementalAlterConfigsRequest = {
             "resources": [{"resource_type": kind, "resource_name": name, "configs": rows}],
-            "validate_only": False,
+            "validate_only": dry,
         }
         await self.change(
             apis.ALTER_CONFIGS, body, f"changing the configs of {repr(name) if name else 'the cluster'}", deadline
@@ -493,6 +500,8 @@ def parse_configs(rows: Iterable[bodies.DescribeConfigsResponseConfigs]) -> dict
 
 # Partition reassignments, and the removal of nodes.
 
+MOVES_PER_REQUEST = 200
+
 
 @fields_in_help
 class Moving(NamedTuple):
@@ -511,6 +520,12 @@ async def reassign(cluster: Cluster, wanted: Mapping[TopicPartition, Sequence[in
 
     :raises ClientError: a reassignment is invalid. The others may have been accepted.
     """
+    rows = list(wanted.items())
+    for first in range(0, len(rows), MOVES_PER_REQUEST):
+        await _reassign(cluster, dict(rows[first : first + MOVES_PER_REQUEST]), deadline)
+
+
+async def _reassign(cluster: Cluster, wanted: Mapping[TopicPartition, Sequence[int] | None], deadline: float) -> None:
     replicas = {tp: None if ids is None else list(ids) for tp, ids in wanted.items()}
     body: bodies.AlterPartitionReassignmentsRequest = {
         "timeout_ms": 30_000,
@@ -705,94 +720,3 @@ async def alter_quota(
             raise from_kafka(row["error_code"], f"changing quotas: {row['error_message'] or ''}")
 
     await cluster.retried("changing quotas", ask, deadline)
-
-
-# Users and their passwords (KIP-554). A password is sent only in salted form, never as the password itself.
-
-MECHANISMS = {name: number for number, name in NUMBERS.items()}
-MIN_KEPT_SALT_BYTES = 16
-"""A password change replaces a shorter salt, which another tool has made."""
-
-
-@fields_in_help
-class User(NamedTuple):
-    """A user that can authenticate with a password."""
-
-    name: str
-    """The user name."""
-    mechanisms: tuple[str, ...]
-    """The SCRAM mechanisms for which the user has a password."""
-
-
-def check_password(password: str) -> None:
-    """:raises InvalidArgument: some clients could not authenticate with this password."""
-    if not password or not password.isprintable() or is_ambiguous(password):
-        raise InvalidArgument(
-            "a password must consist of printable characters, and none that SASLprep would change, such as "
-            "ligatures, full-width letters and the variation selectors of some emoji"
-        )
-
-
-class UserCalls:
-    """The admin requests for users."""
-
-    def __init__(self, cluster: Cluster, topics: TopicCalls) -> None:
-        self._cluster = cluster
-        self._change, self._report = topics.change, topics.report
-
-    async def all(self, deadline: float) -> list[User]:
-        """Every user, sorted."""
-
-        async def ask() -> list[User]:
-            request: bodies.DescribeUserScramCredentialsRequest = {"users": None}
-            response = (await self._cluster.any_node(apis.DESCRIBE_USERS, request, deadline)).body
-            if response["error_code"]:
-                raise from_kafka(response["error_code"], response["error_message"] or "the users")
-            return [
-                User(row["user"], tuple(NUMBERS[info["mechanism"]] for info in row["credential_infos"]))
-                for row in response["results"]
-            ]
-
-        found: list[User] = await self._cluster.retried("the list of users", ask, deadline)
-        return sorted(found)
-
-    async def set_password(self, name: str, password: str, new_salt: bytes, deadline: float) -> None:
-        """Create a user or change a password, with one request per mechanism, because Kafka allows no more.
-
-        A user keeps the current salt, without which a node could not tell the previous password from a guess.
-        """
-        check_password(password)
-        kept = await self._salts(name, deadline)
-        for each in HASHES:
-            salt = kept.get(each, new_salt)
-            row: bodies.AlterUserScramCredentialsRequestUpsertions = {
-                "name": name,
-                "mechanism": MECHANISMS[each],
-                "iterations": ITERATIONS,
-                "salt": salt,
-                "salted_password": salt_password(each, password, salt, ITERATIONS),
-            }
-            request: bodies.AlterUserScramCredentialsRequest = {"deletions": [], "upsertions": [row]}
-            await self._change(apis.ALTER_USERS, request, f"user {name!r}", deadline)
-
-    async def _salts(self, name: str, deadline: float) -> dict[str, bytes]:
-        """A user's salts by mechanism, except short ones; empty if the broker does not report them."""
-        try:
-            rows = await self._report(f"credentials/{name}", deadline)
-        except (InvalidRequest, NotAuthorised):
-            return {}
-        if not isinstance(rows, list):
-            return {}
-        salts = {mechanism: bytes.fromhex(salt) for user, mechanism, _iterations, salt, *_keys in rows if user == name}
-        return {mechanism: salt for mechanism, salt in salts.items() if len(salt) >= MIN_KEPT_SALT_BYTES}
-
-    async def remove(self, name: str, deadline: float) -> bool:
-        """Delete all credentials of a user. Return False if there is no such user."""
-        found = next((user for user in await self.all(deadline) if user.name == name), None)
-        if found is None:
-            return False
-        for each in found.mechanisms:
-            row: bodies.AlterUserScramCredentialsRequestDeletions = {"name": name, "mechanism": MECHANISMS[each]}
-            request: bodies.AlterUserScramCredentialsRequest = {"deletions": [row], "upsertions": []}
-            await self._change(apis.ALTER_USERS, request, f"user {name!r}", deadline)
-        return True

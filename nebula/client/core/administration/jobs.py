@@ -4,15 +4,20 @@ from __future__ import annotations
 
 import json
 from base64 import b64decode
-from collections.abc import Iterable
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode
 
 from nebula.client.core.administration.admin import GROUP, SET
+from nebula.client.core.administration.groups import GroupCalls
+from nebula.client.core.administration.record_counts import find_records
 from nebula.client.core.connections import apis
 from nebula.client.core.connections.cluster import Cluster
+from nebula.client.core.consuming.offsets import EARLIEST, list_offsets
 from nebula.client.core.field_texts import fields_in_help
+from nebula.client.core.membership.commits import CommittedOffset
 from nebula.client.core.records.building import Message
 from nebula.errors.client import (
     InvalidArgument,
@@ -22,7 +27,9 @@ from nebula.errors.client import (
     UnsupportedByBroker,
     from_kafka,
 )
-from nebula.records.job_selection import ALL_JOBS, JobSelection, matches_error
+from nebula.model import TopicPartition
+from nebula.records.group_resets import skip_records
+from nebula.records.job_selection import ALL_JOBS, JobId, JobSelection, matches_error
 
 MAX_PAGE_JOBS = 500
 POLL_S = 0.2
@@ -82,6 +89,8 @@ class JobPage(NamedTuple):
     """The argument `cursor` for the next page; None at the end."""
     incomplete: str | None
     """The reason why jobs may be missing, such as a partition without a leader."""
+    ready_is_exact: bool = False
+    """Whether the ready jobs were counted one by one. Otherwise, as above 1,000, their number is an upper bound."""
 
 
 def job_selection(jobs: Iterable[str] | None, error: str | None, is_all: bool | None = None) -> JobSelection:
@@ -102,9 +111,10 @@ class JobCalls:
         self._cluster, self._group, self._seconds = cluster, group, seconds
 
     async def page(self, limit: int, **parameters: str | None) -> JobPage:
-        jobs, incomplete = list[JobInfo](), None
+        jobs, incomplete, first = list[JobInfo](), None, None
         while True:
             page = await self._list(rows=str(min(MAX_PAGE_JOBS, limit - len(jobs))), **parameters)
+            first = first or page
             jobs += map(_job_info, page["rows"])
             incomplete, parameters["cursor"] = incomplete or page["incomplete"], page["next"]
             if page["next"] is None or len(jobs) >= limit:
@@ -113,7 +123,8 @@ class JobCalls:
                     errors = [each for each in errors if each.state == state]
                 if wanted := parameters.get("error"):
                     errors = [each for each in errors if matches_error(wanted, each.error)]
-                return JobPage(jobs, page["counts"], errors, page["next"], incomplete)
+                is_exact = first.get("ready_is_exact", False)  # nodes of 0.7.0 do not say
+                return JobPage(jobs, first["counts"], errors, page["next"], incomplete, is_exact)
 
     async def describe(self, job: str) -> JobInfo | None:
         """Find one job.
@@ -187,6 +198,35 @@ class JobCalls:
             return row
 
         return await cluster.retried(f"a request for the jobs of group {self._group!r}", attempt, deadline)
+
+
+async def skip_jobs(cluster: Cluster, group: str, ids: Sequence[JobId], deadline: float, is_dry: bool) -> int:
+    """Commit some records of a stopped consumer group as finished, and return the number of those that were not.
+
+    :raises InvalidRequest: the group's consumers could not skip one of them.
+    """
+    groups, wanted = GroupCalls(cluster), defaultdict[TopicPartition, set[int]](set)
+    for topic, partition, offset in ids:
+        wanted[TopicPartition(topic, partition)].add(offset)
+    lows = await list_offsets(cluster, dict.fromkeys(wanted, EARLIEST), deadline)
+    commits = {tp: CommittedOffset(low) for tp, (low, _time) in lows.items()} | await groups.offsets(group, deadline)
+    spans = {tp: range(commits[tp].offset, max(offsets) + 1) for tp, offsets in wanted.items()}
+    changed, skipped = dict[TopicPartition, CommittedOffset](), 0
+    for tp, records in (await find_records(cluster, spans, deadline)).items():
+        if not (offsets := {each for each in wanted[tp] if records.count(each, each + 1)}):
+            continue
+        plan = skip_records(commits[tp], offsets, records)
+        # Only workers read the metadata. A group in which none has written any may have other consumers.
+        if records.unread or plan is None or (plan.metadata and not commits[tp].metadata.startswith("nebula.")):
+            raise InvalidRequest(
+                f"{group} cannot skip a job in {tp} while earlier ones are unfinished. Discard those too, "
+                "let the group finish them, or skip them all with `nebula group reset`"
+            )
+        if plan.skipped:
+            changed[tp], skipped = CommittedOffset(plan.offset, plan.metadata), skipped + plan.skipped
+    if changed and not is_dry:
+        await groups.commit_offsets(group, changed, deadline)
+    return skipped
 
 
 def _job_info(row: dict[str, Any]) -> JobInfo:

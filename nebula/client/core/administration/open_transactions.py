@@ -237,6 +237,21 @@ def _hanging(producer_id: int, rows: list[PartitionTransaction]) -> OpenTransact
     )
 
 
+def typed_name(transaction: OpenTransaction) -> str:
+    """The name by which a user selects a transaction: its transactional ID or, if it hangs, its producer ID."""
+    return transaction.name or str(transaction.producer_id)
+
+
+def select_for_abort(transactions: Iterable[OpenTransaction], name: str) -> list[OpenTransaction]:
+    """The transactions with a `typed_name`. :raises InvalidArgument: there is none, or it cannot be aborted."""
+    selected = [each for each in transactions if typed_name(each) == name]
+    if not selected:
+        raise InvalidArgument(f"no transaction {name!r} is open; `nebula txn list` lists the open transactions")
+    if selected[0].state == "PrepareCommit":
+        raise InvalidArgument(f"the transaction {name!r} is committed, and cannot be aborted")
+    return selected
+
+
 async def abort_transaction(cluster: Cluster, transaction: OpenTransaction, deadline: float) -> None:
     """Abort a transaction and fence its producer.
     For a hanging transaction, write an abort marker to each of its partitions.

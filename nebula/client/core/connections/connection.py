@@ -493,11 +493,13 @@ MAX_ITERATIONS = 100_000
 """The maximum SCRAM iteration count accepted from a broker. A million iterations take most of a second."""
 OPEN = ("PLAIN", "OAUTHBEARER")
 """Mechanisms that send the password or the token itself."""
+EXTERNAL = "EXTERNAL"
+"""The mechanism of a core inside a node, whose connections already carry the user's identity."""
 
 
 def wanted(settings: Settings) -> bool:
     """Whether the client has credentials to authenticate with."""
-    return bool(settings.user or settings.token)
+    return bool(settings.user or settings.token) and settings.mechanism != EXTERNAL
 
 
 async def authenticate(settings: Settings, secure: bool, ask: SaslCall, is_pipelined: bool = False) -> float:

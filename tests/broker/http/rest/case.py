@@ -9,6 +9,7 @@ from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.admin.console_users import CredentialsRequired, http_caller
+from nebula.broker.admin.relay import KafkaRelay
 from nebula.broker.admin.source import HttpCall, parse_query
 from nebula.broker.http.rest import records, registry
 from nebula.broker.http.rest.service import RestService, run_in_thread
@@ -82,12 +83,10 @@ class RestCase(SynchronousTestCase):
             settings=settings,
             registry=self.registry,
             topics=broker.topics,
-            peer_calls=peer_calls,
-            calls=self.kafka,
+            relay=KafkaRelay(node.cluster, self.kafka.dispatch, peer_calls),
             clock=node.clock,
             jobs=JobsAtOnce,
             reader=self._authenticate,
-            caller=http_caller,
             identity=broker.identity,
             schedules=self.schedules,
             budget=broker.budget,

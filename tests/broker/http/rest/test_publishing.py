@@ -9,9 +9,9 @@ from types import SimpleNamespace
 from twisted.internet.defer import Deferred, succeed
 
 from nebula import wire
+from nebula.broker.admin.calls import forward_kafka_request
 from nebula.broker.control.change_refusals import TooManyPartitions
 from nebula.broker.http.rest import posted
-from nebula.broker.http.rest.calls import forward_kafka_request
 from nebula.broker.http.rest.records import RETRY_TIMEOUT_S
 from nebula.broker.replicas.commit_budget import MIN_BYTES, BudgetAccount
 from nebula.broker.schedules.service import MAX_LISTED

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.auth.passwords import credential
-from nebula.client.core.administration.admin import UserCalls
+from nebula.client.core.administration.users import UserCalls
 from nebula.client.core.connections import connection
 from nebula.client.core.settings import Settings
 from nebula.errors.client import InvalidRequest

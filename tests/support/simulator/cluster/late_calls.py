@@ -34,8 +34,8 @@ from tests.support.simulator.cluster.member import Member
 RECEIVE = Peers.call_received
 DELAYS_S = 0.003, 0.03, 0.3, 3.0
 """A late call is delayed by about one of these: within its transaction, into the next one, or beyond an election."""
-ONLY_WITH_OLD_RELEASES = {"end_transactions", "mirror_offsets"}
-"""Calls that are exchanged only with releases up to 0.4.0, and are therefore never relayed."""
+ONLY_WITH_OLD_RELEASES = {"errand", "end_transactions", "mirror_offsets"}
+"""Calls that change state only if an earlier release makes them."""
 
 
 def declared_calls() -> list[PeerCall[Any, Any]]:

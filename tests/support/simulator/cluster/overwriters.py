@@ -14,6 +14,7 @@ from nebula.broker.admin.console_users import http_caller
 from nebula.broker.admin.source import HttpCall
 from nebula.broker.kafka.connection import ANONYMOUS
 from nebula.broker.process.clock import pause
+from nebula.client.core.membership.commits import CommittedOffset
 from nebula.cluster.commands import EditConfigs
 from nebula.model import NebulaError, TopicPartition
 from nebula.schemas.api import RegistryRequest
@@ -47,7 +48,8 @@ async def set_alias(node, key, value):
 
 
 async def reset_group(node, key, value):
-    await node.console._actions._internal_calls.commit(key, TOPIC, {0: (value, "")}, CALLER)
+    offsets = {TopicPartition(TOPIC, 0): CommittedOffset(value)}
+    await node.console.clients.run(CALLER, lambda core, deadline: core.groups.commit_offsets(key, offsets, deadline))
 
 
 WRITES = configure, publish, post, set_alias, reset_group
