@@ -253,6 +253,9 @@ NEB-2404 CredentialsRequired
 NEB-2405 ForeignRequest
   what: A request that changes the cluster lacks the headers that protect the console API against cross-site request forgery.
   do: Send the headers content-type: application/json and x-nebula-console: 1. The page "Console API" in the manual has an example.
+NEB-2406 PreviewOutdated
+  what: A console action was not executed, because the state has changed since its preview.
+  do: Preview it again, and confirm the new plan.
 NEB-2501 RegistryRefusal
   what: The schema registry rejected a request, or a schema cannot be parsed.
   do: Read the reason in the message. `nebula schema check` explains why a schema is incompatible with its subject.

@@ -41,8 +41,8 @@ class CommitTests(SynchronousTestCase):
     def test_other_metadata(self):
         """If this failed, a reset would fail on another program's metadata, or jump over records because of it."""
         for metadata in "", "mine", metadata_of([1, 2], 9), "nebula.gaps:3:9:!", "nebula.gaps:3:0:AQ==":
-            self.assertEqual(plan_commit_reset((3, metadata), 5, True), PartitionReset(5, skipped=2))
-        self.assertEqual(plan_commit_reset((-1, ""), 5, True), PartitionReset(5))
+            self.assertEqual(plan_commit_reset((3, metadata), 5, True), PartitionReset(5, 2, counted=range(3, 5)))
+        self.assertEqual(plan_commit_reset((-1, ""), 5, True), PartitionReset(5, 5, counted=range(5)))
 
 
 class ShareTests(SynchronousTestCase):

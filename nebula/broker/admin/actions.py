@@ -126,7 +126,7 @@ class Actions:
         if execute and planned_offsets(body) is not None:
             if (await self._by_name[name](body, reader, False)).plan() != body["plan"]:
                 problem = "Nothing was changed, because the state is no longer that of the preview."
-                raise BadRequest(problem, "Check the new preview, and confirm it.", 412)
+                raise BadRequest(problem, "Check the new preview, and confirm it.", 412, "NEB-2406")
         outcome = await self._by_name[name](body, reader, execute)
         changes = list(outcome.changes[:MAX_LISTED_CHANGES])
         return {

@@ -382,8 +382,14 @@ class Console(NodeService):
         if name != "chaos":
             self._check_caught_up()
         await self._rounds.fresh()
-        with self._readers.without_suggestions(reader):
-            response = await self._actions.act(name, body, reader)
+        try:
+            with self._readers.without_suggestions(reader):
+                response = await self._actions.act(name, body, reader)
+        except BadRequest as refused:
+            refused.code = refused.action_code or refused.code
+            raise
+        except NebulaError as error:  # a node that the action needs has failed
+            raise BadRequest(str(error), "Check the result, and run `nebula doctor`.", 503, error.code) from error
         if response["done"]:
             self._rounds.invalidate()
             who = "" if reader.principal == ANONYMOUS else f"{reader.principal.removeprefix('User:')}: "

@@ -127,6 +127,7 @@ def _errors(counts: Iterable[LetterCount]) -> list[DeadLetterError]:
             "topic": each.topic,
             "pattern": each.pattern,
             "error": each.error,
+            "filter": error_filter(each.pattern, each.error),
             "letters": each.letters + (earlier["letters"] if earlier else 0),
             "newest_ms": each.newest_ms,
         }

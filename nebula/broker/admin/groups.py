@@ -39,6 +39,7 @@ from nebula.cluster.groups.records import TOPIC
 from nebula.errors.words import format_count
 from nebula.model import NebulaError, NodeName
 from nebula.records.letters import letter_topic
+from nebula.records.retries import retry_topic
 from nebula.wire.queue_restrictions import QueueRestrictions
 
 DescribeGroup = Callable[
@@ -97,12 +98,15 @@ class GroupHandlers:
     ) -> GroupsResponse:
         """The list of groups. `may_see` returns whether the reader may see a group, and `letters` its dead letters."""
         visible = [
-            _group_row(name, report, letters(report["group"]))
+            _group_row(name, report, letters(report["group"]), self._is_paused(report))
             async for name, report in pace.through(self._all_groups(), 4)
             if may_see(report["group"])
         ]
         numbers, rows = table(visible, "group", query)
         return {**numbers, "rows": rows, "incomplete": self.incomplete()}
+
+    def _is_paused(self, report: GroupReport) -> bool:
+        return report.get("protocol") == "share" and self._details.restrictions(report["group"])["paused"]
 
     async def notices(
         self,
@@ -118,7 +122,9 @@ class GroupHandlers:
             name, is_queue = report["group"], report.get("protocol") == "share"
             dead, waiting = letters(name) or 0, retries.get(name) or 0
             unattended = (report["lag"] or 0) if is_queue and not report["members"] else 0
-            text = _notice(is_queue and self._details.restrictions(name)["paused"], unattended, waiting, dead)
+            if retry_topic(name) in report["topics"]:  # its lag includes the waiting retries
+                unattended = max(0, unattended - waiting)
+            text = _notice(self._is_paused(report), unattended, waiting, dead)
             if text and may_see(name):
                 found.append((not unattended, -dead - waiting, name, text))
         rows: list[QueueNotice] = [{"group": name, "text": text} for _, _, name, text in sorted(found)]
@@ -235,7 +241,7 @@ def _notice(is_paused: bool, unattended: int, retries: int, letters: int) -> str
     return " It ".join(filter(None, sentences))
 
 
-def _group_row(coordinator: NodeName, report: GroupReport, dead_letters: int | None) -> ConsumerGroupRow:
+def _group_row(coordinator: NodeName, report: GroupReport, dead_letters: int | None, paused: bool) -> ConsumerGroupRow:
     return {
         **report,
         "topics": list(report["topics"]),
@@ -243,4 +249,5 @@ def _group_row(coordinator: NodeName, report: GroupReport, dead_letters: int | N
         "partitions": report.get("partitions"),
         "held_up": report.get("held_up"),
         "dead_letters": dead_letters,
+        "paused": paused,
     }

@@ -7,7 +7,7 @@ import re
 import time
 from base64 import b64encode
 from bisect import bisect_right
-from collections.abc import Callable, Generator, Iterable, Mapping
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from decimal import Decimal, InvalidOperation
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
@@ -278,7 +278,8 @@ def _row(
     }
 
 
-FIELD = re.compile(r"([A-Za-z_][\w.-]*)=(.*)", re.DOTALL)
+FIELD = re.compile(r"([^=]+)=(.*)", re.DOTALL)
+JSON_START = re.compile(rb"(?:\xef\xbb\xbf)?\s*[{\[]")
 FieldTest = Callable[[bytes | None], bool]
 
 
@@ -293,7 +294,7 @@ class RecordFilter:
         self.from_ms, self.to_ms = from_ms, to_ms
         self._key, self._value = _compile_test(key), _compile_test(value)
         self._header = header
-        self._needles = [needle for needle in (_needle(key), _needle(value), _needle(header)) if needle]
+        self._needles = [_needles(each) for each in (key, value, header) if each]
 
     @classmethod
     def of(cls, said: Mapping[str, Any]) -> RecordFilter:
@@ -302,7 +303,7 @@ class RecordFilter:
 
     def may_be_in(self, data: bytes) -> bool:
         """Whether these bytes may contain a matching record. This skips most batches without decoding them."""
-        return all(needle in data for needle in self._needles)
+        return all(any(needle in data for needle in needles) for needles in self._needles)
 
     def matches(self, record: Record) -> bool:
         return (
@@ -330,22 +331,41 @@ def _compile_test(text: str) -> FieldTest | None:
     part, field = text.encode(), FIELD.fullmatch(text)
     if field is None:
         return lambda data: data is not None and part in data
-    path, value = field[1].split("."), field[2]
+    path, value = field.groups()
     return lambda data: data is not None and (part in data or _has_json_field(data, path, value))
 
 
-def _has_json_field(data: bytes, path: list[str], value: str) -> bool:
+def _has_json_field(data: bytes, path: str, value: str) -> bool:
     """Whether `data` is JSON with this value at this path."""
-    if data[:1] != b"{":
+    if not JSON_START.match(data):
         return False
     try:
-        found = json.loads(data, parse_float=Decimal, parse_int=Decimal)
-        for name in path:
-            found = found[name]
-        if isinstance(found, Decimal):  # compared exactly: a float would round long numbers
-            return found == Decimal(value)
+        return any(
+            _is_value(each, value) for each in _at(json.loads(data, parse_float=Decimal, parse_int=Decimal), path)
+        )
+    except (ValueError, RecursionError):
+        return False
+
+
+def _at(node: object, path: str | None) -> Iterator[object]:
+    """The values at a path of names with dots between them. A name may have dots, and an array stands for its items."""
+    if path is None:
+        yield node
+    if isinstance(node, list):
+        for item in node:
+            yield from _at(item, path)
+    elif isinstance(node, dict) and path is not None:
+        for name, item in node.items():
+            if path == name or path.startswith(f"{name}."):
+                yield from _at(item, None if path == name else path[len(name) + 1 :])
+
+
+def _is_value(found: object, value: str) -> bool:
+    if not isinstance(found, Decimal):
         return value == (found if isinstance(found, str) else json.dumps(found, default=_plain_number))
-    except (ValueError, KeyError, TypeError, RecursionError, InvalidOperation):
+    try:
+        return found == Decimal(value)  # compared exactly: a float would round long numbers
+    except InvalidOperation:
         return False
 
 
@@ -353,7 +373,9 @@ def _plain_number(number: Decimal) -> int | float:
     return int(number) if number.as_tuple().exponent == 0 else float(number)
 
 
-def _needle(text: str) -> bytes:
-    """Bytes that every match of a condition contains: of a field, its last name."""
-    field = FIELD.fullmatch(text)
-    return (field[1].rpartition(".")[2] if field is not None else text.removeprefix("=")).encode()
+def _needles(text: str) -> tuple[bytes, ...]:
+    """Bytes of which every match of a condition contains one: of a field, its last name or an escape in it."""
+    if (field := FIELD.fullmatch(text)) is None:
+        return (text.removeprefix("=").encode(),)
+    name = field[1].rpartition(".")[2]
+    return name.encode(), b"\\u" if name.isprintable() and not {*name} & {*'/"\\'} else b"\\"

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Iterable
 
 from twisted.internet.defer import Deferred, gatherResults
 
+from nebula.addresses import plain_if_address
 from nebula.broker.admin.responses.access import (
     AccessCheckResponse,
     AclsResponse,
@@ -186,7 +187,7 @@ class AclHandlers:
 
     def may(self, query: Query) -> AccessCheckResponse:
         """Check whether a user may perform an operation, and which ACL decides that."""
-        name, host = query_text(query, "user"), query_text(query, "host")
+        name, host = query_text(query, "user"), plain_if_address(query_text(query, "host"))
         principal, operation = principal_of(name), operation_of(query_text(query, "do", "read"))
         resource, resource_name = resource_of(query_text(query, "kind", "topic"), query_text(query, "name"))
         if not self._authorizer.enabled:
@@ -195,6 +196,7 @@ class AclHandlers:
                 "text": "All users are authorized for everything.",
                 "why": AUTHORIZATION_DISABLED,
                 "rule": None,
+                "other_hosts": [],
                 "command": None,
             }
         verdict = self._authorizer.verdict(Requester(principal, host), operation, resource, resource_name)
@@ -202,13 +204,29 @@ class AclHandlers:
             why = f"The deciding ACL: {describe_rule(verdict.rule)}."
         else:
             why = f"{user_name(principal)} is a super user." if verdict.allowed else "No ACL allows it."
+        rules = () if host else self._snapshot.state.access.acls.rules
+        other_hosts = [
+            each
+            for each in sorted({rule.host for rule in rules if rule.principal in (principal, ANYBODY)})
+            if self._authorizer.verdict(Requester(principal, each), operation, resource, resource_name).allowed
+            != verdict.allowed
+        ]
+        if other_hosts:
+            why += f" From {', '.join(other_hosts)}, it is {'denied' if verdict.allowed else 'allowed'}."
         command = ["nebula", "acl", "check", user_name(principal), words(operation.name), words(resource.name)]
         return {
             "allowed": verdict.allowed,
             "text": f"{explain_decision(user_name(principal), operation, resource, resource_name, verdict)}.",
             "why": why,
             "rule": None if verdict.rule is None else row_of(verdict.rule),
-            "command": shlex.join([*command, *([] if resource is Resource.CLUSTER else [resource_name])]),
+            "other_hosts": other_hosts,
+            "command": shlex.join(
+                [
+                    *command,
+                    *([] if resource is Resource.CLUSTER else [resource_name]),
+                    *(["--host", host] if host else []),
+                ]
+            ),
         }
 
 

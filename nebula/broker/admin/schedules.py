@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from nebula.broker.admin.responses.schedules import SchedulesResponse, TopicSchedulesResponse
 from nebula.broker.admin.source import Query
-from nebula.broker.admin.tables import table
+from nebula.broker.admin.tables import query_text, table
 from nebula.broker.admin.topics import no_topic
 from nebula.broker.control.change_refusals import UnknownTopic
 from nebula.broker.health.monitoring.cluster_snapshot import ClusterSnapshot
 from nebula.broker.kafka.connection import Caller
-from nebula.broker.schedules.service import Schedules
+from nebula.broker.schedules.service import MAX_LISTED, Schedules
 
-MAX_LISTED_SCHEDULES = 100
+LISTED_SCHEDULES = 100
 
 
 class ScheduleHandlers:
@@ -20,15 +20,18 @@ class ScheduleHandlers:
     def __init__(self, snapshot: ClusterSnapshot, schedules: Schedules, shows_values: bool) -> None:
         """:param shows_values: whether the console shows the contents of records. The IDs of schedules are keys."""
         self._snapshot, self._schedules = snapshot, schedules
-        self._count = MAX_LISTED_SCHEDULES if shows_values else 0
+        self._shows_values = shows_values
 
     async def rows(self, query: Query, reader: Caller) -> SchedulesResponse:
         numbers, rows = table(await self._schedules.statuses(reader), "topic", query)
         return {**numbers, "rows": rows}
 
-    async def one(self, name: str, _query: Query, reader: Caller) -> TopicSchedulesResponse:
+    async def one(self, name: str, query: Query, reader: Caller) -> TopicSchedulesResponse:
         """:raises BadRequest: neither the topic nor its schedule topic exists."""
+        wanted, is_recurring = query_text(query, "q"), query_text(query, "recurring") == "1"
+        count = 0 if not self._shows_values else MAX_LISTED if wanted else LISTED_SCHEDULES
         try:
-            return {"status": await self._schedules.status(name, self._count, reader)}
+            status = await self._schedules.status(name, count, reader, is_recurring)
         except UnknownTopic:
             raise no_topic(name, self._snapshot) from None
+        return {"status": {**status, "next": [row for row in status["next"] if wanted in row["id"]][:LISTED_SCHEDULES]}}

@@ -32,9 +32,10 @@ class BadRequest(NebulaError):
 
     code = "NEB-2401"
 
-    def __init__(self, text: str, remedy: str = "", status: int = 400, code: str = "") -> None:
+    def __init__(self, text: str, remedy: str = "", status: int = 400, action_code: str = "") -> None:
+        """:param action_code: replaces `code` if an action is refused, so that it is the one that the CLI prints."""
         super().__init__(text)
-        self.remedy, self.status, self.code = remedy, status, code or self.code
+        self.remedy, self.status, self.action_code = remedy, status, action_code
 
 
 def not_caught_up() -> BadRequest:

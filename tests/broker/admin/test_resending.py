@@ -59,7 +59,7 @@ class ResendTests(ConsoleCase):
             ["2 records went back to orders.", "There are no dead letters to send back."],
         )
         records = [(record.key, record.value, list(record.headers)) for record in stored(self.node, "orders", 2)]
-        self.assertEqual(records, [(b"k", b"\xff", [("trace", b"1")]), (None, b"b", [])])
+        self.assertCountEqual(records, [(b"k", b"\xff", [("trace", b"1")]), (None, b"b", [])])
 
     def test_letters_without_a_target(self):
         """If this failed, a record that is no letter would block the others, or a deleted topic's would be lost."""

@@ -114,8 +114,9 @@ class JobActions:
             members = format_count(len(group["members"]), "active member")
             raise BadRequest(f"The consumer group {name} has {members}.", "To skip a job, stop them first.", 409)
         self._check(caller, Operation.READ, Resource.GROUP, name)
-        known = {(row["topic"], row["partition"]) for row in group["partitions"]}
-        ids = [each for each in jobs.ids if each[:2] in known]
+        topics = filter(None, map(self._cluster.topic, {row["topic"] for row in group["partitions"]}))
+        sizes = {topic.name: len(topic.partitions) for topic in topics}
+        ids = [each for each in jobs.ids if each.partition < sizes.get(each.topic, 0)]
         for topic in sorted({each.topic for each in jobs.ids}):
             self._check(caller, Operation.READ, Resource.TOPIC, topic)
         return await self._clients.run(

@@ -29,7 +29,7 @@ from nebula.errors.client import LEVEL_TOO_LOW
 from nebula.errors.words import format_count
 from nebula.levels import JOB_STEERING
 from nebula.model import NebulaError
-from nebula.records.job_selection import ALL_JOBS, LISTED_STATES, JobSelection, ListedState, error_filter
+from nebula.records.job_selection import ALL_JOBS, LISTED_STATES, JobSelection, ListedState
 from nebula.records.retries import retry_topic
 from nebula.records.schedules import schedule_topic
 
@@ -254,7 +254,7 @@ def _letter_errors(failures: GroupFailures) -> list[JobError]:
     """The errors of dead letters, summed over their topics."""
     rows: dict[str, JobError] = {}
     for each in failures["errors"]:
-        wanted = error_filter(each["pattern"], each["error"])
+        wanted = each["filter"]
         row = rows.setdefault(wanted, {"state": "dead", "error": each["error"], "filter": wanted, "jobs": 0})
         row["jobs"] += each["letters"]
     return sorted(rows.values(), key=lambda row: -row["jobs"])

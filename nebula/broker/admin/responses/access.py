@@ -68,4 +68,5 @@ class AccessCheckResponse(TypedDict):
     text: Annotated[str, "the result as a sentence"]
     why: Annotated[str, "the reason"]
     rule: Annotated[RuleRow | None, "the deciding ACL"]
+    other_hosts: Annotated[list[str], "without `host`, the addresses for which the answer is the opposite"]
     command: Annotated[str | None, "the equivalent `nebula` command"]

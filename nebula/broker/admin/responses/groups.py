@@ -33,6 +33,7 @@ class ConsumerGroupRow(GroupSummary):
     members: Annotated[int, "the number of members"]
     partitions: Annotated[int | None, "the number of partitions that `lag` covers"]
     dead_letters: Annotated[int | None, "its dead letters that are not resent, up to ten seconds ago"]
+    paused: Annotated[bool, "whether it is a queue that is paused"]
 
 
 class GroupsResponse(PageNumbers):
@@ -86,6 +87,7 @@ class DeadLetterError(DeadLetterTopic):
         "the error with `#` for each number. If there are many errors, it is only the type, or empty for all others",
     ]
     error: Annotated[str, "the beginning of the newest letter's error"]
+    filter: Annotated[str, "the `error` of /api/jobs/GROUP that selects them; empty if there is none"]
     newest_ms: Annotated[int, "the time of the newest letter, in milliseconds since 1970"]
 
 

@@ -102,7 +102,10 @@ class ApiDetailPages(TypedDict):
     """One topic or group."""
 
     topics: ItemResponse[TopicResponse]
-    schedules: ItemResponse[TopicSchedulesResponse]
+    schedules: Annotated[
+        ItemResponse[TopicSchedulesResponse],
+        {"q": "only those of the next 1,000 schedules whose ID contains this", "recurring": "`1` lists only rules"},
+    ]
     tiers: ItemResponse[TieredTopicResponse]
     groups: Annotated[
         ItemResponse[GroupResponse], {"current": "`1` measures the lag now, which reads a record of each partition"}

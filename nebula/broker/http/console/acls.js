@@ -10,6 +10,9 @@ import { Ask, Command, List, Sheet, Sign, Tabs, Wrong } from "./ui.js";
 const DO = ["read", "write", "all", "create", "delete", "alter", "describe", "describe-configs", "alter-configs", "idempotent-write", "cluster-action", "create-tokens", "describe-tokens"];
 const KINDS = ["topic", "group", "cluster", "transactional-id", "token", "user"];
 
+/** The fields without the spaces around them, which nobody would see in an ACL. @param {Record<string, any>} fields */
+const trimmed = (fields) => Object.fromEntries(Object.entries(fields).map(([name, value]) => [name, value.trim?.() ?? value]));
+
 /** The fields for a user, an operation and a resource. @param {{value: any, change: (name: string, value: any) => void, more?: any}} props */
 const Asked = ({ value, change, more }) => {
   const set = (name) => (event) => change(name, event.target.value);
@@ -22,12 +25,13 @@ const Asked = ({ value, change, more }) => {
 /** The access check. Its inputs are kept in the URL. */
 function May() {
   const { query } = useRoute();
-  const value = { user: query.user || "", do: query.do || "read", kind: query.kind || "topic", name: query.name || "" };
+  const value = { user: query.user || "", do: query.do || "read", kind: query.kind || "topic", name: query.name || "", host: query.host || "" };
   const whole = value.user && (value.name || value.kind === "cluster");
-  const { value: said, error } = useWatch(whole ? api("/api/may", value) : null);
-  return html`<${Sheet} title="Check access"><${Asked} value=${value} change=${(name, to) => ask({ [name]: to })} />
+  const { value: said, error } = useWatch(whole ? api("/api/may", trimmed(value)) : null);
+  return html`<${Sheet} title="Check access"><${Asked} value=${value} change=${(name, to) => ask({ [name]: to })}
+    more=${html`<label class="field"><span>Address</span><input value=${value.host} placeholder="any" onInput=${(e) => ask({ host: e.target.value })} /></label>`} />
     <div aria-live="polite" style="margin-top:10px">${error ? html`<${Wrong} error=${error} />` : said && whole
-      ? html`<p class=${`note ${said.allowed ? "ok" : "warn"}`} style="margin-bottom:8px"><b>${said.allowed ? "Yes." : "No."} ${said.text}</b> ${said.why}</p>${said.command && html`<${Command} text=${said.command} />`}`
+      ? html`<p class=${`note ${said.allowed && !said.other_hosts.length ? "ok" : "warn"}`} style="margin-bottom:8px"><b>${said.other_hosts.length ? "It depends on the address. In general," : said.allowed ? "Yes." : "No."} ${said.text}</b> ${said.why}</p>${said.command && html`<${Command} text=${said.command} />`}`
       : html`<p class="soft">Enter a user and a resource to see which ACL decides.</p>`}</div></${Sheet}>`;
 }
 
@@ -37,7 +41,7 @@ function Add({ close }) {
   const change = (name, value) => setRule({ ...rule, [name]: value });
   const whole = rule.user && (rule.name || rule.kind === "cluster");
   const tick = (name, on, said) => html`<label class="row"><input type="checkbox" checked=${rule[name] === on} onChange=${(e) => change(name, e.target.checked === on)} />${said}</label>`;
-  return html`<${Ask} title="Add an ACL" name="right-add" press="Add" body=${whole ? rule : null} close=${close}><${Asked} value=${rule} change=${change} />
+  return html`<${Ask} title="Add an ACL" name="right-add" press="Add" body=${whole ? trimmed(rule) : null} close=${close}><${Asked} value=${rule} change=${change} />
     <div class="row">${rule.kind !== "cluster" && tick("prefix", true, "Match the name as a prefix")}${tick("allow", false, "Deny")}</div></${Ask}>`;
 }
 
@@ -54,7 +58,7 @@ function Rules({ writes }) {
   const { value } = useWatch("/api/rights?rows=1");
   return html`<div class="row"><label class="row"><input type="checkbox" checked=${!!query.unused} onChange=${() => ask({ unused: query.unused ? null : 1, page: null })} />Only unused ACLs</label>
       ${writes && html`<button type="button" class="main end" onClick=${() => setOpen("add")}>Add an ACL</button>`}</div>
-    <${List} path="/api/rights" more=${{ unused: query.unused }} columns=${columns} id=${(row) => row.right} sort="right" what="ACLs" empty="There are no ACLs, so only super users have access." />
+    <${List} path="/api/rights" more=${{ unused: query.unused }} columns=${columns} id=${(row) => row.right} sort="right" what="ACLs" empty=${query.unused && value?.total ? "No ACL is known to be unused." : "There are no ACLs, so only super users have access."} />
     <p class="soft" style="margin-top:12px">${value?.used_since ? `“Never” means that the ACL has not decided any request since ${clock(value.used_since)}.` : "While a node is unreachable, it is unknown which ACLs it uses."}</p>
     ${open === "add" ? html`<${Add} close=${() => setOpen(null)} />`
       : open && html`<${Ask} title="Remove an ACL" name="right-remove" press="Remove" grave body=${open} close=${() => setOpen(null)} />`}`;

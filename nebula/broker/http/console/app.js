@@ -59,14 +59,18 @@ function useTheme() {
 
 /** Resources of every kind with this text in their name; if there are none, topics whose records may contain it. @param {string} text @param {any[]} nodes @param {AbortSignal} signal */
 async function find(text, nodes, signal) {
-  const [topics, groups, partitions] = await Promise.all([
+  const [topics, groups, partitions, schedules, subjects] = await Promise.all([
     get(api("/api/topics", { q: text, rows: 6 }), signal), get(api("/api/groups", { q: text, rows: 6 }), signal),
     nodes.length && /\d$/.test(text) ? get(api("/api/raft", { q: text, rows: 6 }), signal) : { rows: [] },
+    nodes.length ? get(api("/api/schedules", { q: text, rows: 3 }), signal).catch(() => ({ rows: [] })) : { rows: [] },
+    get("/subjects", signal).catch(() => []),
   ]);
   const named = [
     ...nodes.filter(({ node }) => node.includes(text)).map(({ node }) => ({ name: node, kind: "node", href: to(["nodes", node]) })),
     ...topics.rows.map((row) => ({ name: row.topic, kind: "topic", href: to(["topics", row.topic]) })),
     ...groups.rows.map((row) => ({ name: row.group, kind: "group", href: to(["groups", row.group]) })),
+    ...schedules.rows.map((row) => ({ name: row.topic, kind: "schedules", href: to(["schedules", row.topic]) })),
+    ...subjects.filter((name) => name.toLowerCase().includes(text.toLowerCase())).slice(0, 6).map((name) => ({ name, kind: "subject", href: to(["schemas", name]) })),
     ...partitions.rows.map((row) => ({ name: row.name, kind: "partition", href: to(["raft"], { open: row.name }) })),
   ];
   if (named.length) return named;
@@ -168,7 +172,7 @@ function App() {
       ${cluster && live.lost && html`<p class="note bad" role="alert" style="margin-bottom:16px"><b>${cluster.seen_from} does not respond.</b> This page shows the state at ${clock(cluster.at)}. <${Others} cluster=${cluster} /></p>`}
       ${own ? html`<p class="soft" style="margin-bottom:16px">${me?.user ? html`Signed in as <b>${me.user}</b>. ` : ""}${error.text}</p>` : error && html`<${Wrong} error=${error} />`}
       ${unknown && html`<p class="note warn" role="status" style="margin-bottom:16px">There is no page “${page}” here. This is the overview.</p>`}
-      ${cluster || own ? html`<${shown.draw} cluster=${cluster || OWN.cluster} />` : empty}</main>
+      ${cluster || own ? html`<${shown.draw} cluster=${cluster || { ...OWN.cluster, console: me || {} }} />` : empty}</main>
     ${help && html`<${Window} title="Keyboard shortcuts" close=${() => setHelp(false)}><table><tbody>${HELP.map(([key, what]) => html`<tr><td><kbd>${key}</kbd></td><td>${what}</td></tr>`)}</tbody></table></${Window}>`}`;
 }
 

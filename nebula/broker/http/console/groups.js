@@ -37,7 +37,7 @@ const rowProblem = (row) => problemOf(row, row.members);
 
 /** @type {import("./ui.js").Column[]} */
 const COLUMNS = [
-  { key: "group", name: "Group", show: (row) => html`<a class="name" href=${to(["groups", row.group])}>${row.group}</a>${rowProblem(row) && html`<p class="narrow warn">${rowProblem(row)}</p>`}` },
+  { key: "group", name: "Group", show: (row) => html`<a class="name" href=${to(["groups", row.group])}>${row.group}</a>${row.paused && html` <span class="tag">paused</span>`}${rowProblem(row) && html`<p class="narrow warn">${rowProblem(row)}</p>`}` },
   { key: "protocol", name: "Protocol", wide: true, show: (row) => KINDS[row.protocol] || row.protocol || "classic" },
   { key: "state", name: "State", wide: true, show: (row) => html`<${GroupState} group=${row} problem=${rowProblem(row)} />` },
   { key: "members", name: "Members", num: count, wide: true },
@@ -51,25 +51,24 @@ const COLUMNS = [
 
 /** `start` is the partition that the form begins with. @param {{group: any, start?: any, close: () => void}} props */
 function Reset({ group, start, close }) {
-  const topics = [...new Set(group.partitions.map(({ topic }) => topic))];
+  const topics = [...new Set(group.partitions.map(({ topic }) => topic))].sort((a, b) => Number(a === `retry.${group.group}`) - Number(b === `retry.${group.group}`));
   const [topic, setTopic] = useState(start?.topic ?? topics[0]);
   const [partition, setPartition] = useState(start ? String(start.partition) : "");
   const [where, setWhere] = useState(start ? "offset" : "earliest");
   const [time, setTime] = useState(local(Date.now() / 1000 - 3600));
   const [offset, setOffset] = useState(String(start?.committed ?? ""));
   const rows = group.partitions.filter((row) => row.topic === topic);
-  const committed = rows.find((row) => String(row.partition) === partition)?.committed;
-  const choose = (chosen) => (setPartition(chosen), chosen === "" && where === "offset" && setWhere("earliest"));
+  const choose = (chosen) => (setPartition(chosen), chosen === "" && ["offset", "next"].includes(where) && setWhere("earliest"));
   const target = where === "offset" ? { to: { [partition]: Number(offset) } } : { to: where === "time" ? new Date(time).getTime() / 1000 : where, ...(partition === "" ? {} : { partition: Number(partition) }) };
   const body = where === "offset" && !/^\d+$/.test(offset) ? null : { group: group.group, topic, ...target };
-  return html`<${Ask} title=${`Reset offsets of ${group.group}`} name="group-reset" press="Reset" not=${group.members.length > 0} close=${close} body=${body}>
+  return html`<${Ask} title=${`Reset offsets of ${group.group}`} name="group-reset" press="Reset" close=${close} body=${group.members.length ? null : body}>
     ${group.members.length > 0 && html`<p class="note warn">The group has ${plural(group.members.length, "active member")}. Stop the consumers first: offsets can be reset only while the group is empty.</p>`}
     <div class="filter"><label class="field"><span>Topic</span><select value=${topic} onChange=${(e) => (setTopic(e.target.value), choose(""))}>${topics.map((one) => html`<option value=${one} selected=${one === topic}>${one}</option>`)}</select></label>
       <label class="field"><span>Partition</span><select value=${partition} onChange=${(e) => choose(e.target.value)}><option value="">all</option>${rows.map((row) => html`<option value=${row.partition}>${row.partition}</option>`)}</select></label>
-      <label class="field"><span>Reset to</span><select value=${where} onChange=${(e) => setWhere(e.target.value)}><option value="earliest">earliest</option><option value="latest">latest</option><option value="time">a time</option><option value="offset" disabled=${partition === ""}>an offset</option></select></label></div>
+      <label class="field"><span>Reset to</span><select value=${where} onChange=${(e) => setWhere(e.target.value)}><option value="earliest">earliest</option><option value="latest">latest</option><option value="time">a time</option><option value="offset" disabled=${partition === ""}>an offset</option><option value="next" disabled=${partition === ""}>after the next record</option></select></label></div>
     ${where === "time" && html`<label class="field"><span>Time</span><input type="datetime-local" step="1" value=${time} onChange=${(e) => e.target.value && setTime(e.target.value)} /></label>`}
     ${where === "offset" && html`<div class="part"><label class="field"><span>Offset</span><input inputmode="numeric" value=${offset} onInput=${(e) => setOffset(e.target.value.trim())} /></label>
-      <button type="button" disabled=${committed == null} onClick=${() => setOffset(String(committed + 1))}>Skip one record</button></div>`}</${Ask}>`;
+      <button type="button" onClick=${() => setWhere("next")}>Skip one record</button></div>`}</${Ask}>`;
 }
 
 /** Partition numbers as ranges: "0-5, 8". @param {number[]} all */

@@ -1,12 +1,13 @@
 // @ts-check
 /** A group's jobs one by one, the actions on them, and the groups that the overview names. */
 
-import { html, useEffect, useState } from "./vendor/preact.js";
+import { html, useEffect, useRef, useState } from "./vendor/preact.js";
 import { Opened } from "./content.js";
 import { clock, count, plural, printable, short, span } from "./format.js";
+import { ALL_GROUPS } from "./queues.js";
 import { api, ask, to, useRoute } from "./route.js";
 import { get, live } from "./store.js";
-import { Ask, Sheet, Sign, Table, Window, Wrong } from "./ui.js";
+import { Ask, Choice, Sheet, Sign, Table, Window, Wrong } from "./ui.js";
 
 const POLL_MS = 2000;
 const STATES = ["running", "retrying", "dead", "ready"];
@@ -63,16 +64,19 @@ export function Pause({ group, paused, close }) {
 /** @param {number | null} ms @param {number} now */
 const due = (ms, now) => (ms == null ? "–" : ms / 1000 <= now ? "due" : `in ${span(ms / 1000 - now)}`);
 
+/** Whether a job is a dead letter or a stored retry. One that was released with a delay is neither. @param {any} job */
+const isSteerable = (job) => job.state === "dead" || job.stored_in.startsWith("__schedules.");
+
 /** The actions that apply to all jobs in a state. @param {any} group @param {string} state */
 const verbsOf = (group, state) => (state === "dead" ? ["resend"] : state === "retrying" && group.queue ? ["retry", "discard"] : []);
 
-/** @param {{group: any, path: string, id: string, buttons: (verbs: string[], selection: object) => any}} props */
-function Job({ group, path, id, buttons }) {
-  const { value, error } = usePolled(path, { job: id });
+/** @param {{group: any, path: string, id: string, state?: string, buttons: (verbs: string[], selection: object) => any}} props */
+function Job({ group, path, id, state, buttons }) {
+  const { value, error } = usePolled(path, { job: id, state });
   const job = value?.rows[0];
   const pair = (name, content) => content != null && html`<dt>${name}</dt><dd>${content}</dd>`;
-  const verbs = () => (job.state === "dead" || job.stored_in.startsWith("__schedules.") ? verbsOf(group, job.state) : group.queue ? [] : ["discard"]);
-  return html`<${Window} title=${`Job ${id}`} close=${() => ask({ job: null })}>${error ? html`<${Wrong} error=${error} />`
+  const verbs = () => (isSteerable(job) ? verbsOf(group, job.state) : group.queue ? [] : ["discard"]);
+  return html`<${Window} title=${`Job ${id}`} close=${() => ask({ job: null, as: null })}>${error ? html`<${Wrong} error=${error} />`
     : !job ? html`<p class="soft">${value ? value.incomplete || "It was not found among the unfinished jobs." : "Searching…"}</p>`
     : html`<div class="form job"><dl class="pairs">${pair("State", job.state)}${pair("Failed attempts", job.attempts)}${pair("Worker", job.worker)}
         ${pair("Next attempt", job.next_attempt_ms && `${clock(job.next_attempt_ms / 1000)}, ${due(job.next_attempt_ms, value.at)}`)}
@@ -84,34 +88,37 @@ function Job({ group, path, id, buttons }) {
 
 /** @param {{group: any, writes: boolean}} props */
 export function Jobs({ group, writes }) {
-  const { state, error: wanted, cursor, job } = useRoute().query;
+  const { state, error: wanted, cursor, job, as } = useRoute().query;
   const path = `/api/jobs/${encodeURIComponent(group.group)}`;
   const { value, error, current } = usePolled(path, { state, error: wanted, cursor });
   const [action, setAction] = useState(null);
   const [typed, setTyped] = useState(null);
+  const list = useRef(null);
+  useEffect(() => void (wanted && list.current.scrollIntoView({ block: "start" })), [wanted]);
   const show = (changes) => (setTyped(null), ask({ cursor: null, ...changes }, false));
-  const buttons = (verbs, selection) => writes && html`<span class="row">${verbs.map((verb) => html`<button type="button" onClick=${() => (ask({ job: null }), setAction({ verb, selection }))}>${VERBS[verb]}…</button>`)}</span>`;
+  const buttons = (verbs, selection) => writes && html`<span class="row">${verbs.map((verb) => html`<button type="button" onClick=${() => (ask({ job: null, as: null }), setAction({ verb, selection }))}>${VERBS[verb]}…</button>`)}</span>`;
   const errors = (value?.errors || []).filter((row) => !state || row.state === state);
   const { jobs, error: filter } = action?.selection || {};
   return html`<div class="grid jobs">${errors.length > 0 && html`<${Sheet} title="By error" more="# stands for any number"><${Table} caption="Jobs by error" rows=${errors} id=${(row) => row.state + row.filter} columns=${[
       { key: "error", name: "Last error", show: (row) => (row.filter ? html`<a class="text" title=${printable(row.error)} href=${to(["groups", group.group, "jobs"], { state: row.state, error: row.filter })}>${printable(row.filter.replace(/^=/, ""))}</a>` : "Other errors") },
       { key: "state", name: "State", show: (row) => row.state }, { key: "jobs", name: "Jobs", num: count },
       ...(writes ? [{ key: "actions", name: "Actions", wide: true, show: (row) => row.filter && buttons(verbsOf(group, row.state), { error: row.filter }) }] : [])]} /></${Sheet}>`}
-    <${Sheet} title="Unfinished jobs"><form class="row" onSubmit=${(e) => (e.preventDefault(), show({ error: typed ?? wanted }))}>
-        <span class="views" role="group" aria-label="State">${["", ...STATES].filter((one) => one !== "running" || group.queue).map((one) => html`<button type="button" aria-pressed=${String(one === (state || ""))} onClick=${() => show({ state: one, error: null })}>${one ? `${one} ${short(value?.counts[one])}` : "all"}</button>`)}</span>
+    <${Sheet} title="Unfinished jobs"><form class="row" ref=${list} style="scroll-margin-top:120px" onSubmit=${(e) => (e.preventDefault(), show({ error: typed ?? wanted }))}>
+        <span class="views" role="group" aria-label="State">${["", ...STATES].filter((one) => one !== "running" || group.queue).map((one) => html`<button type="button" aria-pressed=${String(one === (state || ""))} onClick=${() => show({ state: one })}>${one ? `${one} ${one === "ready" && value?.counts.ready && !value.ready_is_exact ? "at most " : ""}${short(value?.counts[one])}` : "all"}</button>`)}</span>
         <input type="search" aria-label="Error contains" placeholder="Error contains" value=${typed ?? wanted ?? ""} onInput=${(e) => (e.target.value ? setTyped(e.target.value) : show({ error: null }))} />
-        ${typed != null ? html`<button>Search</button>` : value?.rows.length > 0 && buttons(verbsOf(group, state), wanted ? { error: wanted } : { all: true })}</form>
+        ${typed != null ? html`<button>Search</button>` : value?.rows.some(isSteerable) && buttons(verbsOf(group, state), wanted ? { error: wanted } : { all: true })}</form>
       ${!current ? html`<p class="empty">Loading…</p>` : error ? html`<${Wrong} error=${error} />` : html`${value.incomplete && html`<p class="note warn" role="status">${value.incomplete}</p>`}
         ${value.rows.length ? html`<${Table} caption="Jobs" rows=${value.rows} id=${(row) => String(value.rows.indexOf(row))} columns=${[
-          { key: "id", name: "Job", show: (row) => html`<button type="button" class="linked" onClick=${() => ask({ job: row.id })}><span class="nowrap">${row.id}</span></button>` },
+          { key: "id", name: "Job", show: (row) => html`<button type="button" class="linked" onClick=${() => ask({ job: row.id, as: row.state })}><span class="nowrap">${row.id}</span></button>` },
           { key: "state", name: "State", show: (row) => row.state }, { key: "attempts", name: "Failed attempts", num: count, wide: true },
           { key: "next", name: "Next attempt", wide: true, show: (row) => html`<span class="nowrap">${due(row.next_attempt_ms, value.at)}</span>` },
           { key: "preview", name: "Value", wide: true, show: (row) => html`<span class="mono text">${row.hidden ? "(hidden)" : row.preview}</span>` },
           { key: "error", name: "Last error", show: (row) => html`<span class="text">${printable(row.error)}</span>` }]} />` : html`<p class="empty">No job was found.</p>`}
         ${(cursor || value.next) && html`<nav class="row" aria-label="Pages of the list"><button type="button" disabled=${!cursor} onClick=${() => show({})}>First</button>
           <button type="button" disabled=${!value.next} onClick=${() => show({ cursor: value.next })}>Next</button></nav>`}`}</${Sheet}></div>
-    ${job && html`<${Job} key=${job} group=${group} path=${path} id=${job} buttons=${buttons} />`}
+    ${job && html`<${Job} key=${job} group=${group} path=${path} id=${job} state=${as} buttons=${buttons} />`}
     ${action && html`<${Ask} title=${`${VERBS[action.verb]}: ${jobs || (filter ? "jobs with this error" : action.verb === "resend" ? "all dead letters" : "all waiting retries")}`} name=${`job-${action.verb}`} press=${VERBS[action.verb]}
       body=${{ group: group.group, ...action.selection }} close=${() => setAction(null)} stays>${filter && html`<p class="note job">${filter.replace(/^=/, "")}</p>`}
+      ${action.verb === "resend" && html`<${Choice} on=${!!action.selection.all_groups} change=${(on) => setAction({ ...action, selection: { ...action.selection, all_groups: on } })}>${ALL_GROUPS}</${Choice}>`}
       ${action.verb !== "discard" && group.restrictions?.paused && html`<p class="soft">The queue is paused, so the jobs start when it is resumed.</p>`}</${Ask}>`}`;
 }

@@ -5,7 +5,7 @@ import { html, useState } from "./vendor/preact.js";
 import { bytes, clock, count, plural, short, span } from "./format.js";
 import { to, useRoute } from "./route.js";
 import { useWatch } from "./store.js";
-import { Ask, Sheet, State, Table, Who, Wrong } from "./ui.js";
+import { Ask, Choice, Sheet, State, Table, Who, Wrong } from "./ui.js";
 
 /** A share as a bar and a number. @param {{of: number | null}} props */
 const Share = ({ of }) =>
@@ -42,7 +42,7 @@ export const COLUMNS = [
 ];
 
 const WORK = [
-  { name: "node-yield", press: "Transfer leadership", about: "Other nodes become the leaders of its partitions. Do this before a restart, so that clients do not wait for an election." },
+  { name: "node-yield", press: "Transfer leadership", about: "Other nodes lead its partitions for a few seconds. A node that is stopped does this by itself." },
   { name: "node-drain", press: "Drain", about: "Its replicas move to the other nodes. Do this before you decommission it." },
   { name: "node-remove", press: "Remove", about: "Remove a drained and stopped node from the cluster.", grave: true },
 ];
@@ -63,7 +63,8 @@ function Node({ row, writes, used }) {
     <${Sheet} title="Maintenance">${used && html`<${Drained} row=${row} />`}${writes ? WORK.filter((work) => up || work.name !== "node-yield").map((work) => html`<div class="row" style="padding:7px 0;flex-wrap:nowrap"><button type="button" class=${work.grave ? "grave" : ""} onClick=${() => setOpen(work)}>${work.press}…</button><span class="soft">${work.about}</span></div>`)
       : html`<p class="soft">This console is read-only. To enable actions, start the node with --console write.</p>`}</${Sheet}>
     ${up && html`<${Sheet} title="Configured settings">${Object.keys(row.settings || {}).length ? html`<dl class="pairs mono">${Object.entries(row.settings).map(([name, value]) => html`<dt>${name}</dt><dd>${String(value)}</dd>`)}</dl>` : html`<p class="soft">None.</p>`}</${Sheet}>`}</div>
-    ${open && html`<${Ask} title=${`${open.press}: ${row.node}`} name=${open.name} press=${open.press} grave=${open.grave} body=${{ node: row.node }} close=${() => setOpen(null)} done=${() => open.name === "node-remove" && (location.hash = "#/nodes")} />`}`;
+    ${open && html`<${Ask} title=${`${open.press}: ${row.node}`} name=${open.name} press=${open.press} grave=${open.grave} body=${{ node: row.node, ...(open.fewer && { fewer: true }) }} close=${() => setOpen(null)} done=${() => open.name === "node-remove" && (location.hash = "#/nodes")}>
+      ${open.name === "node-drain" && html`<${Choice} on=${!!open.fewer} change=${(fewer) => setOpen({ ...open, fewer })}>Allow fewer replicas where no other node can take one</${Choice}>`}</${Ask}>`}`;
 }
 
 /** The page. @param {{cluster: any}} props */

@@ -42,7 +42,8 @@ const NODES = COLUMNS.filter(({ key }) => ["node", "state", "leads", "disk_used"
 
 /** @param {{nodes: any[]}} props */
 function MayStop({ nodes }) {
-  const [chosen, choose] = useState(/** @type {string[]} */ ([]));
+  const [ticked, choose] = useState(/** @type {string[]} */ ([]));
+  const chosen = ticked.filter((name) => nodes.some(({ node, state }) => node === name && state === "up"));
   const [answer, setAnswer] = useState(null);
   const [error, setError] = useState(null);
   const states = nodes.map(({ state }) => state).join();
@@ -52,7 +53,7 @@ function MayStop({ nodes }) {
     get(`/api/stop?${chosen.map((node) => `node=${encodeURIComponent(node)}`).join("&")}`).then(
       (said) => late || (setAnswer(said), setError(null)), (wrong) => late || setError(wrong));
     return () => void (late = true);
-  }, [chosen, states]);
+  }, [ticked, states]);
   const toggle = (node) => choose(chosen.includes(node) ? chosen.filter((one) => one !== node) : [...chosen, node]);
   return html`<${Sheet} title="What may I stop?"><div class="row" style="gap:8px 18px">${nodes.filter(({ state }) => state === "up").map(({ node }) =>
       html`<label class="row" style="min-height:32px"><input type="checkbox" style="min-height:0" checked=${chosen.includes(node)} onChange=${() => toggle(node)} /><${Who} node=${node} /></label>`)}</div>

@@ -4,7 +4,7 @@
 import { html, useState } from "./vendor/preact.js";
 import { fromHex, storedBytes, toHex } from "./content.js";
 import { act } from "./store.js";
-import { Command, Window, Wrong } from "./ui.js";
+import { Command, Window, Wrong, useOnce } from "./ui.js";
 
 /**
  * @typedef {import("./search.js").Found} Found
@@ -53,8 +53,8 @@ function Part({ label, draft, change, rows }) {
       <option value="text" disabled=${binary}>text</option><option value="hex">hex</option><option value="null">null</option></select></div>`;
 }
 
-/** @param {{topic: string, partitions: number, like?: Found | null, close: () => void}} props */
-export function Publish({ topic, partitions, like, close }) {
+/** @param {{topic: string, partitions: number, like?: Found | null, done: () => void, close: () => void}} props */
+export function Publish({ topic, partitions, like, done, close }) {
   const [key, setKey] = useState(() => draftOf(like?.key || null, /[\r\n]/));
   const [value, setValue] = useState(() => (like ? draftOf(like.value, /\r/) : { format: "text", text: "" }));
   const [headers, setHeaders] = useState(() => (like?.headers || []).map(({ name, value }) => ({ name, value: draftOf(value, /[\r\n]/) })));
@@ -67,19 +67,20 @@ export function Publish({ topic, partitions, like, close }) {
     setKey(draft.format === "text" && key.format === "text" && !draft.text ? { format: "null", text: "" } : draft);
   };
   const editHeader = (at, changes) => setHeaders(headers.map((header, index) => (index === at ? { ...header, ...changes } : header)));
-  const send = async (event) => {
-    event.preventDefault();
+  const [busy, once] = useOnce();
+  const send = async () => {
     try {
       const rows = headers.map(({ name, value }) => ({ name, value: encoded(value, `The header ${name}`) }));
       setResult(await act("publish", { topic, key: encoded(key, "The key"), value: encoded(value, "The value"), headers: rows, partition: partition === "" ? null : Number(partition) }));
       setError(null);
+      done();
     } catch (failure) {
       setResult(null);
       setError(failure);
     }
   };
   const decoded = [like?.key, like?.value].find((part) => part?.base64 != null);
-  return html`<${Window} title=${`Publish to ${topic}`} close=${close}><form onSubmit=${send}>
+  return html`<${Window} title=${`Publish to ${topic}`} close=${close}><form onSubmit=${(e) => (e.preventDefault(), once(send))}>
     ${decoded && html`<p class="note">This record is encoded (${decoded.kind}), so the form shows its bytes. To change a field, publish with a serializer.</p>`}
     <${Part} label="Key" draft=${key} change=${editKey} /><${Part} label="Value" draft=${value} change=${setValue} rows=${7} />
     ${value.format === "null" && html`<p class="soft">A null value is a tombstone: it deletes the key in a compacted topic.</p>`}
@@ -89,5 +90,5 @@ export function Publish({ topic, partitions, like, close }) {
     <div class="row"><button type="button" onClick=${() => setHeaders([...headers, { name: "", value: { format: "text", text: "" } }])}>Add a header</button>
       <label class="row end"><span class="soft">Partition</span><select value=${partition} onChange=${(e) => setPartition(e.target.value)}><option value="">by key</option>${Array.from({ length: partitions }, (_, at) => html`<option value=${at}>${at}</option>`)}</select></label></div>
     ${error && html`<${Wrong} error=${error} />`}${result && html`<p class="note ok" role="status">${result.text}</p>${result.command && html`<${Command} text=${result.command} />`}`}
-    <div class="row"><button class="main">Publish</button><button type="button" onClick=${close}>Close</button></div></form></${Window}>`;
+    <div class="row"><button class="main" aria-busy=${busy} onClick=${(e) => e.detail > 1 && e.preventDefault()}>Publish</button><button type="button" onClick=${close}>Close</button></div></form></${Window}>`;
 }

@@ -39,7 +39,7 @@ function When({ name, label, choices }) {
 
 /** The text with the search term highlighted. A long text is scrolled so that the match is visible. @param {{text: string, find?: string}} props */
 function Marked({ text, find }) {
-  const wanted = (find || "").replace(/^=/, "").replace(/^[\w.]+=/, "");
+  const wanted = (find || "").replace(/^=/, "").replace(/^[^=]+=/, "");
   const at = wanted ? text.indexOf(wanted) : -1;
   if (at < 0) return text.slice(0, 400);
   const room = Math.max(30, (innerWidth - 430) / 8);
@@ -86,17 +86,18 @@ function Row({ record, query, errors, again, resend }) {
     ${open && html`<tr class="at"><td colspan=${errors ? 6 : 5}><${Details} record=${record} again=${again} resend=${resend} /></td></tr>`}`;
 }
 
-/** @param {{found: number, searched: any, oldest: boolean, busy: boolean, live: boolean, uncommitted: boolean, stop: () => void}} props */
-const Progress = ({ found, searched, oldest, busy, live, uncommitted, stop }) => html`<div class="row" style="min-height:40px;padding:6px 0"><span role="status" class="soft">
-    ${searched ? `Searched ${searched.why === "end" ? `all ${short(searched.records)}` : `${short(searched.records)} of up to ${short(searched.of_records)}`} records, ${bytes(searched.bytes)}: ${busy && !found ? "nothing yet" : searched.why === "limit" ? `the ${oldest ? "oldest" : "newest"} ${count(found)} are shown` : `${count(found)} found`}` : busy ? "Searching…" : `${count(found)} found`}${live && busy ? ", waiting for new ones" : ""}</span>
-  ${busy && html`<button type="button" onClick=${stop}>Stop</button>`}
+/** @param {{found: number, searched: any, oldest: boolean, busy: boolean, live: boolean, uncommitted: boolean, stop: () => void, refresh: () => void}} props */
+const Progress = ({ found, searched, oldest, busy, live, uncommitted, stop, refresh }) => html`<div class="row" style="min-height:40px;padding:6px 0"><span role="status" class="soft">
+    ${searched ? `Searched ${searched.why === "end" ? `all ${short(searched.records)}` : `${short(searched.records)} of up to ${short(searched.of_records)}`} ${searched.why === "end" && searched.records === 1 ? "record" : "records"}, ${bytes(searched.bytes)}: ${busy && !found ? "nothing yet" : searched.why === "limit" ? `the ${oldest ? "oldest" : "newest"} ${count(found)} are shown` : `${count(found)} found`}` : busy ? "Searching…" : `${count(found)} found`}${live && busy ? ", waiting for new ones" : ""}</span>
+  <button type="button" onClick=${busy ? stop : refresh}>${busy ? "Stop" : "Refresh"}</button>
   <label class="row end soft"><input type="checkbox" style="min-height:0" checked=${uncommitted} onChange=${() => ask({ uncommitted: uncommitted ? null : 1 })} />Include aborted and open transactions</label></div>`;
 
-/** Keep the item that the user is viewing while other data changes. @param {{topic: string, partitions: number} & Writes} props */
-export function Records({ topic, partitions, again, resend }) {
+/** Keep the item that the user is viewing while other data changes. @param {{topic: string, partitions: number, published: number} & Writes} props */
+export function Records({ topic, partitions, published, again, resend }) {
   const { query } = useRoute();
   const filter = filterOf(query);
-  const { found, searched, busy, error, stop } = useSearch(topic, filter);
+  const [round, setRound] = useState(0);
+  const { found, searched, busy, error, stop } = useSearch(topic, filter, round + published);
   const narrow = ["key", "value", "header", "from", "to", "partition"].some((name) => filter[name]);
   const more = !busy && searched?.why === "limit";
   const errors = found.some(errorOf);
@@ -109,11 +110,12 @@ export function Records({ topic, partitions, again, resend }) {
       <${When} name="from" label="From" choices=${SINCE} /><${When} name="to" label="To" choices=${[["", "now"]]} />
       <label class="field"><span>Partition</span><select value=${query.partition || ""} onChange=${(e) => ask({ partition: e.target.value, open: null })}><option value="">all</option>${Array.from({ length: partitions }, (_, at) => html`<option value=${at}>${at}</option>`)}</select></label>
       <button type="button" aria-pressed=${query.live ? "true" : "false"} onClick=${() => ask({ live: query.live ? null : 1 })}>Live</button></form>
-    <${Progress} found=${found.length} searched=${searched} oldest=${filter.order === "oldest"} busy=${busy} live=${!!query.live} uncommitted=${!!query.uncommitted} stop=${stop} />
+    <${Progress} found=${found.length} searched=${searched} oldest=${filter.order === "oldest"} busy=${busy} live=${!!query.live} uncommitted=${!!query.uncommitted} stop=${stop} refresh=${() => setRound(round + 1)} />
+    ${filter.to && html`<p class="soft">In each partition, this covers the records before the first one that is newer than “To”.</p>`}
     ${error && html`<${Wrong} error=${error} />`}${searched?.done && searched.why && !["end", "limit"].includes(searched.why) && html`<p class="note warn">${searched.why}</p>`}
     ${found.length > 0 && html`<div class="wrap"><table class=${errors ? "records letters" : "records"}><caption class="aside">Records of ${topic}</caption><thead><tr><th scope="col">Time</th><th scope="col" class="num wide">Part.</th><th scope="col" class="num wide">Offset</th><th scope="col">Key</th><th scope="col" class=${errors ? "value wide" : "value"}>Value</th>${errors && html`<th scope="col" class="error">Error</th>`}</tr></thead>
       <tbody>${found.map((record) => html`<${Row} key=${nameOf(record)} record=${record} query=${query} errors=${errors} again=${again} resend=${resend} />`)}</tbody></table></div>
       <p class="row" style="margin-top:12px">${more && html`<button type="button" onClick=${() => ask({ limit: Math.min(10000, limit * 3) })}>Show more</button>`}
-        ${[["csv", "CSV"], ["json", "JSON lines"]].map(([form, said]) => html`<a class="button" download href=${api("/api/records", { topic, ...filter, limit: null, live: null, uncommitted: null, download: form }).slice(1)}>Download ${said}</a>`)}${more && html`<span class="soft">A download has at most 1,000,000 records.</span>`}</p>`}
-    ${!found.length && !busy && !error && html`<p class="empty">${narrow ? "No record matches. Check the time range." : searched?.records ? "None of its records is committed." : "This topic has no records yet."}</p>`}`;
+        ${[["csv", "CSV"], ["json", "JSON lines"]].map(([form, said]) => html`<a class="button" download href=${api("/api/records", { topic, ...filter, limit: null, live: null, uncommitted: null, download: form }).slice(1)}>Download ${said}</a>`)}${more && html`<span class="soft">A download has at most 1,000,000 records.</span>`}${filter.uncommitted && html`<span class="soft">Downloads have only committed records.</span>`}</p>`}
+    ${!found.length && !busy && !error && html`<p class="empty">${filter.live ? "No record has arrived." : searched && !searched.done ? "Nothing was found before the search was stopped." : narrow ? `No record matches.${filter.from || filter.to ? " Check the time range." : ""}` : searched?.records ? "None of its records is committed." : "This topic has no records yet."}</p>`}`;
 }

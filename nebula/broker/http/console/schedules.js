@@ -1,16 +1,18 @@
 // @ts-check
 /** Scheduled records: the topics that have some, and the schedules of one topic. */
 
-import { html } from "./vendor/preact.js";
+import { html, useRef, useState } from "./vendor/preact.js";
 import { clock, count, plural, quoted, span } from "./format.js";
-import { to, useRoute } from "./route.js";
+import { api, ask, to, useRoute } from "./route.js";
 import { useWatch } from "./store.js";
-import { Command, HealthProblems, List, State, Table, TopicTabs, Wrong } from "./ui.js";
+import { Ask, Choice, Command, Copy, HealthProblems, List, State, Table, TopicTabs, Wrong } from "./ui.js";
 
 /** @type {Record<string, string>} */
 const SIGNS = { running: "ok", late: "warn", failing: "bad", paused: "note", loading: "warn", unavailable: "bad" };
 /** Seconds of lateness from which a running topic is shown as late. */
 const LATE_S = 5;
+/** The schedules among which the node looks for an ID. */
+const SEARCHED = 1000;
 
 /** @param {any} row */
 const state = (row) => (row.state === "running" && row.late_s >= LATE_S ? "late" : row.state);
@@ -42,11 +44,14 @@ const TOPICS = [
   { key: "next_due_ms", name: "First due", num: moment, wide: true },
 ];
 
-/** A tab of a topic's page. @param {{name: string}} props */
-export function TopicSchedules({ name }) {
-  const { value, error } = useWatch(`/api/schedules/${encodeURIComponent(name)}`);
+/** A tab of a topic's page. @param {{name: string, writes: boolean}} props */
+export function TopicSchedules({ name, writes }) {
+  const { query } = useRoute();
+  const [cancelling, setCancelling] = useState(/** @type {string | null} */ (null));
+  const { value, error } = useWatch(api(`/api/schedules/${encodeURIComponent(name)}`, { recurring: query.recurring, q: query.q }));
+  const kept = useRef(null); // the filter keeps its focus while another list loads
   if (error) return html`<${Wrong} error=${error} />`;
-  const topic = value?.status;
+  const topic = (kept.current = value?.status ?? kept.current);
   if (!topic) return html`<p class="empty">Loading…</p>`;
   if (topic.pending === 0 && !topic.error) return html`<div class="empty"><${Example} topic=${name}>No record is scheduled for this topic.</${Example}></div>`;
   const link = (row) => to(["topics", `__schedules.${name}`], { partition: "0", offset: row.offset, order: "oldest", open: `0/${row.offset}` });
@@ -55,20 +60,27 @@ export function TopicSchedules({ name }) {
       <div class="fact"><dt>Delivery</dt><dd>${state(topic)}</dd></div>
       <div class="fact"><dt>Pending</dt><dd>${count(topic.pending)}</dd><dd class="more">neither delivered nor cancelled</dd></div>
       <div class="fact"><dt>Due</dt><dd>${count(topic.due)}</dd>${topic.due > 0 && html`<dd class="more">late by up to ${span(topic.late_s)}</dd>`}</div></dl>
+    <div class="row" style="margin-bottom:8px"><input type="search" aria-label="ID contains" placeholder="ID contains" value=${query.q || ""} onInput=${(e) => ask({ q: e.target.value })} />
+      <${Choice} on=${!!query.recurring} change=${(on) => ask({ recurring: on ? 1 : null })}>Only recurring</${Choice}></div>
+    ${query.q && topic.pending > SEARCHED && html`<p class="row soft" style="margin-bottom:8px"><span>This covers the first ${count(SEARCHED)}. <a href=${to(["topics", `__schedules.${name}`], { key: query.q })}>Search the whole log</a>, which also has delivered ones.</span>
+      ${writes && html`<button type="button" onClick=${() => setCancelling(query.q)}>Cancel the one with this ID…</button>`}</p>`}
+    ${cancelling != null && html`<${Ask} title=${`Cancel ${cancelling}`} name="schedule-cancel" press="Cancel the schedule" grave body=${{ topic: name, id: cancelling }} close=${() => setCancelling(null)} />`}
     ${topic.next.length > 0 ? html`<${Table} caption=${`Schedules of ${name}`} rows=${topic.next} id=${(row) => row.offset} columns=${[
         { key: "id", name: "ID", show: (row) => html`<a class="name" href=${link(row)}>${row.id}</a>` },
         { key: "due_ms", name: "Due at", num: moment },
         { key: "rule", name: "Recurs", show: rule },
-        { key: "offset", name: "Offset", num: count, wide: true }]} />
-      <p class="soft" style="margin:12px 0">${topic.pending > topic.next.length && `These are the first ${count(topic.next.length)} of ${plural(topic.pending, "schedule")}. `}To cancel a schedule, which discards its record and ends its recurrence:</p>
-      <${Command} text=${`nebula schedule cancel ${quoted(name)} ID`} />`
+        { key: "offset", name: "Offset", num: count, wide: true },
+        { key: "cancel", name: "Action", show: (row) => (writes ? html`<button type="button" aria-label=${`Cancel ${row.id}`} onClick=${() => setCancelling(row.id)}>Cancel…</button>`
+          : html`<${Copy} text=${`nebula schedule cancel ${quoted(name)} ${quoted(row.id)}`}>Copy cancel command</${Copy}>`) }]} />
+      ${topic.pending > topic.next.length && html`<p class="soft" style="margin:12px 0">These are ${count(topic.next.length)} of ${plural(topic.pending, "schedule")}.</p>`}`
+      : query.q || query.recurring ? html`<p class="empty">No schedule matches.</p>`
       : topic.pending > 0 && html`<p class="soft">The schedules are listed if you may read this topic, and the console shows the contents of records.</p>`}`;
 }
 
 /** The page. A topic has a page here too, because its schedules can outlive it. @param {{cluster: any}} props */
 export function Schedules({ cluster }) {
   const { parts: [name] } = useRoute();
-  if (name) return html`<div class="title"><h1>Schedules of ${name}</h1></div><${TopicTabs} at="schedules" /><${TopicSchedules} name=${name} />`;
+  if (name) return html`<div class="title"><h1>Schedules of ${name}</h1></div><${TopicTabs} at="schedules" /><${TopicSchedules} name=${name} writes=${!!cluster.console?.writes} />`;
   return html`<div class="title"><h1>Schedules</h1></div><${TopicTabs} at="schedules" />
     <${HealthProblems} rows=${(cluster.troubles || []).filter((row) => row.kind === "schedule")} />
     <${List} path="/api/schedules" columns=${TOPICS} id=${(row) => row.topic} sort="topic" what="topics" empty=${html`<${Example} topic="reminders">No topic has scheduled records.</${Example}>`} />`;

@@ -12,6 +12,7 @@ import { live } from "./store.js";
  * @typedef {{records: number, bytes: number, of_records: number, found: number, done: boolean, why: string | null}} Searched
  */
 
+/** The records that a live search keeps. */
 const MAX_FOUND = 1000;
 const FILTER = ["key", "value", "header", "from", "to", "partition", "offset", "order", "limit", "live", "uncommitted"];
 
@@ -36,10 +37,10 @@ export async function lines(path, signal, tell) {
 const newest = (a, b) => b.ts - a.ts || b.partition - a.partition || b.offset - a.offset;
 
 /**
- * @param {string} topic @param {Record<string, string>} filter
+ * @param {string} topic @param {Record<string, string>} filter @param {number} round a new value repeats the search
  * @returns {{found: Found[], searched: Searched | null, busy: boolean, error: any, stop: () => void}}
  */
-export function useSearch(topic, filter) {
+export function useSearch(topic, filter, round = 0) {
   const [seen, see] = useState(/** @type {any} */ ({ found: [], searched: null, busy: true, error: null }));
   const halt = useRef(/** @type {AbortController | null} */ (null));
   const path = api("/api/records", { topic, ...filter, ...(filter.live ? { from: filter.from || "-60", limit: 10000 } : {}) });
@@ -54,7 +55,7 @@ export function useSearch(topic, filter) {
       if (!fresh || live.held || (halt.current !== stop && halt.current)) return;
       fresh = false;
       if (filter.order !== "oldest") kept.found.sort(newest);
-      if (kept.found.length > MAX_FOUND) kept.found.length = MAX_FOUND;
+      if (filter.live && kept.found.length > MAX_FOUND) kept.found.length = MAX_FOUND;
       see({ found: [...kept.found], searched: kept.searched, busy, error });
     };
     const timer = setInterval(show, 200);
@@ -72,6 +73,6 @@ export function useSearch(topic, filter) {
       }).then(() => end(null), end);
     }, 150);
     return () => (clearInterval(timer), clearTimeout(wait), stop.abort());
-  }, [path]);
+  }, [path, round]);
   return { ...seen, stop: () => halt.current?.abort() };
 }

@@ -38,9 +38,16 @@ function Create({ close }) {
   const fields = html`<div class="filter"><label class="field big"><span>Name</span><input value=${typed} onInput=${(e) => setTyped(e.target.value)} spellcheck=${false} autocapitalize="off" autofocus /></label>
     <label class="field"><span>Partitions</span><input type="number" min="1" value=${partitions} placeholder="default" onInput=${(e) => setPartitions(e.target.value)} /></label></div>`;
   // Use one dialog from the first keystroke on. A second would have a new field, and lose what is typed meanwhile.
-  return html`<${Ask} title="Create a topic" name="topic-create" press=${`Create ${topic}`} close=${close} done=${() => (location.hash = to(["topics", topic]))}
+  return html`<${Ask} title="Create a topic" name="topic-create" press=${`Create ${topic}`} eager close=${close} done=${() => (location.hash = to(["topics", topic]))}
     body=${topic ? { topic, ...(Number(partitions) > 0 ? { partitions: Number(partitions) } : {}) } : null}>${fields}
     <p class="soft">A topic's partitions are spread over the nodes. Records with the same key stay in order in one of them.</p></${Ask}>`;
+}
+
+/** @param {{topic: string, present: number, close: () => void}} props */
+function Grow({ topic, present, close }) {
+  const [total, setTotal] = useState(String(present + 1));
+  return html`<${Ask} title=${`Add partitions to ${topic}`} name="topic-grow" press="Add partitions" close=${close} body=${/^\d+$/.test(total) ? { topic, partitions: Number(total) } : null}>
+    <label class="field"><span>Partitions in all</span><input type="number" min=${present + 1} value=${total} onInput=${(e) => setTotal(e.target.value)} /></label></${Ask}>`;
 }
 
 /** @param {{topic: any}} props */
@@ -76,7 +83,7 @@ function CopyAs({ topic, query, close }) {
   const where = me.addresses.join(",");
   const part = query.partition ? ` -p ${query.partition}` : "";
   const since = Number(query.from) ? new Date((Number(query.from) < 0 ? Date.now() / 1000 + Number(query.from) : Number(query.from)) * 1000) : null;
-  const grep = query.value || query.key ? ` | grep -F ${quoted((query.value || query.key).replace(/^.*=/, ""))}` : "";
+  const grep = [query.key, query.value].filter(Boolean).map((text) => ` | grep -F ${quoted(text.replace(/^.*=/, ""))}`).join("");
   const { login, kcat, python } = entry(me);
   return html`<${Window} title="Consume with other tools" close=${close}><div class="form">
     <div class="field"><span>nebula</span><${Command} text=${`${login}nebula topic consume ${quoted(topic)} -b ${where} -e${part}${since ? ` -s @${since.getTime()}` : ""} -f '%p %o %k %s\\n'${grep}`} /></div>
@@ -106,6 +113,7 @@ function Topic({ name, tab, cluster }) {
   const { value: topic, error } = useWatch(`/api/topics/${encodeURIComponent(name)}`);
   const [open, setOpen] = useState("");
   const [like, setLike] = useState(null);
+  const [published, setPublished] = useState(0);
   const writes = !!cluster.console?.writes;
   const publishes = !!topic?.may_publish;
   if (error) return html`<div class="title"><h1>${name}</h1></div><${Wrong} error=${error} /><p style="margin-top:12px"><a href="#/topics">All topics</a></p>`;
@@ -120,10 +128,10 @@ function Topic({ name, tab, cluster }) {
     ${cluster.troubles && html`<${HealthProblems} rows=${cluster.troubles.filter(({ kind, about }) => (kind === "restore" ? about === name : kind === "transaction" && about.replace(/-\d+$/, "") === name))} />`}
     ${source && html`<p class="note" style="margin-bottom:16px">This topic is a mirror of ${cluster.troubles ? html`<a href=${to(["mirrors", source])}>${source}</a>` : source}. It accepts producers once the mirror is promoted.</p>`}
     <${Tabs} label=${name} at=${tab} tabs=${TABS.filter(([one]) => (one !== "tiers" || tiered) && (one !== "schedules" || topic.has_schedules)).map(([one, said]) => [one, said, to(["topics", name, ...(one === "records" ? [] : [one])])])} />
-    ${tab === "partitions" ? html`<${Partitions} topic=${topic} />` : tab === "schedules" ? html`<${TopicSchedules} name=${name} />` : tab === "tiers" ? html`<${TopicTiers} name=${name} cluster=${cluster} />` : tab === "groups" ? html`<${Groups} topic=${topic} />` : tab === "settings" ? html`<${Settings} topic=${topic} writes=${writes} />`
-      : html`<${Records} key=${name} topic=${name} partitions=${count_} again=${publishes ? (record) => (setLike(record), setOpen("publish")) : undefined} resend=${writes ? () => setOpen("resend") : undefined} />`}
-    ${open === "resend" && html`<${Resend} topic=${name} close=${() => setOpen("")} />`}
-    ${open === "publish" && html`<${Publish} topic=${name} partitions=${count_} like=${like} close=${() => setOpen("")} />`}${open === "copy" && html`<${CopyAs} topic=${name} query=${query} close=${() => setOpen("")} />`}`;
+    ${tab === "partitions" ? html`<${Partitions} topic=${topic} />${writes && !topic.internal && html`<p style="margin-top:20px"><button type="button" onClick=${() => setOpen("grow")}>Add partitions…</button></p>`}` : tab === "schedules" ? html`<${TopicSchedules} name=${name} writes=${writes} />` : tab === "tiers" ? html`<${TopicTiers} name=${name} cluster=${cluster} />` : tab === "groups" ? html`<${Groups} topic=${topic} />` : tab === "settings" ? html`<${Settings} topic=${topic} writes=${writes} />`
+      : html`<${Records} key=${name} topic=${name} partitions=${count_} published=${published} again=${publishes ? (record) => (setLike(record), setOpen("publish")) : undefined} resend=${writes ? () => setOpen("resend") : undefined} />`}
+    ${open === "grow" && html`<${Grow} topic=${name} present=${count_} close=${() => setOpen("")} />`}${open === "resend" && html`<${Resend} topic=${name} close=${() => setOpen("")} />`}
+    ${open === "publish" && html`<${Publish} topic=${name} partitions=${count_} like=${like} done=${() => setPublished(published + 1)} close=${() => setOpen("")} />`}${open === "copy" && html`<${CopyAs} topic=${name} query=${query} close=${() => setOpen("")} />`}`;
 }
 
 /** The page. @param {{cluster: any}} props */

@@ -8,6 +8,8 @@ import { count, plural, quoted } from "./format.js";
 
 export { html };
 
+/** The error code of a confirmation whose preview no longer holds. */
+const OUTDATED = "NEB-2406";
 /** The characters of nodes in /api/map, where x stands for several nodes. */
 export const LETTERS = "123456789abcdefghijklmnopqrstuvwyz";
 /** @type {Map<string, {at: number, state: string}>} */
@@ -167,50 +169,73 @@ export const Tabs = ({ label, at, tabs }) => html`<nav class="tabs" aria-label=$
 /** The tabs of the lists under Topics. @param {{at: string}} props */
 export const TopicTabs = ({ at }) => html`<${Tabs} label="Views of topics" at=${at} tabs=${[["topics", "All", "#/topics"], ["schedules", "Schedules", "#/schedules"], ["tiers", "Tiered storage", "#/tiers"], ["mirrors", "Mirrors", "#/mirrors"]]} />`;
 
+/** A checkbox. @param {{on: boolean, change: (on: boolean) => void, children?: any}} props */
+export const Choice = ({ on, change, children }) => html`<label class="row" style="flex-wrap:nowrap"><input type="checkbox" style="min-height:0" checked=${on} onChange=${(e) => change(e.target.checked)} />${children}</label>`;
+
 /** A window over the page. Esc closes it. @param {{title: any, close: () => void, children?: any}} props */
 export function Window({ title, close, children }) {
   const box = useRef(null);
+  const pressed = useRef(null); // a selection of text that ends outside is a click on the backdrop too
   useEffect(() => {
     const before = /** @type {HTMLElement} */ (document.activeElement);
     box.current.showModal();
     return () => before?.isConnected && before.focus();
   }, []);
-  return html`<dialog ref=${box} aria-label=${title} onClose=${close} onClick=${(e) => e.target === box.current && box.current.close()}>
+  return html`<dialog ref=${box} aria-label=${title} onClose=${close} onPointerDown=${(e) => (pressed.current = e.target)}
+    onClick=${(e) => e.target === box.current && pressed.current === box.current && box.current.close()}>
     <h2><span>${title}</span><button type="button" class="bare" onClick=${() => box.current.close()} aria-label="Close">✕</button></h2>${children}</dialog>`;
+}
+
+/** Whether a request is in progress, and a function that starts one unless it is, so that a double click acts once. */
+export function useOnce() {
+  const running = useRef(false);
+  const [busy, setBusy] = useState(false);
+  const once = async (request) => {
+    if (running.current) return;
+    setBusy((running.current = true));
+    await request().finally(() => setBusy((running.current = false)));
+  };
+  return /** @type {[boolean, (request: () => Promise<any>) => void]} */ ([busy, once]);
 }
 
 /**
  * Ask before something is changed: what it would do comes from the node, and the command that does the same.
  * `body` is null while something is missing. With `stays` the window shows the result instead of closing.
- * @param {{title: string, name: string, body: object | null, press: string, grave?: boolean, not?: boolean, stays?: boolean, close: () => void, done?: (answer: any) => void, children?: any}} props
+ * Confirming applies the plan of the preview. With `eager`, Enter also confirms a preview that has not arrived yet.
+ * @param {{title: string, name: string, body: object | null, press: string, grave?: boolean, stays?: boolean, eager?: boolean, close: () => void, done?: (answer: any) => void, children?: any}} props
  */
-export function Ask({ title, name, body, press, grave, not, stays, close, done, children }) {
+export function Ask({ title, name, body, press, grave, stays, eager, close, done, children }) {
   const [seen, setSeen] = useState(null);
   const [error, setError] = useState(null);
-  const [busy, setBusy] = useState(false);
+  const [busy, once] = useOnce();
+  const [attempt, setAttempt] = useState(0);
+  const [outdated, setOutdated] = useState(null);
+  const early = useRef("");
   const [result, setResult] = useState(null);
   const said = JSON.stringify(body);
   useEffect(() => {
     let late = false;
     setSeen(null);
-    if (!body) return void setError(null);
-    act(name, { ...body, preview: true }).then((answer) => late || (setSeen(answer), setError(null)), (wrong) => late || setError(wrong));
+    setError(null);
+    if (!body) return;
+    act(name, { ...body, preview: true }).then((answer) => late || (setSeen({ ...answer, said }), early.current === said && confirm(answer)), (wrong) => late || setError(wrong));
     return () => void (late = true);
-  }, [name, said]);
-  const go = (event) => {
-    event.preventDefault();
-    setBusy(true);
-    act(name, body || {}).then((answer) => (done?.(answer), stays ? setResult(answer) : close()), (wrong) => (setError(wrong), setBusy(false)));
-  };
+  }, [name, said, attempt]);
+  const again = (wrong) => ((early.current = ""), setOutdated(wrong), setAttempt(attempt + 1));
+  const confirm = ({ plan }) => once(() => act(name, { ...body, plan }).then((answer) => (done?.(answer), stays ? setResult(answer) : close()),
+    (wrong) => (wrong.code === OUTDATED ? again(wrong) : setError(wrong))));
+  const go = (event) => (event.preventDefault(), seen?.said === said ? confirm(seen) : eager && (early.current = said));
   if (result) return html`<${Window} title=${title} close=${close}><div class="form"><p class="note ok" role="status">${result.text}</p><div class="row"><button type="button" onClick=${close}>Done</button></div></div></${Window}>`;
   return html`<${Window} title=${title} close=${close}><form onSubmit=${go}>
     ${children}
-    ${error && html`<${Wrong} error=${error} />`}
+    ${error ? html`<${Wrong} error=${error} />` : outdated && html`<${Wrong} error=${outdated} />`}
+    ${(busy || (body && !seen && !error)) && html`<p class="soft" aria-live="polite">${busy ? "Working…" : "Checking…"}</p>`}
     ${seen && !error && html`${seen.warning && html`<p class="note warn" role="alert"><${Sign} is="warn" word="" /> ${seen.warning}</p>`}<p aria-live="polite">${seen.text}</p>
       ${seen.changes?.length > 0 && html`<div class="wrap" style="max-height:230px;overflow:auto" tabindex="0"><table><thead><tr><th>Name</th><th class="num">Current</th><th class="num">New</th></tr></thead>
         <tbody>${seen.changes.map((row) => html`<tr><td>${row.what}</td><td class="num">${row.from ?? "–"}</td><td class="num">${row.to ?? "–"}</td></tr>`)}</tbody></table></div>`}
       ${seen.command && html`<${Command} text=${seen.command} />`}`}
-    <div class="row"><button class=${grave || seen?.warning ? "grave" : "main"} disabled=${busy || not || !seen || !!error}>${press}</button>
+    <div class="row"><button class=${grave || seen?.warning ? "grave" : "main"} disabled=${busy || !body || !(seen || eager) || !!error}>${press}</button>
+      ${error && html`<button type="button" onClick=${() => again(null)}>Check again</button>`}
       <button type="button" onClick=${close}>Cancel</button></div>
   </form></${Window}>`;
 }

@@ -21,7 +21,7 @@ from nebula.client.core.administration.acls import AclFilter
 from nebula.client.core.administration.jobs import JobCalls
 from nebula.client.core.client import Consume, Core
 from nebula.client.core.consuming.consumer import Consumer
-from nebula.client.core.consuming.offsets import fetch_batches
+from nebula.client.core.consuming.offsets import LATEST, fetch_batches, list_offsets
 from nebula.client.core.consuming.positions import measure_whole_batches
 from nebula.client.core.field_texts import fields_in_help
 from nebula.client.core.jobs.resend_routes import LetterRoutes
@@ -357,8 +357,12 @@ class Resend:
         """Read a record. Its batch is kept, because the next letters are usually from the same one."""
         batch = self._batches.pop(tp, {})
         if offset not in batch:
+            cluster = self._core.cluster
             try:
-                data = (await fetch_batches(self._core.cluster, tp, offset, 1, self._deadline)).data
+                await cluster.leader(tp, self._deadline)  # a fetch would wait for a partition or an offset to appear
+                if offset >= (await list_offsets(cluster, {tp: LATEST}, self._deadline))[tp][0]:
+                    return None
+                data = (await fetch_batches(cluster, tp, offset, 1, self._deadline)).data
             except (NoSuchTopic, OffsetOutOfRange):
                 return None
             batch = {each.offset: each for each in read(data[: measure_whole_batches(data)[0]], 0, tp)}
