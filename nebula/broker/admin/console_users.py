@@ -164,7 +164,7 @@ class ConsoleUsers:
         text = self._authorizer.denied(reader, operation, resource, name)
         rule = self._authorizer.verdict(requester(reader), operation, resource, name).rule
         if rule is not None and not rule.allow:  # no further ACL would help
-            text = f"{text.partition(TO_ALLOW)[0]}An administrator can remove the ACL that denies it: {describe_rule(rule)}."
+            text = f"{text.partition(TO_ALLOW)[0]}An administrator can remove this ACL: {describe_rule(rule)}."
         raise BadRequest(text, "", 403, NotAuthorised.code)
 
     @contextmanager

@@ -81,6 +81,7 @@ def abort(name: str, yes: bool, brokers: BrokerList) -> None:
         listed = client.open_transactions()
         if name not in map(typed_name, listed):
             _note_partitions_without_leader(client)
+            raise click.UsageError(f"no transaction {name!r} is open; `nebula txn list` lists the open transactions")
         transactions = select_for_abort(listed, name)
         if yes:
             for each in transactions:

@@ -130,7 +130,7 @@ class PermissionTests(AccessCase):
         self.assertFalse(finish(self.node, next_line(lines))["searched"]["done"])
         allow_all_but(self.node, "read topic orders")
         append(self.node, "orders", b"secret")
-        self.assertIn("alice read topic orders", finish(self.node, next_line(lines))["searched"]["why"])
+        self.assertIn("not authorized to read topic orders", finish(self.node, next_line(lines))["searched"]["why"])
 
     def test_events_need_the_permission_to_describe_the_cluster(self):
         """If this failed, a user of topics would see the events of everything, or a scraper would need an ACL."""
@@ -177,10 +177,11 @@ class RestrictedConsoleTests(AccessCase):
         self.assertEqual(
             [identity["values"], identity["writes"], self.get("topics", "orders")["may_publish"]], [False] * 3
         )
-        schedules = Mock(status=lambda _topic, count, _user: succeed(count > 0))
+        schedules = Mock(status=lambda _topic, count, *_more: succeed({"next": [{"id": "a"}][:count]}))
         for shows in False, True:
             self.assertEqual(
-                self.successResultOf(ScheduleHandlers(None, schedules, shows).one("a", {}, ROOT)), {"status": shows}
+                self.successResultOf(ScheduleHandlers(None, schedules, shows).one("a", {}, ROOT)),
+                {"status": {"next": [{"id": "a"}] * shows}},
             )
 
     def test_concurrent_searches_are_limited(self):

@@ -200,6 +200,7 @@ class QueueTests(JobCase):
         self.act("group-pause", group="g")
         self.act("job-retry", group="g", all=True)
         self.pass_time()
+        self.assertTrue(self.get("groups")["rows"][0]["paused"])
         self.assertIn("is paused. It has", self.get("queues")["rows"][0]["text"])
         self.assertEqual(self.act("job-discard", group="g", error="HTTP")["text"], "2 jobs of g were discarded.")
         self.act("group-resume", group="g")

@@ -42,7 +42,8 @@ class PartitionTests(ReportedCase):
         """If this failed, the only replica's node would look safe to stop, or a drain would look finished."""
         nodes = [NodeAssessment(name, "up") for name in NODES]
         handlers = ClusterHandlers(self.snapshot, Mock(assess_nodes=lambda: nodes))
-        self.snapshot.nodes["n3"].facts["all"]["other"] = "2"
+        for name, value in ("n2", "1"), ("n3", "2"):
+            self.snapshot.nodes[name].facts["all"]["other"] = value
         self.snapshot.nodes["n3"].gauges |= {"ready": False, "disk_full": True}
         self.state.carry_out(Reassign("b", 0, ("n1",)))
         response = handlers.nodes()
@@ -50,7 +51,7 @@ class PartitionTests(ReportedCase):
             columns(response["nodes"], "may_stop", "ready", "disk_full", "leads", "replicas", "partitions", "leaving"),
             [(True, True, False, 1, 2, 4, 0), (False, True, False, 1, 3, 3, 1), (True, False, True, 1, 2, 3, 0)],
         )
-        self.assertEqual(response["differ"], [{"setting": "other", "values": {"n1": None, "n2": None, "n3": "2"}}])
+        self.assertEqual(response["differ"], [{"setting": "other", "values": {"n2": "1", "n3": "2"}}])
         self.stop("n3")
         nodes[2] = NodeAssessment("n3", "away")
         self.assertEqual(

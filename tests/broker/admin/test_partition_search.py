@@ -13,7 +13,7 @@ from nebula.broker.admin.partition_search import NotHere, PartitionSearcher, Rec
 from nebula.broker.admin.search import MAX_DOWNLOAD_RECORDS, parse_search
 from nebula.model import TopicPartition
 from nebula.records.batch import read_header
-from nebula.records.record import build_batch, read_records
+from nebula.records.record import Record, build_batch, read_records
 from tests.broker.http.nodes import append, finish, replica_of
 from tests.support.simulator.broker import ManualBroker
 from tests.support.simulator.threads import JobsAtOnce
@@ -116,3 +116,21 @@ class PieceTests(SynchronousTestCase):
         searcher = PartitionSearcher(self.node.replicas, JobsAtOnce(), False)
         self.assertEqual(self.successResultOf(searcher.span("a", 0, 0, 1 << 62))[:2], (0, 4))
         self.assertEqual(self.scan(4, 9)[:2], ([], 4))
+
+
+class FieldTests(SynchronousTestCase):
+    def test_a_field_is_found_however_it_is_spelled(self):
+        """If this failed, a search would report no match for records that have the field, or match other values."""
+        for wanted, value in (
+            ("status=failed", b'\n {"status": "failed"}'),
+            ("größe=XL", rb'{"gr\u00f6\u00dfe": "XL"}'),
+            ("@type=Order", b'{"@type": "Order"}'),
+            ("a/b=1", rb'{"a\/b": 1.0}'),
+            ("tags.app.name=x", b'{"tags": {"app.name": "x"}}'),
+            ("items.sku=b", b'[{"items": [{"sku": 7}, {"sku": "b"}]}]'),
+            ("tags=b", b'{"tags": ["a", "b"]}'),
+        ):
+            record = Record(0, 0, None, value, ())
+            found = RecordFilter(value=wanted)
+            self.assertTrue(found.may_be_in(value) and found.matches(record), wanted)
+            self.assertFalse(RecordFilter(value=wanted + "2").matches(record), wanted)

@@ -101,6 +101,15 @@ class PermissionTests(ConsoleCase):
             self.assertIn(reason, f"{response['text']} {response['why']}")
         self.assertEqual(response["command"], "nebula acl check alice describe cluster")
 
+    def test_acls_with_an_address(self) -> None:
+        """If this failed, the access check would say yes for a user whom an ACL denies, or advise a useless ACL."""
+        self.node.submit(AddRules((READ._replace(host="127.0.0.1", allow=False),)))
+        check = {"user": "alice", "name": "orders"}
+        self.assertEqual([self.get("may", **check)[name] for name in ("allowed", "other_hosts")], [True, ["127.0.0.1"]])
+        self.assertFalse(self.get("may", **check, host="::ffff:127.0.0.1")["allowed"])
+        self.me = self.alice
+        self.assertIn("remove this ACL: alice may not write", str(self.refused("publish", topic="orders")))
+
     def test_users(self) -> None:
         """If this fails, a user is missing, or has the quota of another one."""
         self.assertEqual([row["password"] for row in self.get("users")["rows"]], [True, False])

@@ -8,6 +8,7 @@ import shlex
 import time
 import urllib.error
 import urllib.request
+from base64 import b64encode
 from functools import partial
 from itertools import islice
 from typing import Any
@@ -34,11 +35,15 @@ TIER = "full"
 class ConsoleBroker(Broker):
     """A test broker whose console may write."""
 
-    def __init__(self, nodes: int) -> None:
-        super().__init__(nodes, console="write")
+    credentials = ""
+
+    def __init__(self, nodes: int, **settings: Any) -> None:
+        super().__init__(nodes, console="write", **settings)
 
     def request(self, path: str, body: object = None) -> Any:
         headers = {"content-type": "application/json", "x-nebula-console": "1"}
+        if self.credentials:
+            headers["authorization"] = f"Basic {b64encode(self.credentials.encode()).decode()}"
         data = None if body is None else json.dumps(body).encode()
         try:
             with urllib.request.urlopen(urllib.request.Request(self.registry_url + path, data, headers)) as response:

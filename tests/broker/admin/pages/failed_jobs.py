@@ -11,6 +11,7 @@ QUEUE = {
     "group": "mailers", "protocol": "share", "topics": ["mails"], "state": "Stable", "trouble": None,
     "restrictions": {"paused": False, "paused_until_ms": None, "limits": "limited to 100 jobs/s"},
     "queue": {
+        "ready_is_exact": True,
         "ready": 12, "running": 4, "delayed": 0, "given_up": 0, "next_due_s": None, "partitions": [], "limits": [],
         "uncounted": 0, "dead_letter_topic": "dlq.mailers",
     },

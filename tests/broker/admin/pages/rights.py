@@ -51,6 +51,7 @@ def answer(path: str, query: dict[str, str], is_open: bool) -> Answer:
     return {
         "at": time.time(),
         "allowed": may,
+        "other_hosts": [],
         "text": text,
         "why": reason,
         "rule": rule_row,

@@ -449,6 +449,7 @@ class World:
             "trouble": trouble,
             "held_up": False,
             "dead_letters": 0,
+            "paused": False,
         }
 
     def group(self, name: str) -> Answer:
