@@ -154,8 +154,7 @@ class Console(NodeService):
         self._links, self._turns, self._clock, self._wall_ms = links, turns, turns.clock, wall_ms
         self._tell, self._chaos, self._failures = tell, chaos, failures
         self._calls = calls = links.peer_calls
-        self._searcher = searcher
-        self._readers = readers
+        self._searcher, self._readers = searcher, readers
         self.reader, self.prove = readers.reader, readers.prove
         self._serve_reports(reporter, group_reports)
         read_event_archive.serve(calls, past)

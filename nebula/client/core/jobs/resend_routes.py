@@ -22,13 +22,13 @@ GROUPS_AT_ONCE = 50
 MAX_NAMED_GROUPS = 3
 
 
-class LetterRoute(NamedTuple):
+class ResendRoute(NamedTuple):
     topic: str
     queue: str | None = None
     """The share group whose retry topic this is, if the record is to become a retry."""
 
 
-class LetterRoutes:
+class ResendRoutes:
     """The routes of one resend."""
 
     def __init__(
@@ -37,28 +37,28 @@ class LetterRoutes:
         """`to`, `group` and `all_groups` are the arguments of `resend_dead_letters`."""
         self._core, self._deadline = core, deadline
         self._to, self._is_for_one_group, self._all_groups = to, bool(group), all_groups
-        self._routes: dict[tuple[str, str], LetterRoute] = {}
+        self._routes: dict[tuple[str, str], ResendRoute] = {}
         self._topics: dict[str, set[str]] = {}
         """The topics that each group reads, as far as they were needed."""
 
-    async def route(self, origin: str, group: str) -> LetterRoute:
+    async def route(self, origin: str, group: str) -> ResendRoute:
         """The route of a group's letters from the topic `origin`. :raises ResendRefused: there is none."""
         if (origin, group) not in self._routes:
             self._routes[origin, group] = await self._choose(origin, group)
         return self._routes[origin, group]
 
-    async def _choose(self, origin: str, group: str) -> LetterRoute:
+    async def _choose(self, origin: str, group: str) -> ResendRoute:
         if self._to is not None:
-            return LetterRoute(self._to)
+            return ResendRoute(self._to)
         if await self._core.cluster.missing_topics([origin], self._deadline()):
             raise ResendRefused(f"the letters are from the topic {origin!r}, which does not exist. Create it first")
         if self._all_groups:
-            return LetterRoute(origin)
-        retries = LetterRoute(retry_topic(group), group)
+            return ResendRoute(origin)
+        retries = ResendRoute(retry_topic(group), group)
         if self._is_for_one_group and retries.topic in await self._topics_of(group):
             return retries
         if origin == retries.topic or not (problem := await self._other_readers(origin, group)):
-            return LetterRoute(origin)
+            return ResendRoute(origin)
         # A letter can name any group, so it must not reach a queue that does not read its topic.
         if group and {retries.topic, origin} <= await self._topics_of(group):
             return retries

@@ -24,7 +24,7 @@ from nebula.client.core.consuming.consumer import Consumer
 from nebula.client.core.consuming.offsets import LATEST, fetch_batches, list_offsets
 from nebula.client.core.consuming.positions import measure_whole_batches
 from nebula.client.core.field_texts import fields_in_help
-from nebula.client.core.jobs.resend_routes import LetterRoutes
+from nebula.client.core.jobs.resend_routes import ResendRoutes
 from nebula.client.core.membership.commits import NOBODY, CommittedOffset, NonMemberCoordinator, fetch_committed
 from nebula.client.core.producing.transactions import ABORT_S, ClientTransactions
 from nebula.client.core.records.building import Message, read
@@ -140,7 +140,7 @@ class Resend:
         """
         self._core, self._topic, self._seconds, self._to = core, topic, seconds, to
         self._group, self._jobs, self._rules = group, jobs, rules or self._request_rules
-        self._routes = LetterRoutes(core, lambda: self._deadline, to, group, all_groups)
+        self._routes = ResendRoutes(core, lambda: self._deadline, to, group, all_groups)
         self.ends: dict[int, int] = {}
         """The offset in each partition before which `run` has handled the letters."""
         self.has_more = False

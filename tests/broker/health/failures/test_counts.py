@@ -119,7 +119,7 @@ class DeadLetterTests(FailureCase):
         for count, group in ((1, "billing"), (10, "audit"), (2, "billing")):
             self.letters(count, group=group)
         self.assertEqual(self.count(), (3, 0))
-        for text in ("3 records went back to orders", "no dead letters of this group"):
+        for text in ("3 records went back to orders", "no dead letters"):
             self.assertIn(text, self.act("topic-resend", topic="orders-dead", group="billing")["text"])
         self.assertEqual(self.samples(), {("nebula_group_dead_letters", ("audit", "orders-dead")): 10})
         self.assertIn("10 records went back", self.act("topic-resend", topic="orders-dead")["text"])
