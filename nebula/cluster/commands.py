@@ -89,7 +89,7 @@ class RegisterNode:
     """The level at which the cluster was founded, if this node was one of the founders.
     Only that of the cluster's first registration takes effect."""
     rack: str = ""
-    """The node's rack; empty if none is set. Registrations include it from level 3 on."""
+    """The node's rack; empty if none is set."""
 
 
 @dataclass(frozen=True, slots=True)

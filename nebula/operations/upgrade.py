@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING
 
 from nebula.concurrency import map_concurrently
 from nebula.errors.client import ClientError
-from nebula.levels import FIRST
 from nebula.operations import report_paths
 from nebula.operations.errors import OperationFailed
 from nebula.operations.reports import fetch_report
@@ -48,7 +47,7 @@ def older_and_unreachable(levels: LevelsReport) -> tuple[list[str], list[str]]:
 
 def has_first_release(levels: LevelsReport | None) -> bool:
     """Whether a node runs the first release, which does not report its state to the others."""
-    return levels is not None and FIRST in levels["nodes"].values()
+    return levels is not None and 1 in levels["nodes"].values()
 
 
 def upgrade_levels(client: NebulaClient) -> LevelsReport | None:

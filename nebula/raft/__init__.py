@@ -187,8 +187,8 @@ The leader does not step down for its re-election, so that no client's request f
   keeps serving reads. What its peers have acknowledged stays true, but only positions of t+1 can move the commit.
 - If it hears of another leader or a later term, or has not won after `REELECTION_TIMEOUTS`, it is deposed as usual.
 
-Both forms of a change obey the same conditions, and every node from cluster level 5 on reads both. So the form is each
-leader's own choice: one log may alternate between them, and nodes need not learn of a new level at the same time.
+Both forms of a change obey the same conditions, and every node reads both. So the form is each
+leader's own choice: one log may alternate between them.
 
 What is not done here
 =====================

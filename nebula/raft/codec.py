@@ -1,14 +1,9 @@
-"""Raft messages as bytes: a fixed head per kind, then a run's batches uncopied.
-
-Nodes of the first release do not say how far their logs are compacted, and do not understand whoever does.
-What their leaders say in that field means less: that every replica has the log so far, not that it is compacted.
-"""
+"""Raft messages as bytes: a fixed head per kind, then a run's batches uncopied."""
 
 from __future__ import annotations
 
 import struct
 
-from nebula.levels import FIRST, NEWEST, Level
 from nebula.model import OFFSETS, TERMS, Buffer, DecodeError, GroupID, Offset, Position, Term
 from nebula.raft import messages as m
 from nebula.raft.messages import RaftMessage
@@ -19,13 +14,10 @@ HEAD = struct.Struct(">BIq")
 POSITION = struct.Struct(">qq")
 GRANT = struct.Struct(">B")
 IF_UNANIMOUS = 2
-"""The code of a vote that counts only if all voters grant theirs; an ordinary vote has 1. Releases up to 0.3.0 count it
-as any other, as they do their own votes of this kind."""
+"""The code of a vote that counts only if all voters grant theirs; an ordinary vote has 1."""
 ROUND = struct.Struct(">qqq")
 BEAT = struct.Struct(">qqqqq")
 BEAT_REPLY = struct.Struct(">qqqqq")
-FIRST_BEAT_REPLY = struct.Struct(">qqqq")
-"""The layout of a heartbeat reply in the first release."""
 REJECTION = struct.Struct(">qqqqq")
 APPEND = struct.Struct(">qqqqqqq")
 PREVOTE, PREVOTE_REPLY, VOTE, VOTE_REPLY, APPEND_, REPLY, REJECT, HEARTBEAT, HEARTBEAT_REPLY, INSTALL, TIMEOUT = range(
@@ -35,8 +27,8 @@ _LASTS: dict[type, int] = {m.PreVote: PREVOTE, m.Vote: VOTE}
 _GRANTS: dict[type, int] = {m.PreVoteReply: PREVOTE_REPLY, m.VoteReply: VOTE_REPLY}
 
 
-def encode(group: GroupID, message: RaftMessage, level: Level = NEWEST) -> list[Buffer]:
-    """Chunks of one message, for a node that knows this level; record bytes are the run's own buffers."""
+def encode(group: GroupID, message: RaftMessage) -> list[Buffer]:
+    """Chunks of one message; record bytes are the run's own buffers."""
     if isinstance(message, m.Append):
         head = HEAD.pack(APPEND_, group, message.term) + APPEND.pack(
             *message.prev, *message.commit, *message.run.end, message.round
@@ -48,10 +40,7 @@ def encode(group: GroupID, message: RaftMessage, level: Level = NEWEST) -> list[
         beat = BEAT.pack(*message.commit, message.round, message.start, message.settled)
         return [HEAD.pack(HEARTBEAT, group, message.term) + beat]
     if isinstance(message, m.HeartbeatReply):
-        if level == FIRST:
-            reply = FIRST_BEAT_REPLY.pack(*message.match, message.round, message.start)
-        else:
-            reply = BEAT_REPLY.pack(*message.match, message.round, message.start, message.compacted)
+        reply = BEAT_REPLY.pack(*message.match, message.round, message.start, message.compacted)
         return [HEAD.pack(HEARTBEAT_REPLY, group, message.term) + reply]
     return [_encode_other(group, message)]
 
@@ -71,8 +60,8 @@ def _encode_other(group: GroupID, message: RaftMessage) -> bytes:
     return HEAD.pack(TIMEOUT, group, message.term)
 
 
-def decode(view: memoryview, level: Level = NEWEST) -> tuple[GroupID, RaftMessage]:
-    """Decode one message of a node that knows this level. :raises DecodeError: its bytes are not valid."""
+def decode(view: memoryview) -> tuple[GroupID, RaftMessage]:
+    """Decode one message. :raises DecodeError: its bytes are not valid."""
     try:
         kind, group, term = HEAD.unpack_from(view)
         if term not in TERMS:
@@ -85,7 +74,7 @@ def decode(view: memoryview, level: Level = NEWEST) -> tuple[GroupID, RaftMessag
         if kind == REPLY:
             t, o, round_ = ROUND.unpack(view[HEAD.size :])
             return group, m.AppendReply(term, _checked_position(t, o), round_)
-        return group, _decode_other(kind, term, view[HEAD.size :], level)
+        return group, _decode_other(kind, term, view[HEAD.size :])
     except (struct.error, KeyError) as bad:
         raise DecodeError(f"not a Raft message: {bad}") from bad
 
@@ -106,7 +95,7 @@ def _install(term: Term, start: StartRecord) -> RaftMessage:
     return m.Install(term, start)
 
 
-def _decode_other(kind: int, term: int, body: memoryview, level: Level) -> RaftMessage:
+def _decode_other(kind: int, term: int, body: memoryview) -> RaftMessage:
     if kind == REJECT:
         t, o, round_, pt, po = REJECTION.unpack(body)
         prev = Position(pt, po)
@@ -115,13 +104,9 @@ def _decode_other(kind: int, term: int, body: memoryview, level: Level) -> RaftM
         )
     if kind == HEARTBEAT:
         t, o, round_, start, settled = BEAT.unpack(body)
-        return m.Heartbeat(
-            term, _checked_position(t, o), round_, _checked_position(0, start).offset, 0 if level == FIRST else settled
-        )
+        return m.Heartbeat(term, _checked_position(t, o), round_, _checked_position(0, start).offset, settled)
     if kind == HEARTBEAT_REPLY:
-        t, o, round_, start, compacted = (
-            BEAT_REPLY.unpack(body) if level > FIRST else (*FIRST_BEAT_REPLY.unpack(body), 0)
-        )
+        t, o, round_, start, compacted = BEAT_REPLY.unpack(body)
         return m.HeartbeatReply(term, _checked_position(t, o), round_, _checked_position(0, start).offset, compacted)
     if kind in (PREVOTE, VOTE):
         last = _checked_position(*POSITION.unpack(body))

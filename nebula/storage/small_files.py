@@ -23,6 +23,7 @@ from typing import NamedTuple
 from crc32c import crc32c
 
 from nebula.model import START, DecodeError, Position
+from nebula.old_formats.logs import current_quarantine
 from nebula.records.entries import StartRecord, checked_body, with_checksum
 from nebula.storage.layout import SegmentFiles
 from nebula.storage.read_errors import read_small_file
@@ -75,8 +76,7 @@ class Quarantine(NamedTuple):
     """The log may have reached further than `position`."""
 
     def encode(self) -> bytes:
-        """JSON, whose last field is the CRC-32C of the others.
-        Releases up to 0.3.0 write and read only the first three fields."""
+        """JSON, whose last field is the CRC-32C of the others."""
         fields = [*self.position, self.note, self.former_end_unknown]
         return json.dumps([*fields, crc32c(json.dumps(fields).encode())]).encode()
 
@@ -84,11 +84,11 @@ class Quarantine(NamedTuple):
     def decode(cls, data: bytes) -> Quarantine:
         """Decode the file's content. :raises DecodeError: it is corrupt."""
         try:
-            term, offset, *rest = json.loads(data)
-            found = cls(Position(term, offset), *rest[:2])
+            term, offset, note, former_end_unknown, crc = current_quarantine(json.loads(data))
+            found = cls(Position(term, offset), note, former_end_unknown)
         except (ValueError, TypeError) as torn:
             raise DecodeError(f"a quarantine file that cannot be decoded: {torn}") from torn
-        if len(rest) > 1 and found.encode() != data:
+        if crc is not None and found.encode() != data:
             raise DecodeError("a quarantine file with a wrong checksum")
         return found
 
@@ -110,7 +110,7 @@ class Cleaning:
     """The range of those segments; None if they may be anywhere."""
 
     def encode(self) -> bytes:
-        """CRC-32C, then JSON. Releases up to 0.6.0 take a range for true, and then read the whole log."""
+        """CRC-32C, then JSON."""
         return with_checksum(json.dumps([self.generation, self.clean, self.replacing or self.running]).encode())
 
     @classmethod

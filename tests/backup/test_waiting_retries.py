@@ -4,7 +4,7 @@ from nebula.backup.catalog import BackupFailed
 from nebula.backup.cluster_access import ShareProgress
 from nebula.backup.restore_points import prune
 from nebula.errors.client import NotAuthorised, TimedOut
-from nebula.levels import EIGHTH, OWNED_RETRIES
+from nebula.levels import OWNED_RETRIES
 from nebula.model import TopicPartition
 from nebula.records.retries import GROUP_CONFIG
 from tests.backup.memory_cluster import COMPACTED, T0, MemoryCase, MemoryCluster, before
@@ -55,7 +55,7 @@ class BackupTests(RetryCase):
         """If this failed, a backup that could not look for retries would seem complete."""
         before(self.old, "describe_topic", NotAuthorised("no"), lambda name: name == RETRIES.topic)
         self.back_up(["t"])
-        self.old.reports["levels"] = {"finalized": EIGHTH}
+        self.old.reports["levels"] = {"finalized": 8}
         self.back_up(["t"], notes=["not verified: whether retry.q has waiting retries"])
         before(self.old, "describe_topic", TimedOut("slow"), lambda name: name == RETRIES.topic)
         self.back_up(["t"], incomplete=["a check for the waiting retries"])
@@ -85,7 +85,7 @@ class RestoreTests(RetryCase):
         """If this failed, a restored retry topic would lose its group, or a cluster of level 8 would refuse it."""
         self.old.topic("retry.q").configs[GROUP_CONFIG] = "q"
         self.back_up()
-        for level, owner in ((OWNED_RETRIES, "q"), (EIGHTH, None)):
+        for level, owner in ((OWNED_RETRIES, "q"), (8, None)):
             self.new = MemoryCluster("old")
             self.new.reports["levels"] = {"finalized": level}
             self.restore("t")

@@ -114,7 +114,7 @@ class SingleNodeTests(LifecycleCase):
             [[problem["kind"] for problem in now[key]] for key in ("troubles", "minor_troubles", "lost_jobs")],
             [["fitness", "mirror"], ["file_system"], ["lost_jobs"]],
         )
-        self.assertEqual((now["persists"], now["disk_full"], now["limits"]), (False, False, self.node.fitness.limits))
+        self.assertEqual((now["disk_full"], now["limits"]), (False, self.node.fitness.limits))
         samples = list(self.node.observer.samples())
         for sample in (
             ("nebula_ready", (), 0),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from dataclasses import replace
+from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -17,9 +18,10 @@ from nebula.cluster.commands import (
     SetConfigs,
     encode,
 )
+from nebula.cluster.configs import DEFINITIONS
 from nebula.cluster.needed_levels import needed_level
 from nebula.cluster.state import ClusterState
-from nebula.levels import FIRST, NEWEST, OLDEST, SECOND, THIRD
+from nebula.levels import NEWEST, OLDEST
 from nebula.model import DecodeError
 
 TIER = "quick"
@@ -41,13 +43,11 @@ class FinalizedLevelTests(SynchronousTestCase):
     def test_the_first_registration_sets_the_level(self) -> None:
         """If this failed, a node would write into an older cluster what its other nodes cannot read,
         or a new one would lack features."""
-        self.assertEqual(state_of(replace(NODE, raft=None)).level, FIRST)
-        self.assertEqual(state_of(NODE).level, SECOND)
-        self.assertEqual(state_of(replace(NODE, founded=THIRD)).level, THIRD)
-        upgraded = state_of(
-            replace(NODE, raft=None), replace(NODE, founded=THIRD), replace(NODE, name="n2", founded=THIRD)
-        )
-        self.assertEqual(upgraded.level, FIRST, "only the first registration of all founds a cluster")
+        self.assertEqual(state_of(replace(NODE, raft=None)).level, 1)
+        self.assertEqual(state_of(NODE).level, 2)
+        self.assertEqual(state_of(replace(NODE, founded=3)).level, 3)
+        upgraded = state_of(replace(NODE, raft=None), replace(NODE, founded=3), replace(NODE, name="n2", founded=3))
+        self.assertEqual(upgraded.level, 1, "only the first registration of all founds a cluster")
 
     def test_the_level_only_rises(self) -> None:
         """If this failed, a command that was sent twice could take away what is in use."""
@@ -60,7 +60,7 @@ class FinalizedLevelTests(SynchronousTestCase):
 
     def test_an_access_command_raises_the_level_to_two(self) -> None:
         """If this failed, a node would load a snapshot without the current users, and admit everyone."""
-        self.assertEqual(state_of(replace(NODE, raft=None), DropCredential("ann", "SCRAM-SHA-256")).level, SECOND)
+        self.assertEqual(state_of(replace(NODE, raft=None), DropCredential("ann", "SCRAM-SHA-256")).level, 2)
 
     def test_a_newer_level_is_refused(self) -> None:
         """If this failed, a node that went back too far would misread what the others have written since."""
@@ -80,16 +80,15 @@ class NeededTests(SynchronousTestCase):
     def test_a_command_needs_the_level_of_its_newest_part(self) -> None:
         """If this failed, an older node would refuse a topic that the others make,
         and number all later ones differently."""
-        plain, newer = {"retention.ms": "5"}, {"retention.ms": "5", "nebula.restoring": "true"}
-        edit = ("log.preallocate", "set", "true")
+        self.enterContext(mock.patch.dict(DEFINITIONS, new=replace(DEFINITIONS["retention.ms"], since=NEWEST)))
+        plain, newer = {"retention.ms": "5"}, {"retention.ms": "5", "new": "5"}
         for command, level in (
-            (CreateTopic("a", "1", (), plain), FIRST),
-            (CreateTopic("a", "1", (), newer), THIRD),
-            (SetConfigs("a", newer), THIRD),
-            (EditConfigs("topic", "a", (("preallocate", "set", "true"),)), FIRST),
-            (EditConfigs("cluster", "", (edit,)), SECOND),
-            (DropCredential("ann", "SCRAM-SHA-256"), SECOND),
-            (NODE, FIRST),
+            (CreateTopic("a", "1", (), plain), OLDEST),
+            (CreateTopic("a", "1", (), newer), NEWEST),
+            (SetConfigs("a", newer), NEWEST),
+            (EditConfigs("topic", "a", (("new", "set", "5"),)), NEWEST),
+            (EditConfigs("group", "g", (("new", "set", "5"),)), OLDEST),
+            (NODE, OLDEST),
         ):
             self.assertEqual(needed_level(command), level, command)
 

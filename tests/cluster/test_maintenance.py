@@ -15,7 +15,7 @@ from nebula.cluster.commands import (
     UnregisterNode,
 )
 from nebula.cluster.state import ClusterState
-from nebula.levels import FIFTH
+from nebula.levels import OLDEST
 from nebula.model import Voter
 
 TIER = "quick"
@@ -25,7 +25,7 @@ class MaintenanceTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.state = ClusterState()
         for name in ("n1", "n2", "n3"):
-            self.apply(RegisterNode(name, "old", "h", 1, founded=FIFTH))
+            self.apply(RegisterNode(name, "old", "h", 1, founded=OLDEST))
         self.apply(CreateTopic("t", "1" * 32, ((0, ("n2",)), (0, ("n1", "n2")))))
 
     def apply(self, command: Command) -> str | None:

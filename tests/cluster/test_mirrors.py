@@ -21,9 +21,8 @@ from nebula.cluster.mirrors import (
     SetMirror,
     SetMirroredLogs,
 )
-from nebula.cluster.needed_levels import needed_level
 from nebula.cluster.state import ClusterState
-from nebula.levels import FIFTH, SEVENTH
+from nebula.levels import OLDEST
 from tests.cluster.test_json_forms import RULE
 from tests.cluster.test_levels import NODE, state_of
 
@@ -38,7 +37,7 @@ CLAIM, SET = ClaimMirroredLogs(((1, 3),)), SetMirroredLogs(((1, MirroredLog(3, 7
 
 class MirrorStateTests(SynchronousTestCase):
     def setUp(self) -> None:
-        self.state = state_of(replace(NODE, founded=FIFTH), *COMMANDS)
+        self.state = state_of(replace(NODE, founded=OLDEST), *COMMANDS)
 
     def test_snapshot(self) -> None:
         """If this failed, a node that starts from a snapshot would forget a mirror, a stopped partition,
@@ -49,11 +48,9 @@ class MirrorStateTests(SynchronousTestCase):
         self.assertEqual(vars(ClusterState.decode(self.state.encode()).mirrors), vars(self.state.mirrors))
         self.assertTrue(all(vars(self.state.mirrors).values()))
 
-    def test_users_wait_for_their_level(self) -> None:
-        """If this failed, a node of 0.4.0 would fail to read a snapshot, or would forget that users are copied."""
-        self.assertEqual(len(self.state.mirrors.to_json()["definitions"][0]), 6)
+    def test_users_are_stored(self) -> None:
+        """If this failed, a node would forget that users are copied."""
         self.state.carry_out(with_users := replace(CREATE, users=True))
-        self.assertEqual((needed_level(CREATE), needed_level(with_users)), (FIFTH, SEVENTH))
         self.assertEqual(ClusterState.decode(self.state.encode()).mirrors.definitions["old"], with_users)
 
     def test_a_repeated_report(self) -> None:

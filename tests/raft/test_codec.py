@@ -8,7 +8,6 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.levels import FIRST
 from nebula.model import TERMS, DecodeError, Position, Voter
 from nebula.raft import codec
 from nebula.raft import messages as m
@@ -81,14 +80,3 @@ class CodecTests(SynchronousTestCase):
         self.refused(m.Install(4, replace(START, visible=1 << 62)))
         self.refused(m.Heartbeat(4, HERE, 1, 1 << 62))
         self.refused(m.HeartbeatReply(4, HERE, 1, -1))
-
-    def test_the_first_release(self) -> None:
-        """If this failed, nodes of the first release would close their connections,
-        or a deletion would be forgotten that a replica there can still undo."""
-        for message, arrives in (
-            (m.HeartbeatReply(4, HERE, 1, 2, 3), m.HeartbeatReply(4, HERE, 1, 2)),
-            (m.Heartbeat(4, HERE, 1, 2, 3), m.Heartbeat(4, HERE, 1, 2)),
-        ):
-            data = b"".join(map(bytes, codec.encode(5, message, FIRST)))
-            self.assertEqual(codec.decode(memoryview(data), FIRST), (5, arrives))
-        self.assertEqual(codec.encode(5, m.HeartbeatReply(4, HERE, 1, 2, 3), FIRST)[0][codec.HEAD.size :], FOUR_NUMBERS)

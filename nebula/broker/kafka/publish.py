@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 
 from attrs import define
 from twisted.internet.defer import Deferred
@@ -19,10 +18,9 @@ from nebula.broker.process.clock import Clock, pause
 from nebula.broker.replicas.commit_budget import CommitBudget
 from nebula.broker.replicas.internal_producer import InternalProducer
 from nebula.broker.replicas.replica_manager import Replicas
-from nebula.cluster.admission import Admission, TopicNotWritable
+from nebula.cluster.admission import Admission
 from nebula.cluster.topics import INTERNAL, BadTopicName, Topic, validate_name
 from nebula.model import InvalidBatch, NebulaError, NotLeading, TopicPartition
-from nebula.raft import Overloaded
 from nebula.records.batch import Header
 from nebula.records.partitioner import partition_of
 from nebula.records.record import HeaderPair, build_batch
@@ -86,9 +84,6 @@ class InProcessPublisher:
                     raise  # it would be refused again
                 except NebulaError as refused:
                     error = refused
-                    # The refusal of a release up to 0.4.0 arrives as text, so check whether the batch is at fault.
-                    with suppress(Overloaded, TopicNotWritable):
-                        self._admit_batch(Admission.of(known.configs), TopicPartition(topic, index), bytearray(batch))
             elif self._cluster.state.nodes:
                 error = await self._topics.first_use(topic) or error
             await pause(self._reactor, PAUSE)

@@ -131,15 +131,6 @@ def code_of(error: BaseException) -> int:
     return errors.UNKNOWN_SERVER_ERROR
 
 
-def unsupported_code(caught_up: bool, meanwhile: int = errors.COORDINATOR_LOAD_IN_PROGRESS) -> int:
-    """The error code for a request that needs a higher cluster level.
-
-    UNSUPPORTED_VERSION is fatal for clients.
-    A node that has not caught up does not know the level yet, so it returns the retriable code `meanwhile`.
-    """
-    return errors.UNSUPPORTED_VERSION if caught_up else meanwhile
-
-
 def known_code(call: str, version: int, code: int) -> int:
     """Return `code`, or its substitute if this version of the API does not have it."""
     since, before = NEWER.get((call, code), (0, code))

@@ -55,7 +55,7 @@ class ProcessStamp(NamedTuple):
 
     @classmethod
     def of(cls, hello: Hello) -> ProcessStamp:
-        """The stamp of a hello. The first releases send none, which counts as 0."""
+        """The stamp of a hello."""
         number = hello.get("said", 0)
         return cls(str(hello.get("run", "")), number if isinstance(number, int) else 0)
 

@@ -7,7 +7,6 @@ import struct
 from collections.abc import Callable
 from typing import Any
 
-from nebula.levels import Level
 from nebula.model import Buffer, DecodeError, GroupID
 from nebula.raft import codec
 
@@ -27,7 +26,7 @@ ANSWER: dict[str, type | tuple[type, ...]] = {"id": int}
 LENGTH = struct.Struct(">I")
 """The length prefix of each frame, and of each Raft message in a frame."""
 PORTS = range(1, 1 << 16)
-NOTHING: tuple[Any, GroupID, Level, list[Buffer], int] = None, -1, 0, [], 0
+NOTHING: tuple[Any, GroupID, list[Buffer], int] = None, -1, [], 0
 
 
 class MessageEncoder:
@@ -36,16 +35,15 @@ class MessageEncoder:
     def __init__(self) -> None:
         self._latest = NOTHING
 
-    def encode(self, group: GroupID, message: Any, level: Level) -> tuple[list[Buffer], int]:
-        """Encode a message with its length prefix for a node that supports `level`.
-        Returns the chunks and their size."""
-        latest, of, known, chunks, size = self._latest
-        if latest is not message or of != group or known != level:
-            chunks = codec.encode(group, message, level)
+    def encode(self, group: GroupID, message: Any) -> tuple[list[Buffer], int]:
+        """Encode a message with its length prefix. Returns the chunks and their size."""
+        latest, of, chunks, size = self._latest
+        if latest is not message or of != group:
+            chunks = codec.encode(group, message)
             size = sum(map(len, chunks))
             chunks[0] = LENGTH.pack(size) + chunks[0]
             size += LENGTH.size
-            self._latest = message, group, level, chunks, size
+            self._latest = message, group, chunks, size
         return chunks, size
 
     def forget(self) -> None:
@@ -54,7 +52,7 @@ class MessageEncoder:
 
 
 def step_messages(
-    frame: memoryview, at: int, level: Level, step: Callable[[GroupID, Any], None], must_wait: Callable[[], bool]
+    frame: memoryview, at: int, step: Callable[[GroupID, Any], None], must_wait: Callable[[], bool]
 ) -> int:
     """Pass a frame's Raft messages from the position `at` on to `step`, until the rest must wait; return its position.
 
@@ -65,7 +63,7 @@ def step_messages(
         length = LENGTH.unpack_from(frame, at)[0] if size - at >= 4 else size
         if length > size - at - 4:
             raise DecodeError("a Raft message longer than its frame")
-        step(*codec.decode(frame[at + 4 : at + 4 + length], level))
+        step(*codec.decode(frame[at + 4 : at + 4 + length]))
         at += 4 + length
         if at < size and must_wait():
             break

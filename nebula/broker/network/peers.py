@@ -58,7 +58,7 @@ from nebula.broker.replicas.fast_path import FastPath
 from nebula.broker.security.trust.node_trust import NodeTrust
 from nebula.broker.security.trust.stage import SecurityStage
 from nebula.gossip.member import UNSPECIFIED
-from nebula.levels import FIRST, NUMBERED_CALLS, Level, is_too_old, level_of, supports_level
+from nebula.levels import OLDEST, Level, is_too_old, level_of, supports_level
 from nebula.model import Buffer, DecodeError, GroupID, NebulaError, NodeName, Voter
 from nebula.platforms import set_user_timeout
 from nebula.ports import Ports
@@ -158,8 +158,7 @@ class Peers:
         """When each node last sent a frame on a connection of its own, in monotonic seconds.
         Responses do not count: a node that can only respond cannot lead."""
         self.relays: dict[NodeName, Relay] = {}
-        """The nodes whose links are cut, and whose calls a third node passes on (`link_monitor.py`).
-        All support numbered calls."""
+        """The nodes whose links are cut, and whose calls a third node passes on (`link_monitor.py`)."""
         self.addresses: dict[NodeName, tuple[str, int]] = {}
         self._elsewhere: dict[NodeName, tuple[str, int]] = {}
         """Alternative addresses reported for connected nodes, to be tried when they become unreachable."""
@@ -326,7 +325,7 @@ class Peers:
         is_urgent = isinstance(message, Append) and message.run.size <= LIGHT_BYTES and self.is_urgent(to, group)
         link = links[isinstance(message, (Append, Install)) and not is_urgent]
         if link.protocol_now is not None and link.remote is not None and link.remote["incarnation"] == to.incarnation:
-            link.queue(*self._encoder.encode(group, message, link.protocol_now.level))
+            link.queue(*self._encoder.encode(group, message))
 
     def attach_to(self, fast_path: FastPath) -> None:
         """Let the fast path read the connections that other nodes make."""
@@ -366,15 +365,15 @@ class Peers:
             wrapped = self._order.wrap(receiver, method, params)
             return self.call_directly(through, relay_call.name, [name, NUMBERED_CALL, wrapped])
         control = self._control(name)
-        if control is None or control.remote is None or control.level < NUMBERED_CALLS:
+        if control is None or control.remote is None:
             return self.call_directly(name, method, params)
         wrapped = self._order.wrap(ProcessStamp.of(control.remote), method, params)
         return self.call_directly(name, NUMBERED_CALL, wrapped)
 
     def level_for_calls(self, name: NodeName) -> Level:
-        """A level that the process supports which a call to `name` would reach now."""
+        """A level that the process supports which a call to `name` would reach now; 0 if none."""
         control = self._control(name)
-        return NUMBERED_CALLS if name in self.relays else control.level if control is not None else FIRST
+        return OLDEST if name in self.relays else control.level if control is not None else 0
 
     def _control(self, name: NodeName) -> PeerProtocol | None:
         return self._links[name][0].protocol_now if name in self._links else None
@@ -454,7 +453,7 @@ class PeerProtocol(FramedProtocol):
         """Set on the dialling side."""
         self.remote: Hello | None = None
         self._sent_hello: Hello | None = None
-        self.level = FIRST
+        self.level: Level = 0
         """The highest level that the other side knows (`nebula.levels`)."""
         self._sender: Voter | None = None
         """The peer's identity in the form that Raft messages need."""
@@ -521,7 +520,7 @@ class PeerProtocol(FramedProtocol):
             if frame[0] == RAFT and self._sender is not None and self._step is not None:
                 self.peers.heard[self._sender.node] = self.peers.seconds()
                 must_wait = self.peers.waiting_connections.must_wait
-                return step_messages(frame, at, self.level, partial(self._step, self._sender), must_wait)
+                return step_messages(frame, at, partial(self._step, self._sender), must_wait)
             self._take(frame)
         except DecodeError as error:
             self.frame_error(error)

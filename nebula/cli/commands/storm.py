@@ -36,7 +36,7 @@ from nebula.platforms import require_linux
     "--upgrade-from",
     type=click.Path(exists=True, file_okay=False, resolve_path=True),
     default="",
-    help="Start with an earlier version of Nebula, installed in this directory with `pip install --target`, "
+    help="Start with Nebula 0.7.0 or later, installed in this directory with `pip install --target`, "
     "and upgrade it during the test.",
 )
 @click.option(

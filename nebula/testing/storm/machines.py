@@ -71,8 +71,7 @@ class Machines(ProcessCluster):
         self._cuts_lock = Lock()
         """Held from a change of the cuts until Linux has applied it.
         Otherwise an earlier state could be applied last, and stay."""
-        # INSECURE lets a node without authentication listen on an address other than loopback. An earlier version that
-        # does not know this variable ignores it.
+        # INSECURE lets a node without authentication listen on an address other than loopback.
         super().__init__(size, 5001 if privileges.network else None, directory, {**settings, "INSECURE": "true"})
         self.old = set(self.names if earlier_version else ())
         """The nodes that run the earlier version."""

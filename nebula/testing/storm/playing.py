@@ -5,12 +5,15 @@ from __future__ import annotations
 import json
 import logging
 import os
+import re
 import shutil
 from dataclasses import dataclass
 from functools import partial
 from importlib.util import find_spec
+from pathlib import Path
 
 from nebula.errors.extras import install_hint
+from nebula.levels import OLDEST_VERSION
 from nebula.testing.storm.shelter import Privileges, sheltered
 
 
@@ -35,19 +38,29 @@ def play(order: Order) -> int:
     return sheltered(partial(_play, order))
 
 
+def _is_too_old(directory: str) -> bool:
+    """Whether a directory has a release of Nebula whose nodes cannot run beside those of this one."""
+    package = Path(directory, "nebula")
+    source = "".join(path.read_text() for path in package.glob("__init__.py"))
+    version = re.search(r'^__version__ = "(\d+)\.(\d+)', source, re.MULTILINE)
+    return version is not None and [*map(int, version.groups())] < [*map(int, OLDEST_VERSION.split(".")[:2])]
+
+
 def tier_problem(tier_server: str, faults: tuple[str, ...] | None, before: str) -> str:
     """The reason why these options of a storm cannot be combined; empty if they can."""
     from nebula.testing.storm.faults import FAULTS, LINK_OUTAGE, PARTIAL, expanded
 
+    if before and _is_too_old(before):
+        return f"A rolling upgrade begins with {OLDEST_VERSION} or later. Give --upgrade-from such a release"
     if before and set(expanded(faults or ())) & set(expanded([PARTIAL])):
-        return "Earlier releases do not handle partial failures. Remove --upgrade-from, or choose other --faults"
+        return "An upgrade cannot be combined with partial failures. Remove --upgrade-from, or choose other --faults"
     if before and LINK_OUTAGE in (faults or ()):
-        return f"Earlier releases do not handle {LINK_OUTAGE}. Remove --upgrade-from, or choose other --faults"
+        return f"An upgrade cannot be combined with {LINK_OUTAGE}. Remove --upgrade-from, or choose other --faults"
     if not tier_server:
         store_faults = [name for name in faults or () if name in FAULTS and not FAULTS[name].nodes]
         return f"The fault {store_faults[0]} needs an object store. Add --tier-server" if store_faults else ""
     if before:
-        return "Earlier releases have no tiered storage. Remove --upgrade-from or --tier-server"
+        return "An upgrade cannot be combined with tiered storage. Remove --upgrade-from or --tier-server"
     if shutil.which(tier_server) is None or not os.path.basename(tier_server).startswith(("minio", "moto")):
         return f"{tier_server} is not the program minio or moto_server. Install one, and pass its path to --tier-server"
     return "" if find_spec("obstore") else f"Tiered storage needs the package obstore. Install it: {install_hint('s3')}"

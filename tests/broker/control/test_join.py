@@ -21,7 +21,7 @@ from nebula.broker.security.trust.authority import Authority, host_name
 from nebula.broker.security.trust.secret import Secret
 from nebula.broker.security.trust.token import JoinToken, authority_of
 from nebula.broker.settings import NodeSettings
-from nebula.levels import THIRD
+from nebula.levels import NEWEST
 from nebula.model import StartRefused
 from tests.support.simulator.disk import SimulatedDisk
 from tests.support.simulator.host import ME, ManualHost
@@ -137,13 +137,13 @@ class StoredSecurityTests(SynchronousTestCase):
         ):
             load = partial(Identity.load, SimulatedDisk(), "/d", "n1", random.Random(1))
             self.assertFalse(load().born_open)
-            load().adopt("c", (ME,), THIRD)
+            load().adopt("c", (ME,), NEWEST)
             change(load())
             stored = load()
             self.assertEqual([name for name, value in vars(stored).items() if value is True], [field])
             self.assertEqual(
                 (stored.voters, stored.founded, stored.level, stored.born_open),
-                ((ME,), THIRD, THIRD, field != "secured"),
+                ((ME,), NEWEST, NEWEST, field != "secured"),
             )
             self.assertEqual(
                 open_to(NodeSettings(node="n1", host="0.0.0.0"), stored), "" if field == "secured" else "0.0.0.0"

@@ -9,8 +9,7 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.partition_servers import LASTS_S
-from nebula.cluster.commands import FinalizeLevel, RegisterNode
-from nebula.levels import THIRD
+from nebula.cluster.commands import RegisterNode
 from nebula.model import START, Position, TopicPartition, Voter
 from nebula.raft.messages import Append, AppendReply, Heartbeat
 from nebula.records import control
@@ -55,7 +54,7 @@ class LeaderTests(SynchronousTestCase):
         folder = tempfile.TemporaryDirectory()
         self.addCleanup(folder.cleanup)
         self.node = Leader(folder.name)
-        self.node.submit(FinalizeLevel(THIRD), RegisterNode("n2", "2", "127.0.0.1", 5000, rack=THERE))
+        self.node.submit(RegisterNode("n2", "2", "127.0.0.1", 5000, rack=THERE))
         self.node.acknowledge()
         self.node.publish(one_record())
         self.node.run()

@@ -20,7 +20,6 @@ from nebula.broker.calls.declaration import CALL_S
 from nebula.broker.network import outgoing_calls, peers
 from nebula.broker.network.call_order import NUMBERED_CALL
 from nebula.broker.network.outgoing_calls import CALL_BYTES, MAX_CALLS, PeerGone
-from nebula.broker.network.peer_frames import MessageEncoder
 from nebula.broker.network.peers import (
     BULK_LIMIT,
     HELLO_S,
@@ -38,7 +37,7 @@ from nebula.broker.replicas.environment import Hello
 from nebula.broker.security.trust.node_trust import NodeTrust
 from nebula.broker.security.trust.secret import Secret
 from nebula.broker.security.trust.stage import SecurityStage
-from nebula.levels import FIRST, NUMBERED_CALLS
+from nebula.levels import OLDEST
 from nebula.raft import codec
 from tests.support.tiers import in_tier
 
@@ -379,20 +378,19 @@ class PeersTests(SynchronousTestCase):
             link.clientConnectionFailed(None, reason)
             self.assertEqual(self.dead, dead)
 
-    def test_calls_are_numbered_from_their_level_on(self):
-        """If this failed, a peer would get calls that it cannot read, or could execute late ones."""
-        for level in (NUMBERED_CALLS - 1, NUMBERED_CALLS):
-            control, _bulk = self.greeted_links(level=level)
-            self.peers.call("n2", "submit", None)
-            is_numbered = NUMBERED_CALL.encode() in control.protocol_now.transport.value()
-            self.assertEqual((self.peers.level_for_calls("n2"), is_numbered), (level, level == NUMBERED_CALLS))
+    def test_calls_are_numbered(self):
+        """If this failed, a peer could execute late calls, or get calls that its release does not know."""
+        control, _bulk = self.greeted_links(level=OLDEST)
+        self.peers.call("n2", "submit", None)
+        self.assertIn(NUMBERED_CALL.encode(), control.protocol_now.transport.value())
+        self.assertEqual(self.peers.level_for_calls("n2"), OLDEST)
 
     def test_calls_without_a_connection_fail(self):
         """If this failed, a call that was never sent would count as done, or wait for its timeout."""
         self.peers.know("n2", "127.0.0.2", 6002)
         for name in ("n2", "n9"):
             self.failureResultOf(self.peers.call(name, "submit", None), PeerGone)
-            self.assertEqual(self.peers.level_for_calls(name), FIRST)
+            self.assertEqual(self.peers.level_for_calls(name), 0)
 
     def test_an_error_without_a_text_is_an_error(self):
         """If this failed, a failed call would count as successful."""
@@ -467,10 +465,3 @@ class PeersTests(SynchronousTestCase):
             protocol.makeConnection(StringTransport())
             protocol.connectionLost(Failure(error))
         self.assertEqual(trust.lost, {"n2"})
-
-    def test_a_message_is_encoded_for_each_level(self):
-        """If this failed, a peer of an earlier release would get the encoding of its neighbour."""
-        self.patch(codec, "encode", lambda group, _message, level: [bytes((group, level))])
-        encoder, message = MessageEncoder(), object()
-        for group, level in ((1, 2), (1, 1), (2, 1)):
-            self.assertEqual(encoder.encode(group, message, level), ([bytes((0, 0, 0, 2, group, level))], 6))

@@ -25,7 +25,6 @@ from nebula.broker.process.epoll import TurnReactor
 from nebula.broker.process.reactor import close_reactor
 from nebula.broker.process.repeated import Repeated
 from nebula.broker.process.turns import BACKLOG_S, SHORT_SLICE_S, TIME_SLICE_S, SlicedQueue, SliceLength, SocketClass
-from nebula.levels import NEWEST
 from nebula.model import START, Voter
 from nebula.platforms import backlog_length
 from nebula.raft.messages import Heartbeat
@@ -165,11 +164,11 @@ class ConnectionTests(SynchronousTestCase):
         connection = PeerProtocol(peers, link, lambda _sender, group, _message: self.clock.work(group))
         connection._greet = lambda: None
         connection.makeConnection(self.transport)
-        connection._sender, connection.level = Voter("n2", "i"), NEWEST
+        connection._sender = Voter("n2", "i")
         return connection
 
     def frame(self, groups):
-        messages = [MessageEncoder().encode(group, Heartbeat(1, START, 0), NEWEST)[0] for group in groups]
+        messages = [MessageEncoder().encode(group, Heartbeat(1, START, 0))[0] for group in groups]
         return memoryview(b"R" + b"".join(chunk for chunks in messages for chunk in chunks))
 
     def test_a_peers_backlog(self):

@@ -9,7 +9,7 @@ from nebula.cluster.access.acls import AddRules, Filter, Operation, Pattern, Rem
 from nebula.cluster.commands import EditConfigs
 from nebula.cluster.group_configs import LETTERS_COPY, LETTERS_TO
 from nebula.cluster.shares.acknowledgements import AcknowledgeType
-from nebula.levels import NINTH
+from nebula.levels import OLDEST
 from nebula.records.compression import ZSTD
 from nebula.records.letters import LETTER_SOURCES, LETTERS_ALLOWED, letter_topic, origin_of
 from nebula.wire import errors
@@ -95,7 +95,7 @@ class DefaultLetterTests(LetterCase):
 
     def test_a_cluster_that_can_still_be_rolled_back(self):
         """If this failed, nodes of 0.7.0 would get a config that they do not know, or serve copies without it."""
-        self.node.cluster.state.level = NINTH
+        self.node.cluster.state.level = OLDEST
         self.reject(self.publish("t", "secret"))
         (letter,) = self.records()
         self.assertEqual((letter.value, origin_of(None, None, letter.headers).offset), (None, 3))

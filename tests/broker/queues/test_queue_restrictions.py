@@ -1,9 +1,6 @@
 """Pauses and limits of a share group on one node, as any client of Kafka's protocol meets them."""
 
-from nebula.cluster.commands import EditConfigs
-from nebula.cluster.needed_levels import needed_level
 from nebula.cluster.shares.allocation import LimitAllocator
-from nebula.levels import NINTH
 from nebula.wire import errors
 from nebula.wire.queue_restrictions import IS_PAUSED, MAX_RATE, MAX_RUNNING, PAUSED, PAUSED_UNTIL
 from tests.broker.queues.share_group_case import ShareGroupTestCase
@@ -132,4 +129,3 @@ class RestrictionTests(ShareGroupTestCase):
             (PAUSED_UNTIL, f"600 1800000000 10m -1 {1000 * START_MS}"),
         ):
             self.assertEqual({self.edit(name, value) for value in values.split()}, {errors.INVALID_CONFIG})
-            self.assertEqual(needed_level(EditConfigs("group", "g", ((name, "set", "1"),))), NINTH)

@@ -3,25 +3,6 @@ Each is given the cluster's addresses."""
 
 from __future__ import annotations
 
-import re
-from pathlib import Path
-
-from nebula.levels import THIRD
-from tests.system.manual.manual import blocks
-from tests.system.upgrades.releases import Release
-
-PAGES = ("client", "first-minute", "howto/produce", "howto/consume", "howto/groups")
-"""Pages of earlier manuals with programs that are whole."""
-
-
-def of_manual(release: Release, port: int) -> list[str]:
-    """The programs that a release's manual showed, for a cluster whose first client port is `port`."""
-    names = PAGES if release.level < THIRD else ("start",)
-    pages = (Path(release.path, "docs", f"{page}.md").read_text() for page in names)
-    programs = [block.text for page in pages for block in blocks(page) if block.kind == "python"]
-    return [re.sub(r"\b700([1-3])\b", lambda found: str(port + int(found[1]) - 1), program) for program in programs]
-
-
 CONFIGS = """
 import json
 from nebula.cluster.config_edits import BROKER, CLUSTER

@@ -10,7 +10,6 @@ from pathlib import Path
 
 from nebula import NebulaClient
 from nebula.client import Message
-from nebula.levels import DELAYED_RELEASES, SEVENTH, SHARE_SPANS, THIRD, TIER_METADATA
 from nebula.model import TopicPartition
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
@@ -25,6 +24,8 @@ TIER = "full"
 NEEDS = ("s3",)
 ALSO_TESTS = ("backup", "broker/queues/retries")
 
+BACKUPS, DELAYED_RELEASES, SHARE_SPANS, TIER_METADATA, RETRY_TOPICS = 3, 4, 5, 6, 7
+"""The levels of the first releases with these features."""
 WAITING = [b"b", b"d"]
 POSTPONE = """
 import json, sys, threading
@@ -80,7 +81,7 @@ class MovedQueueTests(UpgradeCase):
             self.before = {name: records(client, name) for name in topics}
             if release.level >= DELAYED_RELEASES:
                 client.alter_group_configs("mailers", {"share.auto.offset.reset": "earliest"})
-                program = POSTPONE if release.level >= SEVENTH else DELAY
+                program = POSTPONE if release.level >= RETRY_TOPICS else DELAY
                 self.assertEqual(json.loads(run(release, program, self.cluster.bootstrap)), [*"abcd"])
 
     def move(self, client: NebulaClient, topic: str) -> None:
@@ -134,7 +135,7 @@ class MovedQueueTests(UpgradeCase):
         with self.cluster as cluster:
             self.fill(release)
             backup = str(Path(cluster.directory, "kept"))
-            if release.level >= THIRD:
+            if release.level >= BACKUPS:
                 run(release, SCRIPT, "backup", "create", backup, "-b", cluster.bootstrap)
             for name in cluster.names:
                 cluster.stop(name)
@@ -144,7 +145,7 @@ class MovedQueueTests(UpgradeCase):
             cluster.start()
             self.finish()
             self.check_upgraded(release)
-            if release.level >= THIRD:
+            if release.level >= BACKUPS:
                 self.assert_records(client := self.restored(backup))
                 if release.level >= SHARE_SPANS:
                     self.assert_retries_run(client)

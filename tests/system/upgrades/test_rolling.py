@@ -7,7 +7,7 @@ import json
 
 from nebula.cluster.needed_levels import level_of_configs
 from nebula.levels import OLDEST
-from tests.system.upgrades.programs import CONFIGS, READ, WRITE, of_manual
+from tests.system.upgrades.programs import CONFIGS, READ, WRITE
 from tests.system.upgrades.releases import RELEASES, MixedCluster, Release, run
 from tests.system.upgrades.upgrade_case import LONG_S, Load, UpgradeCase
 
@@ -37,8 +37,6 @@ class RollingTests(UpgradeCase):
         self.change("n2", None)
         self.judge(load.stop())
         self.too_late(release)
-        for program in of_manual(release, cluster.client_address("n1")[1]):
-            run(None, program)
 
     def too_late(self, release: Release) -> None:
         """Broken: an older node misreads what the others have written since,

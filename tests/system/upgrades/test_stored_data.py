@@ -6,7 +6,7 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import NebulaClient
-from nebula.levels import HTTP_DATA, NEWEST, OLDEST, SCHEDULES, SECOND, SHARE_GROUPS, TRANSACTIONS
+from nebula.levels import NEWEST, OLDEST, SCHEDULES
 from tests.cli.running import nebula
 from tests.system.upgrades.crashes import migrate_with_crashes
 from tests.system.upgrades.releases import RELEASES, Release
@@ -15,6 +15,9 @@ from tests.system.upgrades.values.runs import GateNode, Observations, observatio
 from tests.system.upgrades.values.steps import FILLING, program
 
 TIER = "gate"
+
+QUOTAS, SHARE_GROUPS, TRANSACTIONS, HTTP_DATA = 2, 3, 3, 4
+"""The levels of the first releases with these features."""
 
 END_TRANSACTIONS = program("commit and abort transactions", """
 import contextlib
@@ -33,7 +36,7 @@ def contents(node: GateNode) -> Observations:
         found = stored(client)
         configs = client.topic_configs("state")
         found["configs"] = [configs[name].value for name in ("cleanup.policy", "retention.ms")]
-        if node.release.level >= SECOND:
+        if node.release.level >= QUOTAS:
             found["quotas"] = client.quotas()
         if node.release.level >= SCHEDULES:
             found["schedules"] = [(each.id, each.at) for each in client.schedules("later")[0].next]

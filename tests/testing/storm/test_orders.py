@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import cache
 from importlib.util import find_spec
+from pathlib import Path
 from unittest.mock import patch
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -40,6 +41,14 @@ class OrderTests(SynchronousTestCase):
         for arguments, nodes in (([], 4), (["--nodes", "5"], 5)):
             ((order,), _jobs, _directory) = parse_arguments([*arguments, "--directory", "/here"])
             self.assertEqual(order.nodes, nodes)
+
+    def test_the_oldest_release_to_upgrade_from(self) -> None:
+        """If this failed, a storm would run for minutes, and then report that the upgraded nodes do not start."""
+        package = Path(self.mktemp(), "nebula")
+        package.mkdir(parents=True)
+        for version, is_refused in ("0.6.0", True), ("0.7.0", False), ("0.10.1", False):
+            (package / "__init__.py").write_text(f'__version__ = "{version}"\n')
+            self.assertEqual("begins with 0.7.0" in tier_problem("", None, str(package.parent)), is_refused)
 
     def test_tier_options(self) -> None:
         """If this failed, a storm would start without the store that its faults need,

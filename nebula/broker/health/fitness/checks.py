@@ -91,7 +91,7 @@ class FitnessCheck:
     name: str
     """The name in the metric `nebula_unfit`, and by default in statuses between nodes."""
     sent_as: str = ""
-    """The name in statuses, if a row of 0.4.0 has the same effects. Its nodes take any other name for a failed disk."""
+    """The name in statuses between nodes, if it is that of another row with the same effects."""
     finds: Callable[[Observations], str]
     """Returns a sentence about what is wrong; empty if the check passes."""
     advice: str

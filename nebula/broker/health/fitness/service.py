@@ -148,11 +148,6 @@ class NodeFitness(NodeService):
         return check.advice.format(node=self._me)
 
     @property
-    def is_persisting(self) -> bool:
-        """Whether a node of 0.4.0 should count this node's replicas towards their quorums."""
-        return not any(check.storage and check.is_unfit for check in self.failed)
-
-    @property
     def limits(self) -> NodeLimits:
         """The effects of this node's failed checks on the other nodes."""
         limiting = [check for check in self.failed if check.storage or check.stops_writes]
@@ -270,7 +265,7 @@ class NodeFitness(NodeService):
         if not 0 < self._data.slow_syncs.latest_s <= self._election_timeout / SYNCS_PER_ELECTION:
             slow.update(each.node for each in self._statuses() if each.was_sync_slow)
         unwritable = self._failing_nodes(lambda check: check.storage is Storage.FAILED)
-        unwritable |= self._cluster.unwritable_disks() - self._cluster.hung_disks  # earlier releases have no status
+        unwritable |= self._cluster.unwritable_disks() - self._cluster.hung_disks
         return PartialFailures(frozenset(unwritable), cuts, suspected_cuts, unreliable=frozenset(slow))
 
     def _with_suspected(self, cuts: dict[NodeName, set[NodeName]]) -> dict[NodeName, set[NodeName]]:
@@ -345,7 +340,7 @@ class NodeFitness(NodeService):
         }
 
     def _unfit_nodes(self) -> set[NodeName]:
-        """The nodes that should lead nothing. Earlier releases report only a full disk."""
+        """The nodes that should lead nothing."""
         # A certificate that all nodes share expires on all. Other listeners may work, so other faults must still move
         # leaderships.
         ignored = CLIENT_PORTS if all(CLIENT_PORTS.name in each.unfit for each in self._statuses()) else None

@@ -84,17 +84,10 @@ class NodeSnapshot:
 
     @property
     def limits(self) -> NodeLimits:
-        """The effects of this node's faults on the others.
-
-        Releases up to 0.4.0 report only the state of their disks.
-        """
+        """The effects of this node's faults on the others."""
         if "limits" in self.gauges:
             storage, accepts_writes, remedy = self.gauges["limits"]
             return NodeLimits(Storage(storage), accepts_writes, remedy)
-        if not self.gauges.get("persists", True):
-            return NodeLimits(Storage.FAILED, remedy=f"Check the disk of {self.name}.")
-        if self.gauges.get("disk_size") and not self.gauges["disk_free"]:
-            return NodeLimits(Storage.UNRELIABLE, remedy=f"Free disk space on {self.name}.")
         return NodeLimits()
 
     def sync_counts(self) -> list[int]:

@@ -106,7 +106,6 @@ class Gauges:
             "troubles": [each for each in problems if each["kind"] != FILE_SYSTEM.kind and each not in lost_jobs],
             "minor_troubles": [each for each in problems if each["kind"] == FILE_SYSTEM.kind],
             "lost_jobs": lost_jobs,
-            "persists": self._fitness.is_persisting,
             "cut": self._fitness.links.cut,
             "overdue": self._fitness.suspected_peers,
             "long_turns": (len(turns), f"{longest.seconds * 1000:.0f} ms in {longest.doing}" if longest else None),

@@ -1,4 +1,4 @@
-"""The types of the reports that nodes send each other. Earlier releases use them too, so their keys cannot change."""
+"""The types of the reports that nodes send each other. During a rolling upgrade, two releases use them."""
 
 from __future__ import annotations
 
@@ -71,8 +71,6 @@ class NodeGauges(TypedDict):
     """The number of durations in each bucket, since the process started."""
     links: dict[NodeName, tuple[bool, str]]
     """For each other node, whether the Raft link is up, and its state according to gossip."""
-    persists: NotRequired[bool]
-    """Whether the node's replicas count towards their quorums. Nodes of 0.4.0 use this in the place of `limits`."""
     limits: NotRequired[tuple[int, bool, str]]
     """The node's `NodeLimits`."""
     cut: NotRequired[list[NodeName]]
@@ -81,11 +79,9 @@ class NodeGauges(TypedDict):
     """The peers whose response to a probe is overdue."""
     troubles: NotRequired[list[HealthProblem]]
     minor_troubles: NotRequired[list[HealthProblem]]
-    """Health problems that do not change the cluster's status.
-    They are not in `troubles`, because a node of 0.4.0 would treat their kinds as serious."""
+    """Health problems that do not change the cluster's status."""
     lost_jobs: NotRequired[list[HealthProblem]]
-    """Health problems about lost jobs, which do not change the cluster's status.
-    They have their own key, because a node of 0.5.0 would treat them as serious."""
+    """Health problems about lost jobs, which do not change the cluster's status."""
     long_turns: NotRequired[tuple[int, str | None]]
     """The number of recent event-loop stalls, and a description of the longest. Earlier releases report neither these
     nor health problems.
@@ -106,8 +102,7 @@ class GroupFigures(LagForecast):
     trouble: str | None
     """A sentence that describes the group's problem; None if it has none."""
     held_up: NotRequired[bool]
-    """Whether the group has members, and is stalled or at its limit of record locks in some partition.
-    Releases up to 0.3.0 do not report it."""
+    """Whether the group has members, and is stalled or at its limit of record locks in some partition."""
 
 
 class GroupReport(GroupFigures):

@@ -107,7 +107,7 @@ class TableTests(FitnessCase):
             self.assertEqual(fitness.limits[:2], (storage, accepts_writes), name)
             self.assertEqual([fault[0] for fault in fitness.faults()], kind.split(), name)
             self.assertEqual([labels for _name, labels, value in fitness.samples() if value], [(name,)] * bool(sent))
-            self.assertEqual((fitness.is_persisting, not node.hung_disks), (not (sent and storage),) * 2, name)
+            self.assertEqual(not node.hung_disks, not (sent and storage), name)
             self.assertEqual(node.is_stale, name == "metadata")
 
     def test_measurements_within_the_limits(self):
@@ -157,7 +157,7 @@ class TableTests(FitnessCase):
         """If this failed, a node with two findings would count as fit, or as storing records."""
         self.start(n3={"unfit": ["links", "syncs"]}, is_in_memory=True, is_disk_full=True)
         self.failed_after(1)
-        self.assertEqual((self.fitness.is_persisting, self.node.hung_disks), (False, {"n1", "n3"}))
+        self.assertEqual(self.node.hung_disks, {"n1", "n3"})
 
     def test_a_cut_peer_without_a_relay_is_unreachable(self):
         """If this failed, clients would be sent to a node that no call reaches."""

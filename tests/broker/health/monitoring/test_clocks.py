@@ -10,7 +10,6 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.calls.errors import PeerGone
 from nebula.broker.health.monitoring.clocks import POLL_INTERVAL_S, UNKNOWN_MS, ClusterClock
-from nebula.levels import FOURTH, THIRD
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
 from tests.support.simulator.calls import calls_through
@@ -25,9 +24,9 @@ DAY = 86400
 class ClockTests(SynchronousTestCase):
     """The clock of n1. This case is its links, too."""
 
-    def begin(self, own: float, level: int = FOURTH, **others: float) -> None:
+    def begin(self, own: float, **others: float) -> None:
         """The clocks are wrong by so many seconds."""
-        self.reactor, self.own, self.level = Clock(), own, level
+        self.reactor, self.own = Clock(), own
         self.others = {name.replace("_", "."): wrong for name, wrong in others.items()}
         self.down: set[str] = set()
         self.clock = ClusterClock("n1", self.reactor, self.reactor.seconds, lambda: self.now() + self.own)
@@ -44,16 +43,15 @@ class ClockTests(SynchronousTestCase):
         return name not in self.down
 
     def hellos(self) -> dict[str, Any]:
-        return {name: {"level": self.level} for name in self.others}
+        return {name: {} for name in self.others}
 
     @property
     def peer_calls(self):
         return calls_through(self.call)
 
     def call(self, name: str, method: str, _params: Any) -> Deferred[Any]:
-        self.assertEqual(method, {FOURTH: "time", THIRD: "account"}[self.level])
-        now = self.now() + self.others[name]
-        return succeed(now if method == "time" else {"now": {"at": now - 0.25}, "age": 0.25})
+        self.assertEqual(method, "time")
+        return succeed(self.now() + self.others[name])
 
     def clock_error(self) -> tuple[int, int]:
         """Return the error of the node's clock in seconds, and its uncertainty."""

@@ -81,8 +81,6 @@ class SafeToStopTests(AssessmentCase):
         for gauges, expected in (
             ({"limits": (Storage.FAILED, True, "")}, ("warn", "n3")),
             ({"limits": (Storage.UNRELIABLE, True, "")}, ("ok", "n3")),
-            ({"persists": False}, ("warn", "n3")),
-            ({"disk_free": 0, "troubles": []}, ("ok", "n3")),
             ({"cut": ["n2"]}, ("warn", "n2 n3")),
             ({"cut": ["n1"]}, ("warn", "n3")),
             ({"overdue": ["n2"]}, ("ok", "n2 n3")),
@@ -182,7 +180,7 @@ class VerdictTests(AssessmentCase):
         ):
             self.report("n2", troubles=[trouble])
             self.assertEqual((self.outcome()[0], self.text[: len(text)]), (status, text))
-        self.report("n2", troubles=[problem("fitness")], persists=False)
+        self.report("n2", troubles=[problem("fitness")], limits=(Storage.FAILED, True, ""))
         self.assertEqual(self.outcome()[0], "bad")
         self.down.add("n1")
         self.assertEqual(self.outcome()[0], "bad")

@@ -16,7 +16,7 @@ from nebula.broker.settings import NodeSettings
 from nebula.client.deferred import Client
 from nebula.cluster.access.register import Access
 from nebula.cluster.needed_levels import needed_level
-from nebula.levels import CLUSTER_AUTH, NINTH
+from nebula.levels import CLUSTER_AUTH, OLDEST
 from nebula.testing.clock import until
 from nebula.testing.processes import free_base
 from tests.support.simulator.disk import SimulatedDisk
@@ -113,7 +113,7 @@ class ModeTests(SynchronousTestCase):
 
     def test_an_upgrade(self):
         """If this failed, an upgrade would stop older nodes, open a node, or leave one open afterwards."""
-        self.level = NINTH
+        self.level = OLDEST
         self.start("n1", born_secured=True)
         self.start("n2", "off", born_secured=True)
         self.assertEqual(self.requiring(), {"n1"})

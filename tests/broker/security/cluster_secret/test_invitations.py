@@ -16,7 +16,7 @@ from nebula.broker.security.trust.token import TOKEN_LIFETIME_S, JoinToken, NoTo
 from nebula.cluster.access.tokens import MAX_JOIN_TOKENS, UseJoinToken
 from nebula.cluster.needed_levels import needed_level
 from nebula.cluster.state import ClusterState
-from nebula.levels import COUNTED_JOINS, NINTH
+from nebula.levels import COUNTED_JOINS, OLDEST
 from nebula.model import NebulaError
 from tests.support.simulator.broker import ManualBroker
 
@@ -51,7 +51,7 @@ class TokensTests(SynchronousTestCase):
         """If this failed, a user could join with an expired, revoked or guessed token,
         or with one for a replaced secret."""
         tokens, token = self.tokens, self.token
-        for level in (NINTH, COUNTED_JOINS):
+        for level in (OLDEST, COUNTED_JOINS):
             self.node.cluster.state.level = level
             self.assertFalse(self.admits())
             for revoke in (
@@ -86,7 +86,7 @@ class TokensTests(SynchronousTestCase):
     def test_a_token_before_the_upgrade_is_finalized(self) -> None:
         """If this failed, nodes of the previous release would stop at a command or a snapshot that they cannot read."""
         state = self.node.cluster.state
-        state.level = NINTH
+        state.level = OLDEST
         self.add()
         self.assertEqual([self.admits("a"), self.admits(""), self.tokens.counts_joins], [True, True, False])
         self.assertEqual(list(map(len, state.access.join_tokens.to_json())), [4])

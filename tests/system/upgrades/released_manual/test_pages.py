@@ -5,7 +5,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.levels import FIRST, NEWEST
+from nebula.levels import NEWEST
 from tests.support import ROOT
 from tests.system.manual.manual import PLAYED, blocks
 from tests.system.upgrades.released_manual.breaks import BREAKS, Break
@@ -55,7 +55,7 @@ class BreakTests(SynchronousTestCase):
 class GateTests(SynchronousTestCase):
     def test_the_gate_has_the_last_release(self):
         """If this failed, a new level would be in development while the gate reads an older manual, or a part of it."""
-        self.assertEqual([release.level for release in RELEASES if release.level < NEWEST], list(range(FIRST, NEWEST)))
+        self.assertEqual([release.level for release in RELEASES if release.level < NEWEST], list(range(1, NEWEST)))
         self.assertEqual(json.loads(PRINTED.read_text(encoding="utf-8"))["commit"], RELEASE.commit)
         self.assertEqual({*SCENES, *(each.page for each in BREAKS)} - {*pages_with_code()}, set())
 

@@ -9,7 +9,7 @@ import json
 import shlex
 from typing import Any, NamedTuple
 
-from nebula.levels import FIRST, SIXTH, Level
+from nebula.levels import Level
 
 
 class Step(NamedTuple):
@@ -18,7 +18,7 @@ class Step(NamedTuple):
     text: str
     name: str = ""
     """The name of a Python program. A shell line is its own name."""
-    since: Level = FIRST
+    since: Level = 1
     """The level of the first release that supports the step. Earlier releases do not run it."""
 
     @property
@@ -126,7 +126,7 @@ for name in "abc":
     client.publish("cancelled", "k", "v", at=4000000000, schedule_id=name)
 client.publish("due", "k", "v", at=1700000000, schedule_id="delivered", headers={"h": "v"})
 next(client.consume("due", timeout=60))
-""", since=SIXTH),
+""", since=6),
     program("stop a worker behind finished records", """
 import threading
 client.create_topic("chores", 1)
@@ -139,9 +139,9 @@ try:
     client.run(handle, "chores", group="cleaners", concurrency=4, errors=())
 except ZeroDivisionError:
     pass
-""", since=SIXTH),
+""", since=6),
     program("send Celery tasks", CELERY + """
 app.send_task("add", (1, 2), {"unit": "é"}, task_id="now")
 app.send_task("add", (3, 4), task_id="later", eta=datetime.datetime(2096, 1, 2, tzinfo=datetime.UTC))
-""", since=SIXTH),
+""", since=6),
 ]  # fmt: skip
