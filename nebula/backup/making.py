@@ -47,7 +47,7 @@ from nebula.client.core.administration.admin import Config
 from nebula.client.core.consuming.positions import measure_whole_batches
 from nebula.client.core.records.committed_batches import committed_between, header_at
 from nebula.cluster.config_edits import topic_defaults
-from nebula.cluster.configs import ORDINARY, RESTORING, UNRECONCILED, effective_config
+from nebula.cluster.configs import ORDINARY, RESTORING, UNRECONCILED, described_values, effective_config
 from nebula.cluster.equality import inherited_differences, without_closing_configs
 from nebula.cluster.mirrors import MIRROR
 from nebula.cluster.topics import INTERNAL
@@ -658,11 +658,8 @@ def _describe_topic(
     """Return a topic without its offsets, and all its configs. Return None if it is being restored itself."""
     info = cluster.client.describe_topic(name, offsets=False)
     configs = cluster.client.topic_configs(name)
-    # Kafka reports a retention from log.retention.hours as its built-in default,
-    # so values are compared and not sources.
-    in_force = {key: each.value for key, each in configs.items() if each.value is not None}
     given = configs_set_at(configs, TOPIC_SOURCE)
-    own = without_closing_configs(inherited_differences(in_force, topic_defaults(defaults)) | given)
+    own = without_closing_configs(inherited_differences(described_values(configs), topic_defaults(defaults)) | given)
     if given.get(MIRROR) and target_of(name):  # a restored mirror adopts the topic
         own[UNRECONCILED] = WAS_MIRRORED
     if given.get(RESTORING) == "true":

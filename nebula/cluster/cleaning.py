@@ -6,12 +6,14 @@ Rules:
 
 1. Only whole segments are deleted, oldest first.
    The active segment (the one that is written to) and segments that are not committed stay.
-2. A segment is due if it is too old (`retention.ms`),
+2. A segment is due if it is too old (`retention.ms`), by both its timestamps and its arrival,
    or if the log is too large (`retention.bytes`) or has too many segments (`nebula.retention.segments`).
-3. Segments that a live consumer group has not consumed are kept even if they are due (`nebula.retention.groups`), up to
-   `nebula.retention.group.bytes`. While it is unknown what the groups have consumed, they count as having
-   consumed nothing. A share group is always live.
-4. Segments that *every* group has consumed may be deleted before they are due, if the topic says so
+3. Under a limit that somebody has set, segments that a live consumer group has not consumed are kept even if they are
+   due (`nebula.retention.groups`), up to `nebula.retention.group.bytes`. While it is unknown what the groups have
+   consumed, they count as having consumed nothing. A share group is always live.
+4. The default age limit, which nobody has set, deletes only what every group has finished, live or not. So it deletes
+   nothing without a group. `nebula.retention.group.bytes` limits this only if somebody has set that.
+5. Segments that *every* group has consumed may be deleted before they are due, if the topic says so
    (`nebula.retention.consumed`).
 
 Compaction is worth a pass in two cases. Either at least `min.cleanable.dirty.ratio` of the bytes that may be compacted
@@ -21,11 +23,11 @@ compacted, so the active segment ends by that age.
 
 from __future__ import annotations
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from nebula.cluster.configs import INT64_MAX, UNRECONCILED, effective_config, is_being_promoted, is_tiered
+from nebula.cluster.configs import INT64_MAX, RETENTION_MS, UNRECONCILED, effective_config, is_being_promoted, is_tiered
 from nebula.model import Offset
 
 MAX_AGE_CHECKS = 8
@@ -85,7 +87,8 @@ class NeededOffsets(NamedTuple):
     live: Offset | None = None
     """The smallest offset that a live group has committed; None if no live group reads here."""
     every: Offset | None = None
-    """The smallest offset that any group has committed; None if no group reads here."""
+    """The smallest offset that any group has committed, which is 0 for a group without a position here;
+    None if the topic has no group."""
 
 
 class RetentionConfig(NamedTuple):
@@ -100,10 +103,13 @@ class RetentionConfig(NamedTuple):
     idle_ms: int
     consumed: bool
     segment_ms: int
+    by_default: bool = False
+    """Whether rule 4 applies to `ms`."""
+    is_group_bytes_set: bool = False
 
     @classmethod
     def of(cls, configs: Mapping[str, str]) -> RetentionConfig:
-        """Read the effective values from a topic's configs."""
+        """Read the effective values from the configs that are set for a topic or its cluster."""
 
         def number(name: str) -> int:
             return int(effective_config(configs, name))
@@ -123,6 +129,8 @@ class RetentionConfig(NamedTuple):
             number("nebula.retention.group.idle.ms"),
             flag("nebula.retention.consumed"),
             min(number("segment.ms"), number("max.compaction.lag.ms")) if compact else number("segment.ms"),
+            RETENTION_MS not in configs and flag("nebula.retention.groups"),
+            "nebula.retention.group.bytes" in configs,
         )
 
     @property
@@ -137,25 +145,45 @@ def new_start(
     now_ms: int,
     policy: RetentionConfig,
     needs: NeededOffsets,
+    arrived: Offset = INT64_MAX,
 ) -> Offset:
-    """The new log start: the first segment's base if nothing is deleted. The last segment is the active one."""
+    """The new log start: the first segment's base if nothing is deleted. The last segment is the active one.
+
+    :param arrived: the records before this offset have been in the log for longer than the age limit.
+    """
     segments = SegmentSummaries.of(segments)
     count = min(segments.count_before(high_watermark), len(segments) - 1)  # rule 1
     if not policy.delete or not count:
         return segments[0].base
-    due = min(
-        count,
-        max(
-            _count_too_old(segments, now_ms, policy.ms),
-            _count_over_size(segments, policy),
-            _count_over_limit(segments, policy),
-        ),
-    )
+    old = min(count, count_expired(segments, now_ms, policy, arrived))
+    due = min(count, max(_count_over_size(segments, policy), _count_over_limit(segments, policy)))
+    if not policy.by_default:
+        due = max(due, old)
     if policy.groups:
         due = _limit_by_groups(segments, due, policy.group_bytes, needs)
-    if policy.consumed and needs.known and needs.every is not None:
-        due = max(due, min(count, segments.count_before(needs.every)))
+    finished = needs.every if needs.known and needs.every is not None else -1
+    if policy.by_default:
+        max_bytes = policy.group_bytes if policy.is_group_bytes_set else -1
+        due = max(due, _limit_by_groups(segments, old, max_bytes, NeededOffsets(True, finished)))
+    if policy.consumed:
+        due = max(due, min(count, segments.count_before(finished)))
     return segments[due].base
+
+
+def count_expired(segments: SegmentSummaries, now_ms: int, policy: RetentionConfig, arrived: Offset = INT64_MAX) -> int:
+    """How many sealed segments are beyond the age limit. `arrived` is that of `new_start`."""
+    count = min(_count_too_old(segments, now_ms, policy.ms), len(segments) - 1) if policy.delete else 0
+    return min(count, segments.count_before(arrived)) if count else 0
+
+
+def count_arrived(count: int, arrival_ms: Callable[[int], int], before_ms: int) -> int:
+    """How many of the first `count` segments are known to have arrived before a time.
+
+    Records arrive in order, so one old segment proves that for all earlier ones, whatever their files say.
+    """
+    if not count or arrival_ms(count - 1) < before_ms:
+        return count
+    return bisect_left(range(count - 1), True, key=lambda number: arrival_ms(number) >= before_ms)
 
 
 def wants_roll(
@@ -165,20 +193,21 @@ def wants_roll(
     high_watermark: Offset,
     now_ms: int,
     policy: RetentionConfig,
+    opened_ms: int = 0,
 ) -> bool:
     """Whether to roll the active segment now, because it is too old or nothing in it is needed any more.
 
-    `began_ms` is the timestamp of its first record, or -1. An old segment rolls even if its last batches are
+    `began_ms` is the timestamp of its first record, or -1. None of its records has arrived before `opened_ms`, so a
+    stream of old timestamps does not leave a segment at each check. An old segment rolls even if its last batches are
     uncommitted: a follower of a busy topic nearly always has one batch whose commit it has not learned yet. A segment
     with only term markers stays, since idle partitions have no other.
     """
     if active.base == active.end:
         return False
-    if active.end <= log_start or (0 <= began_ms <= now_ms - policy.segment_ms):
+    if active.end <= log_start or (began_ms >= 0 and max(began_ms, opened_ms) <= now_ms - policy.segment_ms):
         return True
-    return (
-        active.end <= high_watermark and policy.delete and policy.ms >= 0 and 0 <= active.newest_ms < now_ms - policy.ms
-    )
+    expires = active.end <= high_watermark and policy.delete and policy.ms >= 0 and active.newest_ms >= 0
+    return expires and max(active.newest_ms, opened_ms) < now_ms - policy.ms
 
 
 def _count_too_old(segments: SegmentSummaries, now_ms: int, limit_ms: int) -> int:

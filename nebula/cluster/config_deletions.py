@@ -6,13 +6,14 @@ import math
 from collections.abc import Iterator, Mapping
 
 from nebula.cluster.config_units import in_words
-from nebula.cluster.configs import DEFINITIONS, effective_config
+from nebula.cluster.configs import DEFINITIONS, RETENTION_MS, effective_config
 
 Configs = Mapping[str, str]
 
 
 def deletion_warning(before: Configs, after: Configs, expiring: str = "") -> str | None:
     """Describe the records that the configs `after` delete and `before` keep; None if there are none.
+    Both have `RETENTION_MS` only if somebody has set it (`described_values`).
 
     :param expiring: how many records a lower retention.ms deletes, as the end of a sentence.
     """
@@ -27,6 +28,8 @@ def deletion_warning(before: Configs, after: Configs, expiring: str = "") -> str
 def lowered_limits(before: Configs, after: Configs) -> list[str]:
     """The limits that delete more records after a change, which may be a change of cleanup.policy."""
     names = [name for name, each in DEFINITIONS.items() if each.deletes and _limit(after, name) < _limit(before, name)]
+    if RETENTION_MS not in {*before, *names} and RETENTION_MS in after and _limit(after, RETENTION_MS) < math.inf:
+        names.insert(0, RETENTION_MS)  # whatever its value, it deletes unread records, which the default keeps
     # The warning for a topic that becomes compacted covers its tombstones.
     return [name for name in names if name != "delete.retention.ms" or _limit(before, name) < math.inf]
 

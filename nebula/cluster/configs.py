@@ -12,7 +12,7 @@ import difflib
 import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Protocol
 
 from nebula.levels import FIRST, Level
 from nebula.model import NebulaError
@@ -146,19 +146,22 @@ segment.bytes int default=8388608 low=1024 since=1 shortcuts=both broker=log.seg
 segment.ms long default=604800000 low=1 since=1 shortcuts=both broker=log.roll.ms
   Age at which the log rolls to a new segment file, even if the current one is not full.
 retention.ms long default=604800000 low=-1 since=1 shortcuts=both broker=log.retention.ms copied=true deletes=delete
-  How long records are retained; -1 means forever. Records that an active consumer group has not consumed are retained longer.
+  How long records are retained, from the later of their timestamp and their arrival; -1 means forever. Unless this is set, for the topic or
+  the cluster, only records that every group of the topic has finished are deleted. If it is set, only active groups keep records longer.
 retention.bytes long default=-1 low=-1 since=1 shortcuts=both broker=log.retention.bytes copied=true deletes=delete
   Size above which a partition's oldest segments are deleted; -1 means no limit. Only whole segments are deleted, and only at each retention check, so a partition can be larger.
 nebula.retention.segments long default=-1 low=-1 since=1 shortcuts=both deletes=delete
   Maximum number of segment files per partition, including the active one; -1 or 0 means no limit.
 nebula.retention.groups boolean default=true since=1 shortcuts=both
   Whether to retain records that an active consumer group has not consumed, regardless of their age. This applies to each partition in which
-  the group has committed an offset and, once its members have left, to the topic's other partitions too.
+  the group has committed an offset and, once its members have left, to the topic's other partitions too. With false, the default of
+  retention.ms deletes unread records as well.
 nebula.retention.group.bytes long default=1073741824 low=-1 since=1 shortcuts=both
   Maximum number of bytes per partition that are retained only because a group has not consumed them; -1 means no limit. The oldest are
-  deleted first.
+  deleted first. The default applies only to retention limits that somebody has set.
 nebula.retention.group.idle.ms long default=604800000 since=1 shortcuts=both
-  How long after its last commit a consumer group without members still counts as active. A share group always does.
+  How long after its last commit a consumer group without members still counts as active. A share group always does. This applies
+  only to retention limits that somebody has set.
 nebula.retention.consumed boolean default=false since=1 shortcuts=both
   Whether to delete records once every group that commits offsets for the topic has consumed them, without waiting for retention.ms or
   retention.bytes.
@@ -188,9 +191,9 @@ min.cleanable.dirty.ratio double default=0.5 high=1 since=1 shortcuts=both broke
   The fraction of a log that must be uncompacted before the log is compacted again.
 min.compaction.lag.ms long default=0 since=1 shortcuts=both broker=log.cleaner.min.compaction.lag.ms copied=true deletes=compact
   Minimum time for which a record stays uncompacted.
-max.compaction.lag.ms long default=max low=1 since=1 shortcuts=both broker=log.cleaner.max.compaction.lag.ms copied=true
+max.compaction.lag.ms long default=604800000 low=1 since=1 shortcuts=both broker=log.cleaner.max.compaction.lag.ms copied=true
   Maximum time for which a record stays uncompacted. When a record reaches this age, its segment is rolled and the log is compacted
-  regardless of min.cleanable.dirty.ratio. It cannot be less than min.compaction.lag.ms.
+  regardless of min.cleanable.dirty.ratio. It cannot be set to less than min.compaction.lag.ms.
 unclean.leader.election.enable boolean default=false choices=false since=1 shortcuts=both broker=unclean.leader.election.enable
   Must be false: a replica that lacks committed records can never be elected.
 write.caching boolean default=false since=1 shortcuts=both
@@ -249,6 +252,8 @@ confluent.value.schema.validation boolean default=false choices=true,false since
   Whether each non-null value must refer to a schema of the subject TOPIC-value in the registry.
 """  # noqa: E501
 UNRECONCILED, MAX_PENDING = "nebula.schedules.unreconciled", "nebula.schedules.max.pending"
+RETENTION_MS = "retention.ms"
+"""The only config whose default does not act like the same value that somebody has set."""
 DELETION_PROTECTION = "nebula.deletion.protection"
 COMPACTION_LAGS = "min.compaction.lag.ms", "max.compaction.lag.ms"
 ORDINARY, RESTORING = "nebula.schedules.ordinary", "nebula.restoring"
@@ -379,7 +384,7 @@ def validate_together(configs: Mapping[str, str]) -> None:
     :raises BadConfig: a record would have to stay uncompacted for longer than it may.
     """
     minimum, maximum = (int(effective_config(configs, name)) for name in COMPACTION_LAGS)
-    if minimum > maximum:
+    if minimum > maximum and COMPACTION_LAGS[1] in configs:  # the default yields to the minimum
         raise BadConfig(
             f"conflict topic config setting min.compaction.lag.ms ({minimum}) > max.compaction.lag.ms ({maximum})"
         )
@@ -393,6 +398,34 @@ def is_being_promoted(configs: Mapping[str, str]) -> bool:
 def effective_config(configs: Mapping[str, str], name: str) -> str:
     """The value in force, as text: the topic's own or the default."""
     return configs.get(name, DEFINITIONS[name].default)
+
+
+class DescribedConfig(Protocol):
+    """A config in a response to DescribeConfigs."""
+
+    @property
+    def value(self) -> str | None: ...
+    @property
+    def source(self) -> int: ...
+
+
+BUILT_IN_SOURCE = 5
+"""The config source `DEFAULT_CONFIG` of DescribeConfigs."""
+
+
+def described_values(described: Mapping[str, DescribedConfig]) -> dict[str, str]:
+    """The values of a topic that Nebula or Kafka has described, without `RETENTION_MS` if nobody has set it.
+
+    The unlimited compaction lag that is the default of Kafka and of 0.7.0 becomes this release's default.
+    Kafka reports a retention from log.retention.hours as built in, so the value is compared too.
+    """
+    values = {name: each.value for name, each in described.items() if each.value is not None}
+    built_in = {(name, value) for name, value in values.items() if described[name].source == BUILT_IN_SOURCE}
+    if (RETENTION_MS, DEFINITIONS[RETENTION_MS].default) in built_in:
+        del values[RETENTION_MS]
+    if ((max_lag := COMPACTION_LAGS[1]), str(INT64_MAX)) in built_in:
+        values[max_lag] = DEFINITIONS[max_lag].default
+    return values
 
 
 def allows_shortcut(configs: Mapping[str, str], fast_path: bool = False) -> bool:

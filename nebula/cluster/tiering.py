@@ -58,6 +58,7 @@ def local_retention(configs: Mapping[str, str]) -> RetentionConfig | None:
         segments=int(effective_config(configs, "nebula.retention.segments")),
         groups=False,
         consumed=False,
+        by_default=False,
     )
 
 
@@ -240,8 +241,7 @@ class ObjectList:
                 yield SegmentSummary(start, listed.name.first, 0, -1)
                 start = listed.name.first
             until = min(end, listed.name.end)
-            # Membership changes have the timestamp 0, and so has an object that holds nothing else.
-            newest_ms = listed.name.newest_ms if listed.name.newest_ms > 0 else listed.modified_ms
+            newest_ms = max(listed.name.newest_ms, listed.modified_ms)  # the upload stands for the records' arrival
             yield SegmentSummary(start, until, _share(listed, start, until), newest_ms)
             start = until
         rest = slice(first + MAX_SUMMARIES, stop)

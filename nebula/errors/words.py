@@ -65,6 +65,14 @@ def lost_advice(name: str, new_disks: Sequence[str], empty: bool, more: int = 0)
     return f"{group} cannot elect a leader: {disks}, {NO_QUORUM_LEFT}.{others}", RESCUE_RECORDS
 
 
+def format_size(nbytes: float) -> str:
+    """Format a number of bytes in a readable unit."""
+    for shift, name in ((40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")):
+        if nbytes >= 1 << shift:
+            return f"{nbytes / (1 << shift):,.1f} {name}"
+    return format_count(round(nbytes), "byte")
+
+
 def format_duration(seconds: float) -> str:
     """Format a duration in a readable unit."""
     for size, name in ((86400, "days"), (3600, "hours"), (60, "minutes")):

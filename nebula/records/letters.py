@@ -10,7 +10,10 @@ from itertools import product
 from shlex import quote
 from typing import NamedTuple
 
-from nebula.records.record import HeaderPair
+from nebula.model import Buffer, InvalidBatch
+from nebula.records.batch import CODEC_MASK, HEADER_SIZE, read_header
+from nebula.records.compression import decompress
+from nebula.records.record import HeaderPair, read_records
 
 CLIENT_PREFIX = "dead."
 """The prefix of the headers that the Python client's `dead_letters` adds."""
@@ -78,6 +81,18 @@ _PREFIXES = {f"{prefix}topic": prefix for prefix in (CLIENT_PREFIX, BROKER_PREFI
 def _last_origin(headers: Sequence[HeaderPair]) -> int | None:
     """The position of the first header that the last failure has added."""
     return max((index for index, (name, _value) in enumerate(headers) if name in _PREFIXES), default=None)
+
+
+def has_letters(batch: Buffer, max_bytes: int) -> bool:
+    """Whether a batch has dead letters. False if it is unreadable, or larger than `max_bytes` when decompressed."""
+    try:
+        codec, data = read_header(batch).attributes & CODEC_MASK, bytes(batch[HEADER_SIZE:])
+        data = decompress(codec, data, max_bytes) if codec else data
+        if not any(name.encode() in data for name in _PREFIXES):  # much faster than decoding
+            return False
+        return any(_last_origin(each.headers) is not None for each in read_records(batch))
+    except InvalidBatch:
+        return False
 
 
 class LetterFailure(NamedTuple):

@@ -40,6 +40,8 @@ HEADERS = TOPIC, PARTITION, OFFSET, TIMESTAMP, ATTEMPTS, DELIVERIES, ELAPSED, DU
 RESERVED, ESCAPED = (PREFIX, "nebula."), "retry.header."
 GROUP_CONFIG, TOPICS_CONFIG = "nebula.retries.group", "nebula.retries.topics"
 STARTS_CONFIG = "nebula.retries.start.offsets"
+RETRY_TOPIC_CONFIGS = {"nebula.retention.consumed": "true"}
+"""The configs of a new retry topic. Each attempt stores the whole job again, so finished ones are deleted at once."""
 
 
 def retry_topic(group: str) -> str:

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import closing, suppress
+from contextlib import AbstractContextManager, closing, suppress
 from typing import NoReturn, Protocol
 
 from nebula.model import Buffer, InvalidBatch, InvariantBroken, Offset, Position
@@ -25,7 +25,7 @@ from nebula.records.control import TransactionEnd
 from nebula.records.entries import DATA, Entry, Run
 from nebula.records.record import Record, timed_records
 from nebula.storage.background import Work
-from nebula.storage.disk import Directory, File, Syncable, is_full
+from nebula.storage.disk import Directory, File, Syncable, is_full, keeping_modified_time
 from nebula.storage.layout import SegmentFiles
 from nebula.storage.outline import Outline
 from nebula.storage.read_errors import read_readable
@@ -253,7 +253,11 @@ class Chain:
             raise InvariantBroken(f"a batch that does not continue the log at {segment.end}")
         last = before = segment.size
         try:
-            file.pwritev([entry.data for entry in entries], before)
+            if entries[0].kind != DATA and before and all(entry.kind != DATA for entry in entries):
+                with self._keeping_arrival(segment):
+                    file.pwritev([entry.data for entry in entries], before)
+            else:
+                file.pwritev([entry.data for entry in entries], before)
         except OSError:  # a full disk, say: leave nothing after the end
             with suppress(OSError):  # the chain ends there all the same, and the next write covers the rest
                 file.truncate(before)
@@ -275,6 +279,9 @@ class Chain:
         at = followed.last if followed is not None else 0
         segment.last = LastBatch(last + at, int.from_bytes(entries[-1].data[at + 17 : at + 21], "big"))
         self.appended += segment.size - before
+
+    def _keeping_arrival(self, segment: Segment) -> AbstractContextManager[None]:
+        return keeping_modified_time(self.files.disk, self.files.segment(segment.base))
 
     def grew(
         self,
@@ -321,7 +328,8 @@ class Chain:
         filled = full.size * 2 >= self.segment_bytes  # an idle log, which rolls by age, reserves no space
         self.active = self._begin(full.end, allocate=filled)  # may fail, on a full disk: then nothing has changed
         if file.size() - full.size > MAX_SLACK_BYTES:
-            file.truncate(full.size)
+            with self._keeping_arrival(full):
+                file.truncate(full.size)
         self._sealed.store_soon(full, index)
         self._unsynced.leave(file)
 

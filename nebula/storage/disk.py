@@ -4,8 +4,8 @@
 from __future__ import annotations
 
 import errno
-from collections.abc import Sequence
-from contextlib import AbstractContextManager, suppress
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, suppress
 from typing import Protocol
 
 from nebula.model import Buffer
@@ -49,6 +49,9 @@ class Disk(Protocol):
 
     def modified_ms(self, path: str) -> int:
         """When a file was last written, in wall-clock milliseconds."""
+
+    def set_modified_ms(self, path: str, time_ms: int) -> None:
+        """Set that time, if the file system allows it. A crash may undo this."""
 
     def listdir(self, path: str) -> list[str]: ...
     def makedirs(self, path: str) -> None: ...
@@ -128,6 +131,14 @@ class Syncable(Protocol):
         """The descriptor for fdatasync. If it is -1, call `sync` instead; if it is `PARKED`, there is nothing to do."""
 
     def sync(self) -> None: ...
+
+
+@contextmanager
+def keeping_modified_time(disk: Disk, path: str) -> Iterator[None]:
+    """Let a change of a segment that adds no records keep the file's time, which says when its last record arrived."""
+    time_ms = disk.modified_ms(path)
+    yield
+    disk.set_modified_ms(path, time_ms)
 
 
 def remove_durably(disk: Disk, directory: str, paths: Sequence[str]) -> None:

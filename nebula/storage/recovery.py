@@ -34,7 +34,7 @@ from nebula.records.entries import StartRecord
 from nebula.storage.background import ImmediateBackground, LogJobs
 from nebula.storage.checkpoint import Checkpoint
 from nebula.storage.cut_off_segments import CutOffSegments
-from nebula.storage.disk import Disk, File
+from nebula.storage.disk import Disk, File, keeping_modified_time
 from nebula.storage.layout import SegmentFiles
 from nebula.storage.outline import Outline, Terms
 from nebula.storage.read_errors import read_readable, read_small_file, read_zero_filled
@@ -439,7 +439,8 @@ class Recovery:
             self.segments.append(Segment(base, base, 0, -1, NO_BATCH))
             self.active = OpenSegment(self._files.open(base, create=True), SparseIndex(base))
         if self.active.file.size() != self.segments[-1].size:
-            self.active.file.truncate(self.segments[-1].size)
+            with keeping_modified_time(self._disk, self._files.segment(self.segments[-1].base)):
+                self.active.file.truncate(self.segments[-1].size)
             self.active.file.sync()
         if self._changed:
             self._disk.sync_dir(self._layout.directory)

@@ -172,6 +172,8 @@ def rewrite(plan: CompactionPlan, keys: KeyMap, segments: Sequence[Segment]) -> 
             count += 1
         if changed:
             writer.finish()
+            disk = plan.files.disk
+            disk.set_modified_ms(path, disk.modified_ms(plan.files.segment(segments[count - 1].base)))
             file.sync()
     finally:
         file.close()

@@ -77,7 +77,7 @@ class AdjustableSystem(RealSystem):
             await until(node, "the nodes agree on the time", lambda: _trusts_its_clock(node))
         await deliver_schedules(nodes, int(self.time() * 1000))
         for node in nodes:
-            node.coordinators._shards.sweeps._next = node.upkeep.compaction._looked_at = -math.inf
+            node.coordinators.sweeps._next = node.upkeep.compaction._looked_at = -math.inf
             await node.upkeep.retention._round()
         for node in nodes:
             replicas = node.replicas.by_name.values()

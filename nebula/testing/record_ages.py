@@ -79,3 +79,7 @@ class _AdjustedAges(Ages):
     def newest_ms(self, number: int) -> int:
         offset = self._chain.rows[number].end.offset - 1
         return self._advances.by_brokers_clock(self._group, offset, super().newest_ms(number))
+
+    def arrival_ms(self, number: int) -> int:
+        offset = self._chain.rows[number].end.offset - 1
+        return self._advances.by_brokers_clock(self._group, offset, super().arrival_ms(number))

@@ -86,11 +86,18 @@ DIFFERENCES = (
             "They can.", "A mirror's promotion changes them to fence the topic."),
     )),
     Difference("retention", "Retention", "", (
-        Row("Records are deleted by age and size.",
-            "[Records that an active group has not consumed](retention.md) are also kept.",
-            "A slow consumer loses nothing."),
-        Row("The offsets of every idle group expire.", "Those of `TOPIC-resent` in TOPIC do not.",
-            "Dead letters are not resent twice."),
+        Row("The default `retention.ms` deletes all records after 7 days.",
+            "It is described as 7 days, but [deletes only what every group has finished](retention.md).",
+            "Time alone deletes nothing that is unread."),
+        Row("A `retention.ms` or `retention.bytes` that is set deletes unread records.",
+            "Up to 1 GiB per partition is kept for active groups.", "A slow consumer loses nothing."),
+        Row("A record's age is that of its timestamp.", "It counts from the record's arrival, if that is later.",
+            "Imported and restored records stay."),
+        Row("The offsets of every idle group expire.",
+            "They stay while their topic has records, unless `offsets_retention` is set. Those of `TOPIC-resent` "
+            "always stay.", "A group that runs rarely neither repeats nor skips records."),
+        Row("`max.compaction.lag.ms` is unlimited by default.", "It is 7 days.",
+            "A tombstone erases its key in a quiet topic too."),
     )),
     Difference("security", "Security", f"SaslHandshake ConsumerGroupDescribe ShareGroupDescribe {_TOKENS}", (
         Row("A consumer or share group is not described to a user who may not describe one of its topics.",

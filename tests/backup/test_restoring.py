@@ -296,8 +296,8 @@ class DefaultTests(MemoryCase):
         """If this failed, the new cluster's defaults would delete restored records."""
         self.back_up()
         for name, value, own in (
-            ("retention.ms", "604799999", {"retention.ms": "604800000"}),
-            ("retention.ms", "604800001", {}),
+            ("retention.ms", "604799999", {"retention.ms": "-1"}),
+            ("retention.ms", "604800001", {"retention.ms": "-1"}),
             ("retention.ms", "-1", {}),
             ("retention.bytes", "0", {"retention.bytes": "-1"}),
             ("cleanup.policy", "compact,delete", {"cleanup.policy": "delete"}),

@@ -188,6 +188,23 @@ class AlertTests(SynchronousTestCase):
             well | series, [name], among, alert_rule_test=[{"eval_time": "2m", "alertname": name, "exp_alerts": alerts}]
         )
 
+    def fire_held(self, well: dict[str, str], among: str) -> None:
+        """The alert for a topic that is kept beyond its age has all figures. Real series would need a week."""
+        name, kept = "NebulaTopicKeptBeyondAge", {"job": "nebula", "cluster": "main", "topic": "orders"}
+        labels, held = 'job="nebula",cluster="main",instance="n1",topic="orders"', 'group="billing",reason="idle_group"'
+        series = {
+            f"nebula_retention_held_bytes{{{labels},{held}}}": f"{3 << 30}+0x{MINUTES}",
+            f"nebula_retention_growth_bytes_per_day{{{labels}}}": f"{400 << 20}+0x{MINUTES}",
+        }
+        texts = {
+            "summary": "The topic orders keeps 3GiB beyond its retention time, for the group billing. To delete such "
+            "records unread, run `nebula topic alter orders -c retention.ms=7d --yes`.",
+            "description": "It grows by 400MiB a day.",
+        }
+        kept |= {"group": "billing", "reason": "idle_group", "severity": "warning"}
+        test = {"eval_time": "20m", "alertname": name, "exp_alerts": [{"exp_labels": kept, "exp_annotations": texts}]}
+        self.fire(well | series, [name], among, alert_rule_test=[test])
+
     def troubles(self) -> list[dict[str, Any]]:
         return list(json.loads(self.cluster.page("n1", "/api/cluster"))["troubles"])
 
@@ -217,9 +234,11 @@ class AlertTests(SynchronousTestCase):
             slow = [name for name in well if name.startswith(metric + "{") and ('le="' not in name or "Inf" in name)]
             self.fire(well | dict.fromkeys(slow, values.format(MINUTES)), [alert], but_load)
         self.fire_stalled(well, but_load)
+        self.fire_held(well, but_load)
         unfit = 'nebula_trouble{kind="fitness",about="n1",job="nebula",instance="n1"}'  # `test_fitness` has real ones
         self.fire(well | {unfit: f"1+0x{MINUTES}"}, ["NebulaNodeUnfit"], but_load)
         self.fire(well | {unfit.replace("fitness", "file_system"): f"1+0x{MINUTES}"}, ["NebulaDataInMemory"], but_load)
+        self.fire(well | {unfit.replace("fitness", "group_memory"): f"1+0x{MINUTES}"}, ["NebulaManyGroups"], but_load)
 
         client.publish("orders", "k", "v")
         self.store.kill()
@@ -251,6 +270,7 @@ class AlertTests(SynchronousTestCase):
             cluster.tell("n3", "computes", 0.7)
             cluster.page("n3", "/healthz")
             kinds = set(ProblemKind) - {"replica", "fitness", "file_system"}  # their alerts were played above
+            kinds -= {"retention", "group_memory"}  # and so were these
             kinds.remove("share_state")  # it would hold back the dead letters, so its series is added below
             kinds.remove("lost_jobs")  # retention deletes no job
             kinds.remove("lag")  # it takes 250,000 offsets

@@ -5,7 +5,7 @@ from __future__ import annotations
 import struct
 
 from nebula.cluster.groups import Committed
-from nebula.cluster.groups.offsets import PartitionKey, expired_offsets
+from nebula.cluster.groups.offsets import PartitionKey, unused_offsets
 from tests.cluster.group_story import Story
 
 TIER = "quick"
@@ -27,7 +27,7 @@ class ExpiryTests(Story):
         self.group.offsets.keep({tp: Committed(1, -1, "", time_ms) for tp, time_ms in times.items()})
 
     def gone(self) -> set[PartitionKey]:
-        return set(expired_offsets(self.group, 150))
+        return set(unused_offsets(self.group, 150))
 
     def test_a_simple_consumer(self) -> None:
         """If this failed, a simple consumer would lose offsets that it still commits,

@@ -15,7 +15,7 @@ from nebula.cluster.groups.migration import (
     sync_classic,
     upgraded_members,
 )
-from nebula.cluster.groups.offsets import consumed_floors, expired_offsets
+from nebula.cluster.groups.offsets import unused_offsets
 from nebula.wire import errors
 from tests.cluster.consumer_story import ConsumerStory, Coordinator, places
 from tests.cluster.group_story import Story
@@ -42,10 +42,10 @@ class OffsetRules:
         group, offsets = self.group, self.group.offsets
 
         def deletable():
-            return [*expired_offsets(group, 100)], group.is_inactive
+            return [*unused_offsets(group, 100)], group.is_inactive
 
         offsets.keep({T: offset(1)})
-        self.assertEqual(([*expired_offsets(group, 99)], group.is_deletable, group.is_unsaved), ([], False, False))
+        self.assertEqual(([*unused_offsets(group, 99)], group.is_deletable, group.is_unsaved), ([], False, False))
         offsets.in_flight.update([T, T])
         offsets.clear_in_flight([T])
         self.assertEqual(deletable(), ([], False))
@@ -78,7 +78,6 @@ class ClassicGroupTests(OffsetRules, Story):
             self.assertTrue(offsets.in_use(T))
             offsets.end_transaction(producer, True)
             self.assertEqual(offsets[T].offset, expected)
-        self.assertEqual([consumed_floors([self.group], since)[T] for since in (100, 101)], [(3, 3), (None, 3)])
 
     def test_an_overtaken_assignment_is_not_handed_out(self):
         """If this failed, two members would read one partition after overlapping rebalances."""
@@ -96,11 +95,11 @@ class ClassicGroupTests(OffsetRules, Story):
         """If this failed, offsets would expire while a consumer is joining."""
         self.group.offsets.keep({T: offset(1)})
         (refused,) = self.join(require_id=True)
-        self.assertEqual(([*expired_offsets(self.group, 100)], self.group.is_inactive), ([], False))
+        self.assertEqual(([*unused_offsets(self.group, 100)], self.group.is_inactive), ([], False))
         self.group.leave(refused.member_id, None, self.now)
         self.assertTrue(self.group.is_inactive)
         self.join()
-        self.assertEqual(([*expired_offsets(self.group, 100)], self.group.seal()), ([], False))
+        self.assertEqual(([*unused_offsets(self.group, 100)], self.group.seal()), ([], False))
 
     def test_a_later_commit_or_deletion_beats_an_open_transaction(self):
         """If this failed, the end of a transaction would bring back a replaced or deleted offset."""
@@ -129,14 +128,7 @@ class ClassicGroupTests(OffsetRules, Story):
         """If this failed, a Connect worker's metadata would be taken for a subscription."""
         self.group.offsets.keep({U: offset(1)})
         self.sync(*self.join(kind="connect", metadata=subscription("t")))
-        self.assertEqual([*expired_offsets(self.group, 100)], [])
-
-    def test_the_slowest_group_counts_in_any_order(self):
-        """If this failed, retention would follow the last group instead of the slowest."""
-        groups = [self.make(0.0) for _ in range(3)]
-        for group, row in zip(groups, (offset(5), offset(9), offset(2)._replace(time_ms=0)), strict=True):
-            group.offsets.keep({T: row})
-        self.assertEqual([consumed_floors(each, 100)[T] for each in (groups, groups[::-1])], [(5, 2)] * 2)
+        self.assertEqual([*unused_offsets(self.group, 100)], [])
 
     def test_a_returning_static_member_waits_for_its_record(self):
         """If this failed, a static member would get an ID that the next coordinator fences."""
@@ -161,7 +153,7 @@ class ConsumerGroupTests(OffsetRules, ConsumerStory):
         self.group.offsets.keep({T: offset(1), U: offset(1)})
         self.join("m")
         self.assertEqual(
-            ([*expired_offsets(self.group, 10**9)], self.group.is_inactive, self.group.seal()), ([U], False, False)
+            ([*unused_offsets(self.group, 10**9)], self.group.is_inactive, self.group.seal()), ([U], False, False)
         )
 
     def test_classic_members_are_fenced(self):
@@ -202,7 +194,7 @@ class ConsumerGroupTests(OffsetRules, ConsumerStory):
         self.join("m")
         self.later(5)
         self.beat("m", -1)
-        self.assertEqual([[*expired_offsets(self.group, self.host.wall_ms() - age)] for age in (1, 0)], [[], [T]])
+        self.assertEqual([[*unused_offsets(self.group, self.host.wall_ms() - age)] for age in (1, 0)], [[], [T]])
 
     def test_a_response_waits_for_the_latest_write(self):
         """If this failed, a member would get an assignment that the next coordinator does not know."""

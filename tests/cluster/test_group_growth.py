@@ -15,10 +15,11 @@ from nebula.assignors import ASSIGNORS, SERVER_ASSIGNORS, TopicSubscription
 from nebula.broker.coordinators.consumed_offsets import ConsumedRounds
 from nebula.broker.coordinators.lag import GroupLag, PartitionLag
 from nebula.broker.health.monitoring.group_reports import GroupReports
+from nebula.broker.process.turns import Pace
 from nebula.broker.queues.delivery import FetchLimits, RecordCollector
 from nebula.cluster.groups import Committed
 from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerGroupSettings, ConsumerHeartbeat
-from nebula.cluster.groups.offsets import GroupOffsets
+from nebula.cluster.groups.offsets import Floors, GroupOffsets
 from nebula.cluster.groups.rebalances import EpochHistory, RebalanceLog
 from nebula.cluster.groups.share import ShareGroup, ShareGroupSettings, ShareHeartbeat
 from nebula.cluster.producers import AbortedTransaction
@@ -235,6 +236,7 @@ class CoordinatorTests(SynchronousTestCase):
             cluster = SimpleNamespace(topic=lambda _name, topic_id: topics[topic_id])
             rounds = ConsumedRounds(None, None, cluster, None, Coordinator())
             shard = SimpleNamespace(states={ShareKey("g", topic.hex(), 0): ShareState(1, start=5) for topic in topics})
-            return partial(self.assertRaises, StopIteration, rounds._queue_rows(set(names(size)), shard).send, None)
+            adding = rounds._add_queues(Floors(), shard, set(names(size)), Pace(None))
+            return partial(self.assertRaises, StopIteration, adding.send, None)
 
         self.assertLess(growth(prepare, 30), LINEAR)

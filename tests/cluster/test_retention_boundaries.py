@@ -2,6 +2,7 @@
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.client.core.administration.admin import Config
 from nebula.cluster.cleaning import (
     CompactionConfig,
     CompactionGain,
@@ -9,12 +10,14 @@ from nebula.cluster.cleaning import (
     RetentionConfig,
     SegmentSummary,
     compaction_gain,
+    count_arrived,
     is_due,
     new_start,
     wants_roll,
 )
 from nebula.cluster.config_deletions import deletion_warning
-from nebula.cluster.configs import PROMOTION, UNFINISHED, UNRECONCILED
+from nebula.cluster.configs import INT64_MAX, PROMOTION, UNFINISHED, UNRECONCILED, described_values, validate_together
+from nebula.cluster.equality import inherited_differences
 from nebula.cluster.mirrors import MIRROR
 
 TIER = "quick"
@@ -105,7 +108,60 @@ class RetentionTests(SynchronousTestCase):
             self.assertEqual(new_start(segments, 40, NOW, KEEP_ALL._replace(**limits), UNKNOWN), expected)
 
 
+class DefaultRetentionTests(SynchronousTestCase):
+    """All segments are a month old."""
+
+    def start(self, needs, **configs):
+        policy = RetentionConfig.of({name.replace("_", "."): value for name, value in configs.items()})
+        return new_start([each._replace(size=1 << 30) for each in SEGMENTS], 40, 30 * 86_400_000, policy, needs)
+
+    def test_only_what_every_group_has_finished(self):
+        """If this failed, time alone would delete unread records, or finished ones would stay."""
+        cases = UNKNOWN, NeededOffsets(True), *(NeededOffsets(True, 40, each) for each in (0, 19, 20, 40))
+        self.assertEqual([self.start(each) for each in cases], [0, 0, 0, 10, 20, 30])
+
+    def test_limits_that_are_set_apply(self):
+        """If this failed, a stopped group would fill the disks although somebody has set a limit."""
+        stopped, gib = NeededOffsets(True, None, 0), 1 << 30
+        self.assertEqual(self.start(stopped, retention_ms="604800000"), 30)
+        self.assertEqual(self.start(NeededOffsets(True, 0, 0), retention_ms="604800000"), 20)
+        self.assertEqual(self.start(stopped, nebula_retention_groups="false"), 30)
+        self.assertEqual(self.start(stopped, retention_bytes=str(3 * gib)), 10)
+        self.assertEqual([self.start(stopped, nebula_retention_group_bytes=str(n)) for n in (gib, -1)], [20, 0])
+
+    def test_one_old_file_proves_the_arrival_of_earlier_ones(self):
+        """If this failed, a touched file would stop retention, or records would be deleted soon after they arrived."""
+        for times, count in (([1, 2, 3], 3), ([9, 2, 3], 3), ([1, 5, 6], 1), ([1, 4, 6], 2), ([5, 6, 7], 0), ([], 0)):
+            self.assertEqual(count_arrived(len(times), times.__getitem__, 5), count, times)
+
+    def test_a_copy_keeps_whether_retention_is_set(self):
+        """If this failed, a mirror or a restore would delete unread records, or keep what its source deletes."""
+
+        def copied(value, source, **target):
+            described = {"retention.ms": Config("retention.ms", value, True, False, source)}
+            return inherited_differences(described_values(described), {"retention.ms": target["ms"]} if target else {})
+
+        self.assertEqual([copied("604800000", 5), copied("604800000", 5, ms="-1"), copied("9", 3, ms="9")], [{}] * 3)
+        self.assertEqual(copied("604800000", 3), {"retention.ms": "604800000"})
+        self.assertEqual(copied("3600000", 5), {"retention.ms": "3600000"})
+        self.assertEqual(copied("604800000", 5, ms="604800000"), {"retention.ms": "-1"})
+
+    def test_setting_any_age_is_warned_of(self):
+        """If this failed, a longer retention would silently delete the unread records that the default has kept."""
+        self.assertIn("older than 30 days", deletion_warning({}, {"retention.ms": str(30 * 86_400_000)}))
+        self.assertIsNone(deletion_warning({"retention.ms": "604800000"}, {}))
+
+
 class CompactionTests(SynchronousTestCase):
+    def test_the_default_lag(self):
+        """If this failed, a quiet topic would keep erased values, a long minimum would be refused,
+        or a copy of Kafka's topic would get Kafka's default as its own value."""
+        name = "max.compaction.lag.ms"
+        self.assertEqual(CompactionConfig.of(COMPACTED).max_lag_ms, 7 * 86_400_000)
+        validate_together({"min.compaction.lag.ms": str(30 * 86_400_000)})
+        values = [described_values({name: Config(name, str(INT64_MAX), True, False, source)}) for source in (5, 4)]
+        self.assertEqual([inherited_differences(each, {}) for each in values], [{}, {name: str(INT64_MAX)}])
+
     def test_which_topics_are_compacted(self):
         """If this failed, compaction would drop tombstones that a bucket or a former mirror still needs."""
         for extra, expected in (

@@ -69,16 +69,16 @@ class ObjectListTests(SynchronousTestCase):
     def test_retention_counts_each_offset_once(self):
         """If this failed, retention would see more bytes or older records than there are, and delete too much."""
         self.assertEqual(
-            [*self.objects.summaries(5, 35)], [(5, 10, 50, 300), (10, 20, 100, 200), (20, 30, 0, -1), (30, 35, 50, 900)]
+            [*self.objects.summaries(5, 35)], [(5, 10, 50, 900), (10, 20, 100, 900), (20, 30, 0, -1), (30, 35, 50, 900)]
         )
-        self.assertEqual([*self.objects.summaries(10, 25)], [(10, 20, 100, 200), (20, 25, 0, -1)])
+        self.assertEqual([*self.objects.summaries(10, 25)], [(10, 20, 100, 900), (20, 25, 0, -1)])
         self.patch(tiering, "MAX_SUMMARIES", 1)
-        self.assertEqual([*self.objects.summaries(0, 35)], [(0, 10, 100, 300), (10, 35, 100, 900)])
+        self.assertEqual([*self.objects.summaries(0, 35)], [(0, 10, 100, 900), (10, 35, 100, 900)])
 
-    def test_an_object_of_membership_changes_is_as_old_as_its_upload(self):
-        """If this failed, retention would move the log start of a new partition that was reassigned while empty."""
-        objects = tiering.ObjectList([tiering.ListedObject(FIRST.name._replace(newest_ms=0), 100, 900)])
-        self.assertEqual([*objects.summaries(0, 10)], [(0, 10, 100, 900)])
+    def test_an_object_is_no_older_than_its_upload(self):
+        """If this failed, imported records would vanish from the bucket as soon as they have left the disks."""
+        for newest_ms, expected in (0, 900), (300, 900), (950, 950):
+            self.assertEqual([*ObjectList([listed(0, 10, newest_ms)]).summaries(0, 10)], [(0, 10, 100, expected)])
 
 
 class TierPolicyTests(SynchronousTestCase):

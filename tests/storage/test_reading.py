@@ -152,8 +152,8 @@ class ReadTests(SynchronousTestCase):
         old = Checkpoint.decode(disk.read_file(layout.checkpoint))
         rows = tuple(replace(row, newest_ms=-1) for row in old.segments)
         disk.replace_file(layout.checkpoint, replace(old, segments=rows).encode())
-        disk.written_ms = 7000
         log = reopen(disk)
+        disk.set_modified_ms(log.ages._files.segment(log.rows()[0].base), 7000)
         self.assertEqual((log.ages.newest_ms(0), log.ages.first_ms(0)), (7000, 0))
         for wanted, found in ((0, (0, 0)), (1450, (1500, 30)), (2900, (2900, 58)), (2901, None)):
             self.assertEqual(log.offset_for_time(wanted), found)
@@ -172,11 +172,29 @@ class ReadTests(SynchronousTestCase):
         disk = StoppableDisk()
         log = create(disk)
         log.append([mark(1, START)])
-        disk.written_ms = 7000
+        disk.now_ms = lambda: 7000
         self.assertEqual(log.ages.newest_ms(0), -1, "nothing but a marker")
         for _ in range(30):
             log.append([data(log.end(), 2, 40, -1)])
         self.assertEqual({log.ages.newest_ms(number) for number in range(len(log.rows()))}, {7000})
+
+    def test_only_records_change_the_arrival(self) -> None:
+        """If this failed, each restart, election or roll would begin a quiet log's retention time again."""
+        disk = StoppableDisk()
+        log = create(disk)
+        disk.now_ms = lambda: 7000
+        log.append([mark(1, START), data(Position(1, 0), 2, 40, 500)])
+        settle(log)
+        log.close()
+        disk.now_ms = lambda: 9000
+        (path,) = [log.ages._files.segment(row.base) for row in log.rows()]
+        disk._seen[path].resize(4 << 20)  # reserved space
+        log = reopen(disk)
+        log.append([mark(2, log.end())])
+        disk._seen[path].resize(4 << 20)
+        log._chain.roll()
+        log.append([data(log.end(), 2, 40, 500)])
+        self.assertEqual([log.ages.arrival_ms(number) for number in (0, 1)], [7000, 9000])
 
     def test_membership(self) -> None:
         """If this failed, a membership in the log would not act, or outlive its truncation."""

@@ -96,6 +96,7 @@ class BrokerTests(SynchronousTestCase):
             return [replica for replica in replicas if replica is not None and replica.serving]
 
         client.publish("t", None, "a")
+        client.alter_topic_configs("t", {"retention.ms": timedelta(days=7)})
         before = leaders()
         broker.move_leader("t")
         self.assertNotIn(leaders(), (before, []))
@@ -172,6 +173,7 @@ class BrokerTests(SynchronousTestCase):
             return [record.text() for record in client.consume("t", until_end=True)]
 
         client.publish("t", None, "old")
+        client.alter_topic_configs("t", {"retention.ms": timedelta(days=7)})
         self.assertEqual(after(8), [])
         client.publish("t", None, "new")
         client.publish("t", None, "due", at=timedelta(days=2))

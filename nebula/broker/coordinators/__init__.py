@@ -8,6 +8,7 @@ it when it loses leadership.
   (`Shard.load_record`) and handles the loss of leadership (`Shard.abandon`).
 - `consumer_groups`: the groups that this node coordinates; the entry point of the group APIs.
 - `group_limits`: their limits and default configs. `group_topics`: the topics and configs that they depend on.
+- `group_sweeps`: deletes their expired offsets, and sets idle groups aside.
 - `transaction_coordinators`: the state machine of transactional IDs (`nebula.cluster.transactions`); the entry point of
   the transaction APIs.
 - `transaction_markers`: sends transaction markers to partition leaders, and writes them to this node's partitions.

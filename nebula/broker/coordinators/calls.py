@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any, NotRequired, TypedDict
 
 from nebula.broker.calls.declaration import CALL_NUMBER, LEADER_CALL_S, READ_ONLY, ReceiverChecks, peer_call
-from nebula.broker.upkeep.retention import GroupNeedsQuery
+from nebula.broker.upkeep.retention import Arrival, GroupNeedsQuery
 from nebula.cluster.shares import ShareRefused
 from nebula.cluster.shares.allocation import LimitDemand, LimitGrant
 from nebula.cluster.shares.records import ShareKey
@@ -122,7 +122,7 @@ LagResult = list[tuple[Offset, float, Offset] | None]
 """For each row: (end, seconds since the first unconsumed record was appended, start),
 or None if another node leads the partition."""
 FloorRow = tuple[int, str, int, Offset | None, Offset]
-"""(idle ms, topic, partition, smallest offset of live groups, of all groups); see `Floor`."""
+"""(idle ms, topic, partition, smallest offset of live groups, of all groups); see `Floors`."""
 QueueRow = tuple[str, int, str, Offset, int]
 """(topic, partition, share group, its first unfinished job, the finished jobs after it)."""
 
@@ -133,6 +133,10 @@ class ConsumedResponse(TypedDict):
     its partition 0.
     """
     rows: list[FloorRow]
+    holders: NotRequired[list[tuple[str, str]]]
+    """For each row, the groups that have its two offsets. 0.7.0 sends neither these nor `arrivals`."""
+    arrivals: NotRequired[list[Arrival]]
+    """The knowledge of the node's replicas about the age of their records."""
     queues: NotRequired[list[QueueRow]]
     """Releases up to 0.5.0 do not send them."""
 

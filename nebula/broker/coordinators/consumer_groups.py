@@ -8,19 +8,22 @@ Deferred (`deferred_reply`).
 from __future__ import annotations
 
 import heapq
-from collections import Counter, deque
-from collections.abc import Callable, Container, Generator, Iterable, Iterator, Mapping, Sequence
+from collections import Counter
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import islice
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, TypeVar
 
 from twisted.internet.defer import Deferred, fail, succeed
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from nebula.broker.control.view import ClusterView
+from nebula.broker.coordinators.group_sweeps import Sweeps, ignore_refusal
 from nebula.broker.coordinators.group_topics import GroupTopics
 from nebula.broker.coordinators.shard import CoordinatedTopic, KeyedRow, Shard, Shards
+from nebula.broker.health.problem_kinds import ProblemKind
+from nebula.broker.health.problems import HealthProblem, health_problem
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.turns import SlicedQueue
@@ -47,8 +50,9 @@ from nebula.cluster.groups.classic.group import DEAD, EMPTY, encode_group
 from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerGroupSettings
 from nebula.cluster.groups.description import describe_assigned_group
 from nebula.cluster.groups.group_error import GroupReply, OnSaved
+from nebula.cluster.groups.idle import IdleGroups
 from nebula.cluster.groups.migration import classic_record, upgraded_members
-from nebula.cluster.groups.offsets import PartitionKey, expired_offsets
+from nebula.cluster.groups.offsets import PartitionKey
 from nebula.cluster.groups.rebalances import EpochHistory
 from nebula.cluster.groups.records import TOPIC
 from nebula.cluster.groups.share import NewState, ShareGroup, ShareGroupSettings
@@ -66,9 +70,13 @@ SHARE_SETTINGS = ShareGroupSettings()
 GROUP_OVERHEAD_BYTES = 1_000
 """The measured memory overhead of a group in bytes, excluding its members and offsets."""
 MAX_BYTES_FOR_NEW_GROUPS = 512 << 20
-"""A node creates no new groups while its groups use more memory than this: 350,000 groups with one offset each. Expiry
-keeps a cluster far below that.
-"""
+"""A node creates no new groups while its groups use more memory than this: 350,000 groups with one offset each."""
+FREE_GROUP_MEMORY = (
+    "Delete unused groups with `nebula group delete`, or give the nodes the setting `offsets_retention = 604800`, "
+    "which deletes every consumer group that has been idle for 7 days."
+)
+MAX_WATCHED_IDLE = 100
+"""The idle groups of a shard that have metrics, and a row in the console."""
 MAX_GROUPS_BYTES = 1 << 30
 """The memory limit up to which existing groups may still grow, so that a flood of new groups does not stop them."""
 
@@ -84,8 +92,11 @@ class GroupShard(Shard):
     def __init__(self, owner: GroupShards, index: int, replica: Replica) -> None:
         super().__init__(index, replica, owner.wall_ms)
         self._owner = owner
-        self.doubt_ms = owner.doubt_ms
+        self._doubt_ms = owner.doubt_ms
         self.groups: dict[str, AnyGroup] = {}
+        self.active: dict[str, AnyGroup] = {}
+        """The groups that are not `idle`."""
+        self.idle = IdleGroups()
         self.nbytes = 0
         """Approximate memory use in bytes."""
         self.members_bytes: Counter[str] = Counter()
@@ -170,6 +181,20 @@ class GroupShard(Shard):
         found = self.groups.get(name)
         return found if isinstance(found, Group) else self._register(Group(name, self.settings, self))
 
+    def watched(self) -> list[AnyGroup]:
+        """The groups that periodic reports cover. Their number does not grow with the idle ones."""
+        return [*self.active.values(), *(self.groups[name] for name in islice(self.idle.names, MAX_WATCHED_IDLE))]
+
+    def unused_before_ms(self) -> int:
+        """The time since which an offset must have been unused to expire."""
+        return self.wall_ms() - self._doubt_ms() - self.settings.retention_ms
+
+    def activate(self, name: str) -> None:
+        """End a group's idleness. This must precede any change of its offsets."""
+        if name in self.idle.names:
+            self.idle.discard(name)
+            self.active[name] = self.groups[name]
+
     def consumer_group(self, name: str) -> ConsumerGroup:
         """The group with the consumer protocol, created if it is unknown.
         A running classic group is upgraded with its members.
@@ -253,7 +278,7 @@ class GroupShard(Shard):
             if self.loaded and self._owner.nbytes > MAX_BYTES_FOR_NEW_GROUPS:
                 raise GroupError(
                     errors.GROUP_MAX_SIZE_REACHED,
-                    f"the groups use more than {MAX_BYTES_FOR_NEW_GROUPS >> 20} MiB of memory",
+                    f"the groups use more than {MAX_BYTES_FOR_NEW_GROUPS >> 20} MiB of memory. {FREE_GROUP_MEMORY}",
                 )
         elif (before.state != EMPTY or (isinstance(before, ShareGroup) and not before.is_unsaved)) and not running:
             text = f"Group {group.name} has members that use a different group protocol."
@@ -267,7 +292,7 @@ class GroupShard(Shard):
             else:
                 before.forget_members()
             self._drop(before)
-        self.groups[group.name] = group
+        self.groups[group.name] = self.active[group.name] = group
         self.nbytes += GROUP_OVERHEAD_BYTES + len(group.name)
         if before is not None:
             group.inherit(before)
@@ -280,7 +305,8 @@ class GroupShard(Shard):
 
     def _drop(self, group: AnyGroup) -> None:
         if self.groups.get(group.name) is group:
-            del self.groups[group.name]
+            self.activate(group.name)
+            del self.groups[group.name], self.active[group.name]
             self.nbytes -= GROUP_OVERHEAD_BYTES + len(group.name) + group.nbytes
 
     def grown(self, group: AnyGroup, nbytes: int, client_host: str = "") -> None:
@@ -317,6 +343,7 @@ class GroupShard(Shard):
 
     def save(self, group: AnyGroup, rows: Sequence[KeyedRow], then: OnSaved) -> None:
         """Commit a group's records, and delete those that an earlier group of the same name has left."""
+        self.activate(group.name)
         if isinstance(group, AssignedGroup):
             self._epochs.observe(group, self.now())
         outdated = self._outdated.pop(group.name, [])
@@ -368,6 +395,7 @@ class GroupShard(Shard):
         if growth > 0 and not self.has_space(growth):
             return fail(GroupError(errors.INVALID_COMMIT_OFFSET_SIZE))
         rows = rows or [offset_row(group.name, *each) for each in offsets.items()]
+        self.activate(group.name)
         group.offsets.in_flight.update(offsets.keys())
 
         def committed(_none: None) -> None:
@@ -404,6 +432,7 @@ class GroupShard(Shard):
         known = [tp for tp in partitions if tp in group.offsets or group.offsets.in_use(tp)]
         if not known:
             return succeed(None)
+        self.activate(group.name)
         group.offsets.in_flight.update(known)
 
         def ended(failure: Failure | None) -> Failure | None:
@@ -420,7 +449,7 @@ class GroupShard(Shard):
         if gone:
             self.states.delete(group, [tp for tp in group.initialized_partitions() if tp.topic_id in topic_ids])
             group.end_topics(gone)
-            deferred_reply(group.save).addErrback(_ignore_refusal)
+            deferred_reply(group.save).addErrback(ignore_refusal)
         return len(gone)
 
     def delete(self, group: AnyGroup) -> Deferred[None]:
@@ -463,6 +492,7 @@ class Coordinators(CoordinatedTopic[GroupShard]):
         self._shards = shards
         self.settings = shards.settings
         self.retries = GroupRetries()
+        self.sweeps = shards.sweeps
 
     def shard(self, group: str, nameless: bool = False) -> GroupShard:
         """The loaded shard of a consumer group. `nameless`: a simple consumer's group may be called "", as in Kafka.
@@ -500,7 +530,7 @@ class Coordinators(CoordinatedTopic[GroupShard]):
         """Delete a deleted topic's offsets, so that a later topic of the same name does not inherit them."""
         if self.shards():
             now_ms = self._shards.wall_ms() if self._cluster.caught_up else -1
-            self._shards.sweeps.topic_deleted(name, bytes.fromhex(topic_id), now_ms)
+            self.sweeps.topic_deleted(name, bytes.fromhex(topic_id), now_ms)
 
     def takes_markers(self, tp: TopicPartition) -> bool:
         """Whether a marker may be written to this partition. An offsets partition must be loaded first."""
@@ -516,8 +546,18 @@ class Coordinators(CoordinatedTopic[GroupShard]):
         for cause in Cause:
             yield "nebula_group_rebalances", (cause.value,), self._shards.causes[cause]
         for shard in self.shards():
-            for group in list(shard.groups.values()):
+            for group in shard.watched():
                 yield "nebula_group_members", (group.name,), len(group.members)
+
+    def problems(self) -> Iterator[HealthProblem]:
+        """Warn long before this node refuses new groups."""
+        if (nbytes := self._shards.nbytes) > MAX_BYTES_FOR_NEW_GROUPS // 4:
+            me, idle = self._cluster.me.node, sum(len(shard.idle.names) for shard in self.shards())
+            text = (
+                f"The groups on {me} use {nbytes >> 20} MiB of memory, and {idle:,} of them are idle. "
+                f"Above {MAX_BYTES_FOR_NEW_GROUPS >> 20} MiB, it refuses new groups."
+            )
+            yield health_problem(ProblemKind.GROUP_MEMORY, me, text, FREE_GROUP_MEMORY)
 
 
 CONSUMER_DEFAULTS, STREAMS_DEFAULTS = ConsumerGroupSettings(), StreamsGroupSettings()
@@ -606,121 +646,6 @@ class GroupShards(Shards[GroupShard]):
         self._on_rebalance(row)
 
 
-# Sweeps delete obsolete group records from the log, a few at each tick.
-#
-# Offsets expire, topics are deleted, and groups become empty. This may affect 10,000 groups at once, and each needs a
-# batch in the log, so the work is spread over many reactor turns.
-
-UNITS_PER_TICK = 300
-"""Units of work in one tick, each some 10 µs."""
-BATCH_UNITS = 15
-"""The cost of a batch, in units of work. Each of its records adds one, as does scanning twenty offsets."""
-MAX_DELETED_AT_ONCE = 1_000
-"""The offsets that a sweep deletes in one batch, which takes a few milliseconds."""
-
-
-class DeletedTopics(NamedTuple):
-    """Topics whose offsets are still to be deleted."""
-
-    ids: set[bytes]
-    until_ms: dict[str, int]
-    """When each name was deleted last."""
-
-    def had(self, name: str, row: Committed) -> bool:
-        """Whether this offset was committed for one of the deleted topics."""
-        return row.topic_id in self.ids if any(row.topic_id) else row.time_ms <= self.until_ms.get(name, -1)
-
-
-class Sweeps:
-    """Runs the sweeps. `tick` must be called regularly with the shards that are led and loaded here."""
-
-    def __init__(self, every_s: float, now: float) -> None:
-        self._every_s = every_s
-        self._next = now + every_s
-        self._work: deque[Iterator[int]] = deque()
-        self._deleted = DeletedTopics(set(), {})
-
-    def topic_deleted(self, name: str, topic_id: bytes, now_ms: int) -> None:
-        """Delete the offsets that were committed for this topic. A later topic of the same name has its own.
-
-        Offsets without a topic ID, as the first release wrote them, are deleted if they were committed by `now_ms`.
-        """
-        self._deleted.ids.add(topic_id)
-        self._deleted.until_ms[name] = now_ms
-
-    def tick(self, now: float, shards: Callable[[], Iterable[GroupShard]]) -> None:
-        """Do one tick's share of the pending work."""
-        if not self._work and self._deleted.ids:
-            self._work.extend(_forget(shard, self._deleted) for shard in shards())
-            self._deleted = DeletedTopics(set(), {})
-        elif not self._work and now >= self._next:
-            self._next = now + self._every_s
-            self._work.extend(_sweep(shard) for shard in shards())
-        left = UNITS_PER_TICK
-        while self._work and left > 0:
-            units = next(self._work[0], None)
-            if units is None:
-                self._work.popleft()
-            else:
-                left -= units
-
-
-def _forget(shard: GroupShard, deleted: DeletedTopics) -> Iterator[int]:
-    for name in list(shard.groups):
-        group = shard.groups.get(name)
-        if group is None or not shard.alive:
-            continue
-        yield 1 + len(group.offsets) // 20
-        rows = *group.offsets.items(), *group.offsets.waiting.rows()
-        partitions = list({tp: None for tp, row in rows if deleted.had(tp[0], row)})
-        for first in range(0, len(partitions), MAX_DELETED_AT_ONCE):
-            if (current := shard.groups.get(name)) is not None and shard.alive:
-                gone = [
-                    each
-                    for each in partitions[first : first + MAX_DELETED_AT_ONCE]
-                    if _is_gone(shard, current, each, deleted)
-                ]
-                shard.forget(current, gone).addErrback(_ignore_refusal)  # else they expire
-                yield BATCH_UNITS + len(gone)
-        if isinstance(group, ShareGroup):
-            yield BATCH_UNITS * shard.end_deleted(group, deleted.ids)
-
-
-def _is_gone(shard: GroupShard, group: AnyGroup, tp: PartitionKey, deleted: DeletedTopics) -> bool:
-    """Whether the offset still belongs to a deleted topic. One for a later topic of the same name may have replaced it,
-    or be in flight.
-    """
-    row, topic = group.offsets.get(tp), tp[0]
-    if tp not in group.offsets.waiting and (row is None or not deleted.had(topic, row)):
-        return False
-    return not group.offsets.in_use(tp) or shard.topic(topic) is None
-
-
-def _sweep(shard: GroupShard) -> Iterator[int]:
-    """Delete offsets that have expired, and groups of which nothing is left."""
-    for name in list(shard.groups):
-        while shard.alive and name in shard.groups and (yield from _expire(shard, shard.groups[name])):
-            pass
-
-
-def _expire(shard: GroupShard, group: AnyGroup) -> Generator[int, None, bool]:
-    """Delete one batch of a group's expired offsets. True if there are more, and they can be deleted now."""
-    yield 1 + len(group.offsets) // 20
-    before_ms = shard.wall_ms() - shard.doubt_ms() - shard.settings.retention_ms
-    old = list(islice(expired_offsets(group, before_ms), MAX_DELETED_AT_ONCE))
-    if not old and not group.is_deletable:
-        return False
-    refused: list[Failure] = []
-    if not group.is_inactive or len(old) < len(group.offsets):
-        shard.forget(group, old).addErrback(_ignore_refusal, refused)
-    elif group.is_unsaved:
-        shard.tidy(group)
-    else:
-        shard.delete(group).addErrback(_ignore_refusal, refused)
-    yield BATCH_UNITS + len(old)
-    return len(old) == MAX_DELETED_AT_ONCE and not refused
-
-
 def deferred_reply(request: Callable[[GroupReply[T]], None]) -> Deferred[T]:
     """Wrap a group's callback-based request in a Deferred.
 
@@ -732,10 +657,3 @@ def deferred_reply(request: Callable[[GroupReply[T]], None]) -> Deferred[T]:
     except GroupError as refused:
         done.errback(refused)
     return done
-
-
-def _ignore_refusal(failure: Failure, refused: list[Failure] | None = None) -> None:
-    """Ignore a refused deletion; the next sweep retries it."""
-    failure.trap(GroupError)
-    if refused is not None:
-        refused.append(failure)

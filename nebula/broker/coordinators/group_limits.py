@@ -19,6 +19,7 @@ def classic_limits(settings: NodeSettings) -> GroupSettings:
         max_size=settings.group_max_size,
         metadata_max=settings.offset_metadata_max,
         retention_ms=round(settings.offsets_retention * 1000),
+        is_retention_set=settings.is_given("offsets_retention"),
         sweep_s=settings.offsets_retention_check,
     )
 

@@ -6,7 +6,7 @@ unconsumed.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumer_groups import AnyGroup
@@ -20,13 +20,19 @@ def needs_unstarted(group: AnyGroup) -> bool:
     return bool(group.protocol_type) and not group.members
 
 
-def unstarted_partitions(group: AnyGroup, cluster: ClusterView) -> Iterator[list[PartitionKey]]:
-    """Yield the group's unstarted partitions for each of its topics. The caller may pause between topics."""
+def unstarted_partitions(
+    group: AnyGroup, cluster: ClusterView, subscribed: Iterable[str] = ()
+) -> Iterator[list[PartitionKey]]:
+    """Yield the group's unstarted partitions for each of its topics. The caller may pause between topics.
+
+    :param subscribed: topics that count even if a consumer group has no offset in them.
+    """
     if isinstance(group, ShareGroup):
         for topic_id, known in list(group.initialized.items()):
             if (topic := cluster.topic(None, topic_id)) is not None:
                 yield [(topic.name, index) for index in range(len(topic.partitions)) if index not in known.partitions]
         return
-    for name, row in {tp[0]: row for tp, row in group.offsets.items()}.items():
-        if (topic := cluster.topic(name)) is not None and cluster.is_current_topic(name, row):
+    rows = {tp[0]: row for tp, row in group.offsets.items()}
+    for name in sorted({*subscribed, *(name for name, row in rows.items() if cluster.is_current_topic(name, row))}):
+        if (topic := cluster.topic(name)) is not None:
             yield [tp for index in range(len(topic.partitions)) if (tp := (name, index)) not in group.offsets]

@@ -324,6 +324,11 @@ class RealDisk:
         """When the file was last written, by the system's clock."""
         return self.system.files.stat(path).st_mtime_ns // 1_000_000
 
+    def set_modified_ms(self, path: str, time_ms: int) -> None:
+        """Only a file's owner may do this. For another user the file stays younger, which only delays retention."""
+        with suppress(OSError):
+            self.system.files.utime(path, ns=(time_ms * 1_000_000,) * 2)
+
     def listdir(self, path: str) -> list[str]:
         """The names in a directory, sorted."""
         return sorted(self._with_descriptor(self.system.files.listdir, path))

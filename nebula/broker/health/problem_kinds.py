@@ -242,6 +242,24 @@ class ProblemKind(StrEnum):
         ),
         affects_status=False,
     )
+    RETENTION = ProblemDefinition(
+        "retention",
+        "A topic is [kept beyond its age](retention.md#topics-that-grow), which fires `NebulaTopicKeptBeyondAge`",
+        alert=None,  # it uses a metric with the size and the group
+        affects_status=False,
+    )
+    GROUP_MEMORY = ProblemDefinition(
+        "group_memory",
+        "A node's groups use a quarter of their [memory limit](groups.md#offset-expiration)",
+        ProblemAlert(
+            "NebulaManyGroups",
+            "10m",
+            "warning",
+            "The groups on {{ $labels.about }} use much memory, and it may have to refuse new ones. "
+            "Run `nebula doctor`.",
+        ),
+        affects_status=False,
+    )
     BACKLOG = ProblemDefinition(
         "backlog",
         "[Background work](#background-work) does not keep up",

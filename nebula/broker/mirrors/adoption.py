@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from functools import partial
 
 from nebula.broker.mirrors.source_logs import Diverged, read_source
 from nebula.broker.mirrors.sources import SourceClient
@@ -10,7 +11,9 @@ from nebula.broker.mirrors.tail_comparison import TailComparison, is_compacted, 
 from nebula.broker.mirrors.types import MirrorRefused
 from nebula.broker.replicas.replica import Replica
 from nebula.client.core.consuming.offsets import EARLIEST, LATEST
+from nebula.cluster.cleaning import RetentionConfig
 from nebula.cluster.configs import effective_config
+from nebula.cluster.mirrors import PROMOTED
 from nebula.cluster.topics import Topic
 from nebula.model import Offset
 from nebula.records.batch import read_header
@@ -49,15 +52,16 @@ async def check_adoptable(
     tail.finish(start)
     if tail.has_mismatch and not tail.has_match and not is_compacted(topic):
         raise Diverged("the source has none of its last records")
-    await _check_start(replica, topic, min(start, tail.end), now_ms)
+    await _check_start(client, replica, topic, min(start, tail.end), now_ms)
     if is_compacted(topic) and tail.end:
         count, difference = await compare_all()
         if difference or (tail.has_records and not tail.has_match and not count):
             raise Diverged(difference or "the source has none of its records")
 
 
-async def _check_start(replica: Replica, topic: Topic, source_start: Offset, now_ms: int) -> None:
+async def _check_start(client: SourceClient, replica: Replica, topic: Topic, source_start: Offset, now_ms: int) -> None:
     """Check that following the source's log start deletes no record that the topic's own retention keeps.
+    A retention that nobody has set keeps old records too, unless a promoted source has since decided on them.
 
     :raises MirrorRefused: it would delete such records.
     """
@@ -72,7 +76,11 @@ async def _check_start(replica: Replica, topic: Topic, source_start: Offset, now
     _batches, last = await read_committed(replica, source_start - 1, replica.high_watermark, max_bytes=1)
     batch = await last_committed_batch(replica, replica.log_start, last.stop)
     retention_ms = int(effective_config(configs, "retention.ms")) if deletes else -1
-    if batch is not None and not 0 <= retention_ms <= now_ms - read_header(batch).newest_ms:
+    is_kept = batch is not None and not 0 <= retention_ms <= now_ms - read_header(batch).newest_ms
+    if batch is not None and not is_kept and RetentionConfig.of(configs).by_default:
+        promoted = (await client.call(partial(client.core.admin.configs, topic.name))).get(PROMOTED)
+        is_kept = promoted is None or not promoted.value
+    if is_kept:
         assert replica.tp is not None
         raise MirrorRefused(
             f"it exists here with older records, offsets {replica.log_start} to {source_start - 1} of {replica.tp},"

@@ -23,7 +23,17 @@ from nebula.client.core.administration.admin import Config
 from nebula.client.core.connections.cluster import KnownTopic
 from nebula.cluster.commands import AddPartitions, Command, EditConfigs
 from nebula.cluster.config_edits import INHERITED, validate_topic
-from nebula.cluster.configs import FENCED, FENCED_BY, INT64_MAX, BadConfig, effective_config, find_definition, is_tiered
+from nebula.cluster.configs import (
+    FENCED,
+    FENCED_BY,
+    INT64_MAX,
+    RETENTION_MS,
+    BadConfig,
+    described_values,
+    effective_config,
+    find_definition,
+    is_tiered,
+)
 from nebula.cluster.equality import config_differences, inherited_differences, missing_partitions
 from nebula.cluster.mirrors import (
     MIRROR,
@@ -96,22 +106,25 @@ def copied_configs(described: Mapping[str, Config], defaults: Mapping[str, str])
     copied = CopiedConfigs(promoted_from=(promoted and promoted.value) or "")
     copied.is_fenced = fence is not None and fence.value == "true"
     copied.is_tiered = TIERED in configs and configs[TIERED].value == "true"
+    values = described_values(configs)
     for key, config in configs.items():
         is_own = config.source == SET_FOR_TOPIC
-        if config.value is None or LOCAL_CONFIGS.fullmatch(key) or not (is_own or key in INHERITED):
+        if key not in values or LOCAL_CONFIGS.fullmatch(key) or not (is_own or key in INHERITED):
             continue
-        value = config.value
+        value = values[key]
         try:
             value = find_definition(key).plain(nearest := _clamp(key, value))
         except BadConfig as error:
             copied.notes.append(f"{key}={value} is not copied: {str(error).rstrip('.')}")
         else:
-            if nearest != config.value:
+            if nearest != values[key]:
                 copied.notes.append(f"{key}={config.value} is copied as {value}, the nearest value that Nebula accepts")
-            if is_own or inherited_differences({key: value}, defaults):
+            if is_own or key in inherited_differences({key: value}, defaults):
                 copied.own[key] = value
         if key in INHERITED:
             copied.decisive[key] = value
+    if RETENTION_MS not in values:
+        copied.own |= inherited_differences({}, defaults)
     return copied
 
 

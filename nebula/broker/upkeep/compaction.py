@@ -54,6 +54,10 @@ MAX_PAUSE_S = 1.0
 """The longest pause between two slices of a pass. A DeleteRecords request may have to wait for it."""
 
 
+ROLL_DELAY_MS = 86_400_000
+"""A segment is rolled within this time after its first record is overdue: the longest `retention_check`."""
+
+
 class PassSlot(NamedTuple):
     """The limits of one of the passes that run at the same time. It takes the first log of the queue that fits."""
 
@@ -126,7 +130,16 @@ def estimate_gain(replica: Replica, now_ms: int, policy: CompactionConfig) -> Co
     """Estimate the benefit of compacting this log now."""
     log = replica.log
     pieces = pieces_of(replica, compactable(replica))
-    return compaction_gain(pieces, log.compacted, now_ms, policy, log.ages.first_ms)
+
+    def waits_since_ms(number: int) -> int:
+        """Records that were long overdue on arrival count from then, or each segment of an import would cost a pass."""
+        first_ms = log.ages.first_ms(number)
+        if not 0 < first_ms < now_ms - policy.max_lag_ms - ROLL_DELAY_MS:
+            return first_ms
+        arrival_ms = log.ages.arrival_ms(number)
+        return arrival_ms if first_ms + policy.max_lag_ms + ROLL_DELAY_MS < arrival_ms <= now_ms else first_ms
+
+    return compaction_gain(pieces, log.compacted, now_ms, policy, waits_since_ms)
 
 
 class CompactionPass:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator
+from itertools import starmap
 
 from nebula.broker.health.problems import HealthProblem
 from nebula.broker.process.clock import NodeClock
@@ -13,6 +14,7 @@ from nebula.broker.replicas.replica import Replica
 from nebula.broker.upkeep.backlogs import Backlogs
 from nebula.broker.upkeep.cleaner import Cleaner
 from nebula.broker.upkeep.compaction import CompactionRounds
+from nebula.broker.upkeep.holds import hold_problem, hold_samples
 from nebula.broker.upkeep.producer_expiry import ProducerExpiry
 from nebula.broker.upkeep.retention import GroupNeeds, GroupNeedsQuery, RetentionRounds
 from nebula.broker.upkeep.scrubber import ROUND_S, Scrubber
@@ -72,11 +74,13 @@ class Upkeep:
     def samples(self) -> Iterator[Sample]:
         yield "nebula_scrubbed_bytes", (), self._scrubber.checked_bytes
         yield from self.retention.deleted_jobs.samples()
+        yield from hold_samples(self.retention.holds())
         yield from self.backlogs.samples()
 
     def problems(self) -> Iterator[HealthProblem]:
         yield from self.retention.deleted_jobs.problems()
         yield from self.backlogs.problems()
+        yield from starmap(hold_problem, self.retention.holds())
 
     def _backlog_sizes(self) -> dict[str, int]:
         replicas, segments = self._replicas.removal.backlog

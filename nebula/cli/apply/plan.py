@@ -23,7 +23,7 @@ from nebula.cluster.mirrors import MIRROR
 from nebula.errors.words import format_count
 from nebula.records.celery_topics import BINDINGS, celery_configs
 from nebula.records.letters import LETTER_TOPIC_CONFIGS, is_letter_topic, letter_topic
-from nebula.records.retries import GROUP_CONFIG
+from nebula.records.retries import GROUP_CONFIG, RETRY_TOPIC_CONFIGS
 from nebula.records.retries import PREFIX as RETRY_PREFIX
 from nebula.records.schedules import target_of
 from nebula.wire.queue_restrictions import PAUSE_CONFIGS
@@ -285,7 +285,7 @@ def _topic_configs_of_workers(name: str, now: Configs) -> dict[str, str]:
     size = {key: value for key, value in now.items() if key == "max.message.bytes"}
     if is_letter_topic(name, now):
         return size | {key: value for key, value in LETTER_TOPIC_CONFIGS.items() if now.get(key) == value}
-    owner = {key: value for key, value in now.items() if key == GROUP_CONFIG}
+    owner = {key: value for key, value in now.items() if key == GROUP_CONFIG or RETRY_TOPIC_CONFIGS.get(key) == value}
     return size | owner if name.startswith(RETRY_PREFIX) else {}
 
 

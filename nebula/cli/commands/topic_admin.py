@@ -23,7 +23,7 @@ from nebula.cli.running import FAILED, UNHEALTHY
 from nebula.cli.terminal import TERMINAL
 from nebula.cluster.config_deletions import deletion_warning, lowered_limits
 from nebula.cluster.config_units import in_words
-from nebula.cluster.configs import DELETION_PROTECTION, BadConfig, find_definition
+from nebula.cluster.configs import DELETION_PROTECTION, BadConfig, described_values, find_definition
 from nebula.errors.client import ClientError, InvalidPartitions, OffsetOutOfRange, TopicExists, TopicProtected
 from nebula.errors.words import format_duration
 from nebula.operations import report_paths
@@ -268,10 +268,10 @@ def _alter_configs(client: NebulaClient, name: str, changes: Mapping[str, str | 
     except BadConfig as error:
         raise click.UsageError(f"--unset: {error}") from None
     client.alter_topic_configs(name, changes)
-    old = {key: each.value for key, each in before.items() if each.value is not None}
+    old = described_values(before)
     # Only the cluster knows the default to which a config returns.
     now = client.topic_configs(name) if None in changes.values() else before
-    new = {key: each.value for key, each in now.items() if each.value is not None}
+    new = described_values(now)
     new |= {key: value for key, value in changes.items() if value is not None}
     warning = deletion_warning(old, new)
     was_tiered, is_tiered = (each.get("remote.storage.enable", "").lower() == "true" for each in (old, new))

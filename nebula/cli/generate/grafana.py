@@ -136,6 +136,11 @@ ROWS = (WELL, PanelRow("Produce and fetch", (
         (f"sum by (group, topic) (nebula_group_deleted_jobs_total{{{GROUP},{TOPIC}}}) or on () vector(0)",
          "{{group}} {{topic}}"),
     ), "Unfinished jobs that retention has deleted since the nodes started."),
+    Panel("Kept beyond retention", "bytes", (
+        (f"sum by (topic) (nebula_retention_held_bytes{{{TOPIC}}}) or on () vector(0)", "{{topic}}"),
+        (f"sum by (topic) (nebula_retention_growth_bytes_per_day{{{TOPIC}}}) or on () vector(0)",
+         "{{topic}}, growth per day"),
+    ), "Records that are older than retention.ms, and stay because they are unread."),
 )), PanelRow("Replication", (
     Panel("Leader changes", "cps", ((_rate("nebula_raft_elections_total", "instance"), "{{instance}}"),),
           "As observed by each node. "

@@ -126,8 +126,7 @@ class KeptTime(int):
 def time_ms(name: str, value: Any) -> int:
     """Convert a number of milliseconds or a datetime to milliseconds since 1970. A naive datetime is in local time.
 
-    :raises InvalidArgument: the value is not a time, or looks like seconds, with which retention would delete the
-    record at once.
+    :raises InvalidArgument: the value is not a time, or looks like seconds.
     """
     wanted, kept = "milliseconds since 1970, or a datetime", isinstance(value, KeptTime)
     if isinstance(value, datetime):

@@ -4,6 +4,7 @@ A group's coordinator is the leader of one partition of ``__consumer_offsets``, 
 
 - `records`: the records of that topic.
 - `offsets`: committed offsets, their expiry and limits. Groups of all kinds share them.
+- `idle`: the groups that are kept only for their offsets, and a summary of their positions.
 - `classic`: the protocol in which the members compute the assignment (JoinGroup, SyncGroup).
 - `assigned`: the common base of groups whose coordinator computes it: `consumer`, `share`, and `streams`.
 - `migration`: converts a running group between the classic and `consumer` protocols.

@@ -1,8 +1,8 @@
 """Committed offsets: the position of each group. This module serves groups of every protocol.
 
 `OffsetsOwner` is its interface to a group. `WaitingOffsets` belong to transactions that are still open.
-`expired_offsets` says which are deleted because nobody needs them, and `consumed_floors` which records of a topic all
-groups have read.
+`unused_offsets` says which may be deleted because nobody needs them, and `Floors` which records of a topic all groups
+have read.
 """
 
 from __future__ import annotations
@@ -218,17 +218,19 @@ class OffsetLimits:
     """offset.metadata.max.bytes: characters stored with an offset."""
     retention_ms: int = 7 * 24 * 3_600_000
     """offsets.retention.minutes: how long offsets are kept after the last member left and the last commit."""
+    is_retention_set: bool = False
+    """Whether somebody has set that time. Otherwise offsets also stay while their topic has records."""
     sweep_s: float = 600.0
     """offsets.retention.check.interval.ms."""
 
 
 # Expiry: which of a group's offsets are deleted because they have long been unused (Kafka's offsets.retention.minutes).
 #
-# Frameworks make a new group for each start of a process. Without expiry every limit on groups would be reached one
-# day. All times come from records in the groups' log, so that each coordinator decides the same.
+# Frameworks make a new group for each start of a process, and most are never used again (`nebula.cluster.groups.idle`).
+# All times come from records in the groups' log, so that each coordinator decides the same.
 
 
-def expired_offsets(group: OffsetsOwner, before_ms: int) -> Iterator[PartitionKey]:
+def unused_offsets(group: OffsetsOwner, before_ms: int) -> Iterator[PartitionKey]:
     """The offsets that were not committed since `before_ms` (wall clock),
     of topics that the group has not read since then either.
 
@@ -246,56 +248,22 @@ def expired_offsets(group: OffsetsOwner, before_ms: int) -> Iterator[PartitionKe
 # Floors: the offsets below which consumer groups have read everything. Retention needs them.
 
 
-class Floor(NamedTuple):
-    """The smallest committed offsets of one partition. Groups that never committed there do not count."""
+class Holder(NamedTuple):
+    """The group that is furthest behind in a partition."""
 
-    live: int | None
-    """The smallest offset of a live group; None if no live group committed here, and so nothing is kept for groups."""
-    every: int
-    """The smallest offset of any group, however long it has been idle."""
+    offset: int
+    group: str
 
 
-Floors = dict[PartitionKey, Floor]
-ROWS_AT_ONCE = 5_000
-"""How many groups and offsets are read in one reactor turn. They take some 10 ms."""
+class Floors:
+    """The smallest position in each partition."""
 
+    def __init__(self) -> None:
+        self.live: dict[PartitionKey, Holder] = {}
+        """Among the live groups."""
+        self.every: dict[PartitionKey, Holder] = {}
+        """Among all groups, however long they have been idle."""
 
-def group_chunks(groups: Iterable[OffsetsOwner], limit: int = ROWS_AT_ONCE) -> Iterator[list[OffsetsOwner]]:
-    """The groups in chunks, each small enough for one reactor turn."""
-    chunk: list[OffsetsOwner] = []
-    size = 0
-    for group in groups:
-        chunk.append(group)
-        size += 1 + len(group.offsets)
-        if size >= limit:
-            yield chunk
-            chunk, size = [], 0
-    if chunk:
-        yield chunk
-
-
-def consumed_floors(
-    groups: Iterable[OffsetsOwner],
-    since_ms: int,
-    is_current: Callable[[str, Committed], bool] = lambda _topic, _row: True,
-    before: Floors | None = None,
-) -> Floors:
-    """The floor of each partition, by (topic, partition).
-
-    :param since_ms: a group is live if it has members, or a commit at or after this time (wall clock).
-    :param is_current: returns whether an offset belongs to the present topic of that name, not to a deleted one.
-    :param before: the floors of other groups, to which these are added.
-    """
-    found = before if before is not None else {}
-    for group in groups:
-        live = group.live or any(row.time_ms >= since_ms for row in group.offsets.values())
-        for tp, row in group.offsets.items():
-            if not is_current(tp[0], row):
-                continue
-            known = found.get(tp)
-            every = row.offset if known is None else min(known.every, row.offset)
-            lowest = known.live if known is not None else None
-            if live:
-                lowest = row.offset if lowest is None else min(lowest, row.offset)
-            found[tp] = Floor(lowest, every)
-    return found
+    def add(self, tp: PartitionKey, holder: Holder, is_live: bool) -> None:
+        for floors in (self.every, self.live) if is_live else (self.every,):
+            floors[tp] = min(holder, floors.get(tp, holder))

@@ -40,7 +40,7 @@ def names(size: int) -> list[str]:
 class GrowthTests(SynchronousTestCase):
     def row(self, group: object, lags: list[PartitionLag]) -> Callable[[], None]:
         """Return a function that builds a group's row."""
-        shard, by_group = SimpleNamespace(groups={"g": group}), {"g": GroupLag.of(lags)}
+        shard, by_group = SimpleNamespace(groups={"g": group}, watched=lambda: [group]), {"g": GroupLag.of(lags)}
         watch = SimpleNamespace(
             settled=lambda _seconds: succeed(None),
             by_group=lambda: by_group,

@@ -10,6 +10,7 @@ from nebula.broker.coordinators.calls import reset_share_states
 from nebula.broker.coordinators.consumed_offsets import ConsumedRounds
 from nebula.broker.coordinators.lag import LagWatch
 from nebula.broker.health.monitoring.group_reports import GroupReports
+from nebula.broker.process.turns import Pace
 from nebula.cluster.commands import DeleteTopic
 from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.cluster.shares.partition import ShareRefused
@@ -155,7 +156,7 @@ class PositionTests(QueueTestCase):
         """If this failed, a consumer that began at the end of an idle partition would lag there forever."""
         self.commit(3)
         added, group = self.consume_added_partition(), self.node.groups.shard("c").groups["c"]
-        group.protocol_type, group.members["m"] = "consumer", Mock()
+        group.protocol_type, group.members["m"] = "consumer", Mock(metadata=lambda _protocol: b"")
         self.assertEqual(self.consumed().needs(100, added), (True, 5, 0))
         self.assertEqual([row.partition for row in self.lag("c")], [0])
 
@@ -240,6 +241,7 @@ class PositionTests(QueueTestCase):
         node = self.node
         rounds = ConsumedRounds(node.groups, node.shares.states, node.cluster, node, node.clock)
         node.cluster.confirm_state = lambda: succeed(True)
+        self.patch(Pace, "SLICE", 1)
         pending = Deferred.fromCoroutine(rounds.here([(100, ["t"])]))
         for each in (*node.groups.shards(), *node.shares.states.shards()):
             each.term -= 1

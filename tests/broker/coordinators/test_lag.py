@@ -47,7 +47,7 @@ class LagTests(test_health.StandIn):
         self.group = SimpleNamespace(name="g", offsets=offsets, members={}, since_ms=0, subscribed=lambda: {"t"})
         self.group.protocol_type = "consumer"
         self.groups = {"g": self.group}
-        shards = [SimpleNamespace(groups=self.groups)]
+        shards = [SimpleNamespace(watched=lambda: self.groups.values())]
         coordinators: Any = SimpleNamespace(shards=lambda: shards)
         clock: Any = self.clock
         clock.wall_ms = lambda: 100_000

@@ -10,7 +10,7 @@ from crc32c import crc32c
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.coordinators import consumer_groups
+from nebula.broker.coordinators import consumer_groups, group_sweeps
 from nebula.broker.coordinators import shard as shards_module
 from nebula.broker.coordinators.consumer_groups import GroupShard, GroupShards
 from nebula.broker.coordinators.shard import RETRY_S
@@ -62,7 +62,7 @@ class ShardTestCase(SynchronousTestCase):
     def fresh(self) -> GroupShards:
         """A coordinator that knows nothing yet."""
         ids = iter(range(1000))
-        settings = GroupSettings(initial_delay_s=0.0)
+        settings = GroupSettings(initial_delay_s=0.0, is_retention_set=True)
         return GroupShards(settings, self, lambda: str(next(ids)), self.heard.append)
 
     # The shards' clock.
@@ -411,8 +411,8 @@ class DeletionTests(ShardTestCase):
     def test_a_deleted_topic_with_many_offsets(self) -> None:
         """If this failed, their deletion would hold the node up,
         or take those of a new topic of the same name along."""
-        self.patch(consumer_groups, "MAX_DELETED_AT_ONCE", 2)
-        self.patch(consumer_groups, "UNITS_PER_TICK", 10)
+        self.patch(group_sweeps, "MAX_DELETED_AT_ONCE", 2)
+        self.patch(group_sweeps, "UNITS_PER_TICK", 10)
         shard = self.loaded()
         group, (old, new) = shard.group("g"), (Committed(7, -1, "", self.wall, bytes([n]) * 16) for n in (1, 2))
         shard.commit(group, {("t", n): old for n in range(6)})
@@ -437,7 +437,7 @@ class DeletionTests(ShardTestCase):
             (joined,) = self.join(shard, f"g{number}")
             shard.group(f"g{number}").leave(joined.member_id, None, self.time)
         self.node.run()
-        self.patch(consumer_groups, "UNITS_PER_TICK", 20)
+        self.patch(group_sweeps, "UNITS_PER_TICK", 20)
         self.time += SWEEP_S
         for left in (3, 1, 0, 0):
             self.shards.tick()
@@ -522,7 +522,7 @@ class ExpiryTests(ShardTestCase):
 
     def test_more_than_a_batch(self) -> None:
         """If this failed, a group of many partitions would stop the node when it expires, or never be gone."""
-        self.patch(consumer_groups, "MAX_DELETED_AT_ONCE", 3)
+        self.patch(group_sweeps, "MAX_DELETED_AT_ONCE", 3)
         shard = self.loaded()
         for partition in range(8):
             self.commit(shard, "g", 1, partition)
@@ -533,7 +533,7 @@ class ExpiryTests(ShardTestCase):
 
     def test_while_nothing_can_be_written(self) -> None:
         """If this failed, a sweep without a majority would try the same offsets again and again within one turn."""
-        self.patch(consumer_groups, "MAX_DELETED_AT_ONCE", 1)
+        self.patch(group_sweeps, "MAX_DELETED_AT_ONCE", 1)
         shard = self.loaded()
         self.commit(shard, "g", 1, 0)
         self.commit(shard, "g", 1, 1)

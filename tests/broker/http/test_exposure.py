@@ -95,7 +95,7 @@ class ExposureTests(TestCase):
 
     def test_every_label_is_classified(self):
         """If this failed, a new label might show names to local users: add it to NAMING_LABELS, or here."""
-        fixed = "api what peer work check operation outcome state bottleneck use partition cause kind"
+        fixed = "api what peer work check operation outcome state bottleneck use partition cause kind reason"
         self.assertLessEqual(
             {label for each in METRICS.values() for label in each.labels}, {*NAMING_LABELS, *fixed.split()}
         )

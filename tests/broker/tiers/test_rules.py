@@ -530,8 +530,6 @@ class Deleting(TierCase):
     def test_future_timestamps_do_not_keep_files(self):
         """One record from the future would keep a partition's files on the disks."""
         self.create(local_retention_bytes="-1", local_retention_ms="2000")
-        for member in self.scene.members.values():
-            member.machine.files.wall_s = lambda: EPOCH_S  # the files' modification time
         self.do(self.admin.publish("t", None, b"x", timestamp_ms=NOW_MS + 3_000_000))
         self.produce(10)
         self.scene.wait("the files are deleted", lambda: self.replica.local_start > 8, 10)

@@ -32,6 +32,9 @@ class DatedNode(ManualBroker):
         self.now_ms, self.doubt_ms = START_MS, 0
         self.clock.wall_ms, self.clock.doubt_ms = lambda: self.now_ms, lambda: self.doubt_ms
         self.clock.wall_s = lambda: self.now_ms / 1000
+        self.arrival_ms = 0
+        """The modification time of the files that are written now."""
+        self.disk.now_ms = lambda: self.arrival_ms
 
     def settle(self):
         """Do all that needs no time."""
@@ -90,7 +93,7 @@ class UpkeepNode(DatedNode):
         super().__init__()
         self.needed = NeededOffsets(True)
         """The response of the groups' coordinators, for each topic that they are asked about."""
-        self.question, self.positions = [], []
+        self.question, self.positions, self.arrived_elsewhere = [], [], 0
         self.upkeep = Upkeep(
             self,
             JobsAtTurnEnd(self.turns),
@@ -109,6 +112,12 @@ class UpkeepNode(DatedNode):
 
     def queues(self, tp):
         return self.positions if any(tp.topic in names for _idle_ms, names in self.question) else []
+
+    def slowest(self, _idle_ms, _tp, is_live):
+        return "running" if is_live else "stopped"
+
+    def arrived(self, _group, _age_ms):
+        return self.arrived_elsewhere
 
     def maintain(self, seconds=1, current=True):
         self.clock.advance(seconds)

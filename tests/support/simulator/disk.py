@@ -23,11 +23,12 @@ class PowerLost(BaseException):
 class Inode:
     """One file's two images."""
 
-    __slots__ = ("_found", "dirty", "durable", "links", "lost", "seen", "unreadable")
+    __slots__ = ("_found", "dirty", "durable", "links", "lost", "modified_ms", "seen", "unreadable")
 
     def __init__(self, data: bytes = b"") -> None:
         self.seen = bytearray(data)
         self.durable = bytearray(data)
+        self.modified_ms = 0
         self.links = 0
         """The names that `SimulatedFiles` has for it."""
         self.dirty: set[int] = set()
@@ -163,6 +164,7 @@ class SimulatedFile:
         room = self._disk.free() - max(0, at - len(seen))
         fits = data[: len(data) if at + len(data) - len(seen) <= room else max(0, len(seen) - at + room)]
         self.inode.write(fits, at)
+        self.inode.modified_ms = self._disk.now_ms()
         if len(fits) < len(data):
             raise OSError(errno.ENOSPC, "the simulated disk is full")
         return len(data)
@@ -170,6 +172,7 @@ class SimulatedFile:
     def truncate(self, size: int) -> None:
         self._disk.operation("truncate")
         self.inode.resize(size)
+        self.inode.modified_ms = self._disk.now_ms()
 
     def size(self) -> int:
         return len(self.inode.seen)
@@ -208,8 +211,8 @@ class SimulatedDisk:
         self.operations: dict[str, int] = {}
         self.capacity = 1 << 62
         """How many bytes all files may have together. Deleted files do not count."""
-        self.written_ms = 0
-        """The modification time that every file reports."""
+        self.now_ms = lambda: 0
+        """Returns the modification time for a file that is written now."""
         self.loses_names = False
         """If a name was given to another file and not synced, a crash may leave it with either file."""
         self.failing = False
@@ -286,7 +289,10 @@ class SimulatedDisk:
         return sum(len(inode.seen) for inode in set(self._seen.values()))
 
     def modified_ms(self, path: str) -> int:
-        return self.written_ms
+        return self._seen[path].modified_ms
+
+    def set_modified_ms(self, path: str, time_ms: int) -> None:
+        self._seen[path].modified_ms = time_ms
 
     def exists(self, path: str) -> bool:
         return path in self._seen or any(p.startswith(path + "/") for p in self._seen)

@@ -16,6 +16,7 @@ from nebula.backup.cluster_access import ClusterAccess
 from nebula.backup.places import BackupBucket, BackupDirectory
 from nebula.backup.restoring import Restorer
 from nebula.cluster.config_edits import topic_defaults
+from nebula.cluster.configs import described_values
 from nebula.records.schedules import schedule_topic
 from nebula.records.tier_metadata import PositionsSnapshot
 from tests.cli.running import Ran, nebula
@@ -572,8 +573,8 @@ class Targets(CopyMachine):
         return site
 
     def in_force(self, site: Site, topic: str) -> dict[str, str]:
-        have = site.client.topic_configs(topic)
-        return {name: have[name].value for name in topic_defaults(dict.fromkeys(self.values, ""))}
+        have = {"retention.ms": "-1"} | described_values(site.client.topic_configs(topic))  # unset, it keeps the unread
+        return {name: have[name] for name in topic_defaults(dict.fromkeys(self.values, ""))}
 
     def require_kept(self, kind: str, before: dict[str, str], after: dict[str, str], result: Ran) -> None:
         """Check that the configs `after` delete no records that those `before` have kept."""

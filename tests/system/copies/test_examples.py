@@ -326,13 +326,13 @@ class TargetTests(MachineCase):
         defaults = {"log.retention.ms": "86400000", "log.cleanup.policy": "compact", "message.max.bytes": "2000000"}
         for is_whole in (True, False):
             self.machine.restore_with_defaults({}, defaults, is_whole, False)
-            self.assertIn("get cleanup.policy=delete, retention.ms=604800000\n", self.machine.first_run.err)
+            self.assertIn("get cleanup.policy=delete, retention.ms=-1\n", self.machine.first_run.err)
 
     def test_the_defaults_of_the_backup(self) -> None:
         """If this failed, a restore would delete records of a topic that is not in the backup."""
         self.machine.restore_with_defaults({"log.retention.ms": "86400000"}, {}, True, True)
         result = self.machine.first_run
-        self.assertEqual((result.code, "alter TOPIC -c retention.ms=604800000 -b " in result.err), (1, True), result)
+        self.assertEqual((result.code, "alter TOPIC -c retention.ms=-1 -b " in result.err), (1, True), result)
         self.machine.restore_with_defaults({"log.retention.ms": "-1"}, {}, True, True)
         self.assertEqual(self.machine.first_run.code, 0)
 

@@ -338,6 +338,7 @@ class ThreeNodeTests(BrokerCase):
         self.publish("b")
         self.assertNotEqual(leader(), before)
         self.assertEqual(self.values(), b"ab")
+        self.client.alter_topic_configs("t", {"retention.ms": timedelta(days=7)})
         self.broker.advance(days=8)
         self.assertEqual(self.client.offsets("t")[0], (2, 2))
 
@@ -345,6 +346,7 @@ class ThreeNodeTests(BrokerCase):
         """If this failed, `advance` would skip the partitions that have no leader yet."""
         self.publish("a")
         self.client.publish("later", None, "b", at=timedelta(days=1))
+        self.client.alter_topic_configs("t", {"retention.ms": timedelta(days=7)})
         self.broker.restart()
         self.broker.advance(days=8)
         self.assertEqual((self.values("later"), self.values()), (b"b", b""))
@@ -514,8 +516,10 @@ class ClockTests(BrokerCase):
     def test_records_after_an_advance(self):
         """If this failed, records would be as old as the clients' clocks are behind, or those with the broker's time
         would be kept too long."""
-        self.client.create_topic("stamped", 1, configs={"message.timestamp.type": "LogAppendTime"})
+        week = {"retention.ms": timedelta(days=7)}
+        self.client.create_topic("stamped", 1, configs={"message.timestamp.type": "LogAppendTime", **week})
         self.publish("a")
+        self.client.alter_topic_configs("t", week)
         self.broker.advance(days=8)
         self.publish("b")
         self.client.publish("stamped", None, "c")

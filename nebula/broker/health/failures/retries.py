@@ -91,7 +91,8 @@ class WaitingRetries:
         async for row in pace.through(self._lag.rows(), 1):
             delayed[row.group] += row.delayed
         for shard in self._groups.shards():
-            async for name, group in pace.through(shard.groups.items(), 5):
+            async for group in pace.through(shard.watched(), 5):
+                name = group.name
                 if isinstance(group, ShareGroup):
                     scheduled = await self.scheduled(name)
                     counts[name] = None if scheduled is None else scheduled + delayed[name]

@@ -58,7 +58,8 @@ class GroupReports:
         idle: dict[str, tuple[object, GroupReport]] = {}
         measured = self._latest
         for shard in self._coordinators.shards():
-            for name, group in list(shard.groups.items()):
+            for group in shard.watched():
+                name = group.name
                 partition_lags, cached = await self._paced_lags(group, pace), self._idle.get(name)
                 inputs = group.state, group.generation, len(group.offsets), partition_lags
                 if not group.members and cached is not None and cached[0] == inputs:

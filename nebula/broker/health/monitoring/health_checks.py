@@ -202,6 +202,7 @@ class HealthChecks:
             self._corrupt_replicas,
             self._inactive_groups,
             self._lag.problems,
+            self._groups.problems,
             self._event_loop_stalls,
             *self._others(),
         )
@@ -358,7 +359,7 @@ class HealthChecks:
                     advice = (
                         "Start its consumers. If the group is no longer needed, "
                         f"`nebula group delete {quote(name)}` deletes its "
-                        "offsets, and lets retention delete the records that it has not read."
+                        "offsets, so that retention does not keep records for it."
                     )
                     yield health_problem(ProblemKind.GROUP, name, f"The group {name} is stalled, with {text}.", advice)
 

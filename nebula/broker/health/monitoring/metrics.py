@@ -200,6 +200,15 @@ METRICS: dict[str, MetricInfo] = {
         ("group", "topic"),
         "Unfinished jobs of a share group that retention has deleted, reported by the partition's leader.",
     ),
+    "nebula_retention_held_bytes": MetricInfo(
+        "gauge",
+        ("topic", "group", "reason"),
+        "Bytes that a topic keeps beyond its `retention.ms`, in the partitions that this node leads. "
+        "The reason is `active_group`, `idle_group`, `dead_letters` or `no_group`.",
+    ),
+    "nebula_retention_growth_bytes_per_day": MetricInfo(
+        "gauge", ("topic",), "The growth of those partitions, measured over `retention.ms`."
+    ),
     "nebula_reactor_stall_seconds_max": MetricInfo(
         "gauge", (), "Longest event-loop stall in the last one to two minutes."
     ),

@@ -32,8 +32,10 @@ class UpkeepService(NodeService):
     ) -> None:
         self._replicas, self._view, self._calls = host.replicas, view, peers.peer_calls
         self._thread = env.new_thread()
-        self._consumed = ConsumedRounds(broker.groups, broker.shares.states, view, peers, env.clock)
-        self.upkeep = Upkeep(
+        self._consumed = ConsumedRounds(
+            broker.groups, broker.shares.states, view, peers, env.clock, lambda: self.upkeep.retention.arrivals
+        )
+        self.upkeep: Upkeep = Upkeep(
             host,
             self._thread,
             env.clock,

@@ -21,7 +21,14 @@ from nebula.cluster.topics import Topic
 from nebula.model import GroupID, Offset
 from nebula.records.group_resets import MAX_OFFSET
 from nebula.records.letters import LETTER_BYTES
-from nebula.records.retries import GROUP_CONFIG, STARTS_CONFIG, TOPICS_CONFIG, RetryOwner, retry_topic
+from nebula.records.retries import (
+    GROUP_CONFIG,
+    RETRY_TOPIC_CONFIGS,
+    STARTS_CONFIG,
+    TOPICS_CONFIG,
+    RetryOwner,
+    retry_topic,
+)
 
 APPLY_TIMEOUT_S = 2.0
 EXAMINED_RETRIES = 1000
@@ -54,7 +61,8 @@ class RetryOwnership:
         name, topics = retry_topic(group.name), (*joining, *sorted(self._job_topics(group).difference(joining)))
         topic_configs = (self._cluster.state.topics.topics[each].configs for each in topics)
         size = max(int(effective_config(configs, "max.message.bytes")) for configs in topic_configs) + LETTER_BYTES
-        configs = RetryOwner(group.name, topics).configs() | {"max.message.bytes": str(min(size, MAX_BATCH))}
+        configs = RetryOwner(group.name, topics).configs() | RETRY_TOPIC_CONFIGS
+        configs |= {"max.message.bytes": str(min(size, MAX_BATCH))}
         with suppress(TopicNameTaken):
             await self._creation.create(self._creation.plan(name, 1, configs=configs))
         await self._wait_until_applied(lambda: self._cluster.topic(name) is not None)

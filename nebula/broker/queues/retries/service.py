@@ -91,7 +91,7 @@ class RetryTopics(NodeService, GroupRetries):
         self._is_checking, pace = True, Pace(self._turns)
         try:
             shards = self._groups.shards()
-            queues = [group for each in shards for group in each.groups.values() if isinstance(group, ShareGroup)]
+            queues = [group for each in shards for group in each.active.values() if isinstance(group, ShareGroup)]
             async for group in pace.through(queues, 10):
                 with suppress(NebulaError, TimeoutError):
                     await self._ownership.adopt(group, is_wanted=False)

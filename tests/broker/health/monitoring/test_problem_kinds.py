@@ -281,7 +281,8 @@ class GroupReportTests(SynchronousTestCase):
             protocol_type="share",
         )
         group.name = "billing"
-        self.node.groups.shard("billing").groups["billing"] = group
+        shard = self.node.groups.shard("billing")
+        shard.groups["billing"] = shard.active["billing"] = group
         self.assertEqual(self.row("lag", "partitions"), [3, 1])
 
 

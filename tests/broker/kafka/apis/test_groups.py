@@ -196,6 +196,7 @@ class OffsetTests(GroupTestCase):
 
     def test_only_the_old_offsets_of_a_group_expire(self):
         """If this failed, one expired offset would take the whole group with it."""
+        self.start(offsets_retention=3600)
         self.commit(1)
         self.now_ms += 10
         self.commit(2, row={"partition_index": 1})
@@ -205,6 +206,7 @@ class OffsetTests(GroupTestCase):
 
     def test_the_progress_of_a_resend_does_not_expire(self):
         """If this failed, a resend would repeat all dead letters that were resent more than a week ago."""
+        self.start(offsets_retention=3600)
         for group in ("t-resent", "other-resent"):
             topics = [{"name": "t", "partitions": [{"committed_offset": 1}]}]
             self.assert_ok(self.ask("OffsetCommit", 9, group_id=group, topics=topics))
@@ -241,7 +243,7 @@ class GroupLifetimeTests(GroupTestCase):
     def test_a_running_group_loses_only_its_unused_offsets(self):
         """If this failed, expiry would try to delete a group that has members,
         and keep its old offsets indefinitely."""
-        self.start(offsets_retention_check=2)
+        self.start(offsets_retention=3600, offsets_retention_check=2)
         self.node.create("u")
         self.commit(1, "u")
         member = self.join()

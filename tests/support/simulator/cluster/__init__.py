@@ -15,6 +15,7 @@ on their threads, the links between nodes, the birth of the cluster, and everyth
   `faults`: what happens to machines meanwhile.
 - `world`: all of that from one seed. `scene`: only what a test tells.
 - `under_load`: worlds with slow links and unequal nodes, which check progress while the load continues.
+- `weeks`: retention and the expiry of offsets, while the clocks jump forward for weeks.
 - `jobs`: queue workers of each kind, and the world that holds them to their contract.
 - `mirror_source`, `mirrors`: a second cluster that loses records,
   and the world and the scene of a mirror that follows it.

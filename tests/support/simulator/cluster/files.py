@@ -348,10 +348,12 @@ class SimulatedFiles:
         return self._stat(entry)
 
     def _stat(self, entry: Entry) -> Any:
-        size, links = (len(entry.seen), entry.links) if isinstance(entry, Inode) else (0, 1)
-        return SimpleNamespace(
-            st_dev=1, st_ino=id(entry), st_nlink=links, st_size=size, st_mtime_ns=int(self.wall_s() * 1e9)
-        )
+        size, links, ms = (len(entry.seen), entry.links, entry.modified_ms) if isinstance(entry, Inode) else (0, 1, 0)
+        return SimpleNamespace(st_dev=1, st_ino=id(entry), st_nlink=links, st_size=size, st_mtime_ns=ms * 1_000_000)
+
+    def utime(self, path: str, *, ns: tuple[int, int]) -> None:
+        if isinstance(entry := self._find(path), Inode):
+            entry.modified_ms = ns[1] // 1_000_000
 
     def statvfs(self, path: str) -> Any:
         free, blocks = max(0, self._free()) // BLOCK, self.capacity // BLOCK
@@ -387,12 +389,14 @@ class SimulatedFiles:
             if not data:
                 raise _error(errno.ENOSPC)
         inode.write(data, offset)
+        inode.modified_ms = int(self.wall_s() * 1000)
         self._unsynced_bytes += len(data)
         return len(data)
 
     def ftruncate(self, fd: int, length: int) -> None:
         self._change()
         self._inode(fd).resize(length)
+        self._inode(fd).modified_ms = int(self.wall_s() * 1000)
 
     def posix_fallocate(self, fd: int, offset: int, length: int) -> None:
         inode, size = self._inode(fd), offset + length
