@@ -218,7 +218,7 @@ class Backups(CopyMachine):
             created = world.live.run("backup", "create", location, "--strict")
         for result in (created, nebula("backup", "check", location), site.run("backup", "restore", location)):
             self.require(re.search(rf"transaction.* in {TABLE}\b", result.err), "an inexact copy is not named", result)
-            self.require(result.code == (result is created), "another status", result)
+            self.require(result.code == (is_open or result is created), "another status", result)
         world.stop(site)
 
     @rule(drawn=drawn)
