@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import NamedTuple
 
+from nebula.backup.checking import join_abridged
 from nebula.backup.cluster_access import ClusterAccess
 from nebula.backup.making import BackupWriter
 from nebula.backup.places import Place
@@ -113,6 +114,12 @@ class Restore:
         restorer = Restorer(cluster, self._place, self.catalog, self._configs, is_latest, options.with_deleted)
         if is_whole:
             restorer.missing |= dict.fromkeys(plan.left_out)
+        unsaved = [name for name, into in self.topics if name == into and name in plan.only_in_tier]
+        if unsaved and not options.tier_only:
+            why = "only a backup has them" + ("" if self.catalog.made else "; --tier-only does without one")
+            restorer.missing[f"any pending schedules and waiting retries of {join_abridged(unsaved, ', ')} ({why})"] = (
+                None
+            )
         topics = restorer.with_dependents(self.topics)
         if plan.schemas is not None:
             topics = restorer.use_uploaded_schemas(plan.schemas, topics)

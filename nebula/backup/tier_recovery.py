@@ -38,6 +38,8 @@ class RestorePlan(NamedTuple):
     notes: list[str]
     left_out: list[str]
     """Sentences about objects that a restore of everything does not use."""
+    only_in_tier: list[str]
+    """The topics that no backup has."""
     schemas: ChunkName | None = None
     """All records of `_schemas`, if the tier has newer ones than the backup."""
 
@@ -66,7 +68,7 @@ def restore_plan(
     :raises BackupFailed: there is nothing, or the place has the objects of several clusters and none is chosen.
     """
     if restore_point is not None or not isinstance(store, BackupBucket):
-        return RestorePlan(choose_catalog(store, restore_point, asked), {}, [], [])
+        return RestorePlan(choose_catalog(store, restore_point, asked), {}, [], [], [])
     catalog = choose_catalog(store, None, asked) if not tier_only and stored_restore_points(store) else None
     clusters, notes = clusters_in(store), []
     if catalog is None or cluster not in ("", catalog.cluster):
@@ -82,7 +84,7 @@ def restore_plan(
         if other != catalog.cluster
     ]
     names = {topic.id[:ID_DIGITS]: name for name, topic in catalog.topics.items()}
-    plan, tier = RestorePlan(catalog, names, notes, []), TierListing(store, catalog.cluster)
+    plan, tier = RestorePlan(catalog, names, notes, [], []), TierListing(store, catalog.cluster)
     is_in_backup = bool(asked) and set(asked) <= {*names, *catalog.topics}
     _add_topics(plan, tier, (tier.deleted_ids if is_in_backup else tier.topic_ids) - names.keys(), asked)
     if not (catalog.made or catalog.topics or plan.left_out or tier.deleted_ids):
@@ -203,6 +205,7 @@ def _add_topics(plan: RestorePlan, tier: TierListing, topic_ids: set[str], asked
             continue
         plan.names[topic.id] = name = topic.id if objection else name
         plan.catalog.topics[name] = topic
+        plan.only_in_tier.append(name)
         plan.catalog.tier_ends[name] = {str(number): end for number, (_first, end) in enumerate(topic.partitions)}
         is_wanted = not asked or name in asked or topic.id in asked
         groups = "with the positions of a minute before" if is_wanted and _add_groups(plan, tier, name) else ""

@@ -129,12 +129,14 @@ class TieredBackupTests(TierCase):
         expected = content(self.client)
         self.old.stop()
         with_backup = self.tiered_broker(self.server.new_url())
-        self.assertIn("later is not in the backup", self.backup("restore", with_backup).err)
+        self.assertIn("later is not in the backup", self.backup("restore", with_backup, code=1).err)
         self.assertEqual(records(with_backup.client(), "later"), expected[2][0])
 
         self.store.delete(self.names("backup"))
         new = self.tiered_broker(self.server.new_url())
-        self.assertRegex(self.backup("restore", new).err, "(?s)no backup is used.*2 topics from tiered storage")
+        self.assertRegex(
+            self.backup("restore", new, "--tier-only").err, "(?s)no backup is used.*2 topics from tiered storage"
+        )
         self.assertEqual(content(new.client()), expected)
 
         self.store.delete([path, path.replace("1.json", "0.json")])

@@ -36,7 +36,7 @@ from tests.backup.test_registry_merge import schema
 
 TIER = "quick"
 
-NO_BACKUP = "no backup is used"
+NO_BACKUP, NO_SCHEDULES = "no backup is used", "any pending schedules and waiting retries of t"
 UNKNOWN_END = "not verified: the ends of tiered partitions"
 
 
@@ -209,7 +209,9 @@ class RecoveryTests(TieredCase):
                 positions_path("old", self.topic_id, node),
                 PositionsSnapshot(positions, {"q": {"a": str(at)}}, written_ms=at).encode(),
             )
-        self.assertEqual(self.restored(notes=[NO_BACKUP, "no waiting retries", UNKNOWN_END]), "abcdef")
+        self.assertEqual(
+            self.restored(missing=[NO_SCHEDULES], notes=[NO_BACKUP, "no waiting retries", UNKNOWN_END]), "abcdef"
+        )
         self.assertEqual(
             (self.new.committed["g"][T0].offset, self.new.shares["q"][T0].start, self.new.of_groups["q"]),
             (5, 5, {"a": "5"}),
@@ -228,7 +230,7 @@ class RecoveryTests(TieredCase):
         self.assert_texts(
             [*plan.catalog.topics, *plan.left_out, *plan.notes], "no backup", "deleted topic t is left out"
         )
-        self.restore("t", missing=["offsets 6 to 6 of t-0 .the topic was deleted"], notes=[NO_BACKUP])
+        self.restore("t", missing=[NO_SCHEDULES, "offsets 6 to 6 of t-0 .the topic was deleted"], notes=[NO_BACKUP])
         self.log.truncate(6)
         self.back_up()
         self.restored(notes=["not restored: offsets 6 to 6"])
@@ -242,7 +244,7 @@ class RecoveryTests(TieredCase):
     def test_trimmed_records(self):
         """If this failed, deleted records would return unasked, or could not be recovered in their grace period."""
         self.describe(log_start=3)
-        self.assertEqual(self.restored(notes=None), "...def")
+        self.assertEqual(self.restored(missing=[NO_SCHEDULES], notes=None), "...def")
         catalog = restore_plan(self.place, None).catalog
         for names, span in (["other"], (3, 6)), (["t"], (0, 6)):
             include_deleted_records(self.place, catalog, names)
@@ -276,7 +278,7 @@ class RecoveryTests(TieredCase):
         self.old.create_topic("_schemas", configs=COMPACTED)
         self.register(1)
         self.new.create_topic("_schemas")
-        self.restore(notes=[NO_BACKUP, UNKNOWN_END], missing=["this cluster has a registry"])
+        self.restore(notes=[NO_BACKUP, UNKNOWN_END], missing=[NO_SCHEDULES, "this cluster has a registry"])
         self.back_up()
         self.assertIsNone(restore_plan(self.place, None).schemas)
         for number, topic_id, ids in (2, None, [1, 2]), (3, "f" * 32, [1]):
@@ -288,5 +290,5 @@ class RecoveryTests(TieredCase):
         """If this failed, another schema would get its ID, and records would be decoded wrongly."""
         self.old.publish_later("t", None, b"\0\0\0\0\x09value")
         self.upload(6, 9)
-        self.restore(notes=[NO_BACKUP, UNKNOWN_END], missing=[r"name the IDs 9\."])
+        self.restore(notes=[NO_BACKUP, UNKNOWN_END], missing=[NO_SCHEDULES, r"name the IDs 9\."])
         self.assertEqual(self.schemas(), ["reserved"])

@@ -290,7 +290,9 @@ class RestoreStepTests(FakeClusterCase):
         self.restorer = mock.Mock(notes=[], missing={}, check_topics=len, with_dependents=list)
         self.new_restorer = self.enterContext(mock.patch.object(procedures, "Restorer", return_value=self.restorer))
         catalog = replace(EMPTY, topics={"a": None, "b": None})
-        self.plan = mock.Mock(catalog=catalog, names={"id": "b", "a": "b"}, left_out=[], notes=[], schemas=None)
+        self.plan = mock.Mock(
+            catalog=catalog, names={"id": "b", "a": "b"}, left_out=[], only_in_tier=[], notes=[], schemas=None
+        )
         self.patch(backup, "bucket_at", lambda *_arguments: MemoryStore())
         self.patch(procedures, "restore_plan", lambda *_arguments: self.plan)
         self.patch(procedures, "include_deleted_records", lambda *_arguments: None)

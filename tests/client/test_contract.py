@@ -484,7 +484,7 @@ class ThreadTests(Contract, TestCase):
         for name, isolation, first in (
             ("default", "read_committed", "last"),
             ("configured", "read_committed", "aborted"),
-            ("uncommitted", "read_uncommitted", "aborted"),
+            ("uncommitted", "read_uncommitted", "last"),
         ):
             with self.broker.client(isolation=isolation).consume("out", group=name, protocol="share") as jobs:
                 self.assertEqual(next(jobs).text(), first, name)

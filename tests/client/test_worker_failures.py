@@ -216,18 +216,14 @@ class PermissionTests(WorkerCase):
                 self.assertRaises(AuthenticationFailed, old.topics)
         self.assertIn("in", self.broker.client(user="bob", password="new password").topics())
 
-    def test_one_warning_names_all_acls(self):
-        """If this failed, an operator would have to grant ACLs and restart the worker several times."""
+    def test_a_worker_needs_no_acls_for_its_own_topics(self):
+        """If this failed, an operator would have to grant ACLs for a queue's retries and dead letters."""
         bob = partial(self.broker.client, user="bob", password="password of bob")
-        with self.assertLogs("nebula.client") as logs:
-            bob().run(len, "in", timeout=0.1, **QUEUE)
-        for operations, kind, name in re.findall(r"nebula acl add bob (\S+) (\S+) ([\w.]+)", logs.output[0]):
-            self.admin.add_acls([Acl("User:bob", operation, kind, name) for operation in operations.split(",")])
-        self.admin.publish("in", None, "v")
         with self.assertNoLogs("nebula.client", "WARNING"):
+            bob().run(len, "in", timeout=0.1, **QUEUE)
+            self.admin.publish("in", None, "v")
             self.start(bob(), Mock(side_effect=Retry(3600, count=False)))
             eventually("the retry waits", lambda: [schedule.pending for schedule in self.admin.schedules()] == [1])
-        self.assertIn("dlq.g", self.admin.topics())
 
     def test_the_acls_of_the_retry_topic(self):
         """If this failed, a worker would need them, or would give a job up if its group also reads a hidden topic."""

@@ -189,7 +189,7 @@ def list_(place: str, s3_keys_file: str | None, s3_role: bool, output: str) -> i
 @click.option(
     "--tier-only",
     is_flag=True,
-    help="Ignore the backup in the bucket, and restore only what tiered storage has uploaded.",
+    help="Restore only what tiered storage has uploaded, without a backup, and so without schedules and retries.",
 )
 @click.option(
     "--cluster", default="", metavar="ID", help="If several clusters have uploaded to the bucket: the one to restore."

@@ -68,9 +68,9 @@ class CopyMachine(RuleBasedStateMachine):
 
     def require_equal(self, what: str, result: Ran, before: Contents, copy: Contents, after: Contents | None = None):
         """Check that a command has succeeded, and has named each difference that it has left.
-        A site without a sources file gets everything of a standby's backup but its mirror."""
-        lacks_mirror = re.search(r"except for mirror [^;]*has no sources file[^;]*$", result.err)
-        self.require(result.code == (1 if lacks_mirror else 0), f"{what} failed", result)
+        It must fail if it lacks a mirror's source, or a backup of a tiered topic, and for no other reason."""
+        lacks = r"except for (mirror [^;]*has no sources file|any pending schedules [^;]*(; --tier-only)?)[^;]*$"
+        self.require(result.code == (1 if re.search(lacks, result.err) else 0), f"{what} failed", result)
         for difference in differences(before, copy, after):
             self.require(
                 difference.name and difference.name in result.out + result.err,
