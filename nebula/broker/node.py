@@ -41,7 +41,7 @@ from nebula.broker.lifecycle.components.storage import StorageService
 from nebula.broker.lifecycle.components.upkeep import UpkeepService
 from nebula.broker.lifecycle.older_peers import refuse_older_peers
 from nebula.broker.lifecycle.service import NodeService
-from nebula.broker.lifecycle.start_checks import tier_bucket
+from nebula.broker.lifecycle.start_checks import check_directory_in_memory, tier_bucket
 from nebula.broker.network.duplicate_names import DuplicateNames
 from nebula.broker.network.foreign_peers import ForeignPeers
 from nebula.broker.network.listeners import Listeners
@@ -149,6 +149,8 @@ class NebulaNode(MultiService):
         self._storage = tree.add("storage", self._create_storage())
         self.data, self.disk, self.space = self._storage.data, self._storage.data.disk, self._storage.data.space
         self.identity = Identity.load(self.disk, s.data_dir, s.node, self.rng, self.space)
+        if self.data.is_in_memory and not self.identity.cluster:
+            check_directory_in_memory(s)
         self.trust, derived_password = secure_start(s, self.identity, self.listeners)
         if self.identity.cluster:
             self.identity.reach(OLDEST)  # older releases must refuse the directory before any file has a newer format

@@ -7,11 +7,12 @@ start for every setting that names a file.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
 
-from nebula.broker.control.securing import check_secret_settings, join_token
+from nebula.broker.control.securing import beyond_loopback, check_secret_settings, join_token
 from nebula.broker.disk.system import System
 from nebula.broker.kafka.auth.authentication import parse_rules, uses_oauth
 from nebula.broker.kafka.auth.passwords import read_password
@@ -61,6 +62,19 @@ def tier_bucket(s: NodeSettings, system: System) -> ObjectStore | None:
         return system.bucket(s.tier, s.tier_keys_file or None, s.tier_role)
     except InvalidBucket as error:
         raise StartRefused(f"NEB-1206 --tier: {error}") from error
+
+
+def check_directory_in_memory(s: NodeSettings) -> None:
+    """Called for a new node whose data directory is on tmpfs or ramfs. A trial on loopback may use it, and so may a
+    node for which somebody has named it.
+
+    :raises StartRefused: it is only the default, below the working directory.
+    """
+    if s.data_dir == f"data_{s.node}" and "data_dir" not in s.given and beyond_loopback(s):
+        raise StartRefused(
+            f"NEB-1201 {os.path.abspath(s.data_dir)} is in memory (tmpfs or ramfs), so a reboot would delete its "
+            "records.\nName a directory on a disk with --data-dir. To keep the records in memory, name this one."
+        )
 
 
 def _check_oauth(s: NodeSettings) -> None:
