@@ -11,6 +11,7 @@ from crc32c import crc32c
 
 from nebula.cluster.configs import ORDINARY
 from nebula.model import DecodeError, NebulaError, Offset
+from nebula.old_formats.backups import current_catalog
 from nebula.records.schedules import target_of
 
 NEWEST_FORMAT = 3
@@ -173,19 +174,19 @@ class Catalog:
                     f"the backup's catalog has format {form}, but this release of Nebula reads only formats "
                     f"up to {NEWEST_FORMAT}"
                 )
-            fields["is_before_0_3"] = any("epochs" not in row for row in fields["topics"].values())
+            fields = current_catalog(fields)
             topics = {
                 name: CatalogTopic(
                     id=row["id"],
                     replicas=row["replicas"],
                     configs=row["configs"],
                     partitions=[(first, end) for first, end in row["partitions"]],
-                    epochs=row.get("epochs", {}),
-                    sealed_from=row.get("sealed_from", {}),
-                    checksums=row.get("checksums", {}),
-                    is_selected=row.get("is_selected", False),
-                    is_mirrored=row.get("is_mirrored"),
-                    doubts=row.get("doubts", []),
+                    epochs=row["epochs"],
+                    sealed_from=row["sealed_from"],
+                    checksums=row["checksums"],
+                    is_selected=row["is_selected"],
+                    is_mirrored=row["is_mirrored"],
+                    doubts=row["doubts"],
                 )
                 for name, row in fields.pop("topics").items()
             }

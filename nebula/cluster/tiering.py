@@ -12,7 +12,6 @@ from typing import NamedTuple
 from nebula.cluster.cleaning import RetentionConfig, SegmentSummary
 from nebula.cluster.configs import BadConfig, effective_config, is_tiered
 from nebula.cluster.topics import INTERNAL
-from nebula.levels import TIERS, Level
 from nebula.model import Offset
 from nebula.records.tier_metadata import Deletions
 from nebula.records.tier_objects import ObjectName, outermost_objects
@@ -62,9 +61,7 @@ def local_retention(configs: Mapping[str, str]) -> RetentionConfig | None:
     )
 
 
-def validate_tiering(
-    topic: str, before: Mapping[str, str], after: Mapping[str, str], level: Level, has_tier: bool
-) -> None:
+def validate_tiering(topic: str, before: Mapping[str, str], after: Mapping[str, str], has_tier: bool) -> None:
     """Check a topic's new configs, including the cluster's defaults.
 
     :raises BadConfig: they do not allow tiered storage.
@@ -77,11 +74,6 @@ def validate_tiering(
                 " remote.log.delete.on.disable=true. To keep them readable, set remote.log.copy.disable=true instead."
             )
         return
-    if level < TIERS:
-        raise BadConfig(
-            "NEB-1111 The cluster's level is too low for tiered storage. "
-            "When all nodes run the new release, run `nebula upgrade`."
-        )
     if not has_tier and not is_tiered(before):
         raise BadConfig("remote.storage.enable needs a bucket. Start every node with --tier s3://BUCKET/PREFIX.")
     if topic in INTERNAL:

@@ -7,6 +7,7 @@ imports a reader: the code that owns a format calls in, and then sees only the c
     controller.py   the controller's snapshots
     replay.py       the rules by which the controller's old commands are replayed
     logs.py         the files of a partition's log
+    backups.py      the catalogs of backups
 
 A cluster whose level is below `nebula.levels.OLDEST` is migrated when its nodes start. Each step can be repeated, so a
 crash at any moment loses nothing:

@@ -6,7 +6,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import NamedTuple
 
-from nebula.levels import FinalizedLevel
 from nebula.model import InvariantBroken, Position
 from nebula.storage.background import LogJobs
 from nebula.storage.chain import Chain
@@ -46,7 +45,6 @@ class CheckpointWriter:
         snapshots: Snapshots,
         position: Position,
         behind: int,
-        level: FinalizedLevel,
     ) -> None:
         """`position` is the position of the checkpoint on disk,
         and `behind` the number of bytes in the log after it."""
@@ -56,7 +54,6 @@ class CheckpointWriter:
         self._outline = outline
         self._durability = durability
         self._snapshots = snapshots
-        self._level = level
         self._list: SegmentList | None = None
         """The list that the checkpoint on disk names, if that is certain."""
         self.written = self.claimed = position

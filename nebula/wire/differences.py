@@ -50,7 +50,7 @@ DIFFERENCES = (
         Row("All requested reassignments run at once.",
             "A few partitions move at a time.", "Each move is a Raft membership change."),
         Row("A reassignment uses no offsets.",
-            "It does in the internal topics of coordinators, and below cluster level 9.",
+            "It does in the internal topics of coordinators.",
             "Raft writes membership changes into the log."),
         Row("Leader and coordinator epochs start at 0.",
             "They start at 1.", "They are Raft terms."),

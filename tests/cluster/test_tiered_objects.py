@@ -113,7 +113,7 @@ class TierPolicyTests(SynchronousTestCase):
         for name in ("retention.ms", "retention.bytes"):
 
             def validate(total, local, name=name):
-                validate_tiering("t", TIERED, TIERED | {name: total, f"local.{name}": local}, levels.TIERS, False)
+                validate_tiering("t", TIERED, TIERED | {name: total, f"local.{name}": local}, False)
 
             validate("5", "5")
             validate("-1", "9")

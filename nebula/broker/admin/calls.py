@@ -12,7 +12,7 @@ from nebula.broker.admin.tables import BadRequest
 from nebula.broker.calls.declaration import CALL_NUMBER, LEADER_TERM, READ_ONLY, ReceiverChecks, peer_call
 from nebula.broker.tiers.partition import PartitionTierStatus
 from nebula.cluster.access.acls import Rule
-from nebula.levels import FOURTH, HTTP_DATA, JOB_STEERING, QUEUE_REPORTS, RELAYED_REQUESTS, SECOND, SEVENTH, TIERS
+from nebula.levels import RELAYED_REQUESTS
 from nebula.model import NotLeading, Offset
 from nebula.records.job_selection import JobSelection, ListedState
 from nebula.storage import CorruptLog, NotLocal
@@ -60,54 +60,54 @@ class LocalTransactions(TypedDict):
     """Age, producer ID, topic and partition."""
 
 
-@peer_call("past", READ_ONLY, since=SECOND, timeout_s=5.0)
+@peer_call("past", READ_ONLY, timeout_s=5.0)
 def read_event_archive(since_ms: int, until_ms: int, /) -> ArchivedPeriod:
     """The receiver's events of a period, and the partitions that it led at the start."""
 
 
-@peer_call("span", READ_ONLY, NotHere, CorruptLog, NotLocal, since=SECOND)
+@peer_call("span", READ_ONLY, NotHere, CorruptLog, NotLocal)
 def find_time_range(topic: str, partition: int, from_ms: int, to_ms: int, /) -> tuple[Offset, Offset, int]:
     """The first and the end offset of a time range, and the average size of a record in bytes."""
 
 
-@peer_call("look", READ_ONLY, NotHere, BadRequest, since=SECOND)
+@peer_call("look", READ_ONLY, NotHere, BadRequest)
 def search_records(
     topic: str, partition: int, low: Offset, high: Offset, wanted: Mapping[str, Any], is_whole: bool, /
 ) -> SearchedPiece:
     """Search one piece of a partition, from the offset `low` on."""
 
 
-@peer_call("needed", READ_ONLY, since=SECOND, timeout_s=PAGE_S)
+@peer_call("needed", READ_ONLY, timeout_s=PAGE_S)
 def list_used_acls() -> list[Rule] | None:
     """The ACLs that have decided a request on the receiver since its start; null if they are too many."""
 
 
-@peer_call("tier_status", READ_ONLY, since=TIERS, timeout_s=PAGE_S)
+@peer_call("tier_status", READ_ONLY, timeout_s=PAGE_S)
 def get_tier_status(topic: str, /) -> list[PartitionTierStatus]:
     """The tiered partitions that the receiver leads, of one topic or, for an empty name, of all."""
 
 
-@peer_call("transactions", READ_ONLY, since=FOURTH, timeout_s=PAGE_S)
+@peer_call("transactions", READ_ONLY, timeout_s=PAGE_S)
 def list_open_transactions() -> LocalTransactions:
     """The open transactions that the receiver coordinates, and those in the partitions that it leads."""
 
 
-@peer_call("queue", READ_ONLY, since=QUEUE_REPORTS, timeout_s=PAGE_S)
+@peer_call("queue", READ_ONLY, timeout_s=PAGE_S)
 def count_jobs(group: str, topic: str, topic_id: str, partitions: list[int], /) -> tuple[list[JobCounts], int]:
     """A share group's jobs in each of these partitions that the receiver leads, and the number that were given up."""
 
 
-@peer_call("queue_limits", READ_ONLY, since=SEVENTH, timeout_s=PAGE_S)
+@peer_call("queue_limits", READ_ONLY, timeout_s=PAGE_S)
 def describe_queue_limits(group: str, /) -> list[str]:
     """The limits that hold back a share group's jobs in the partitions that the receiver leads."""
 
 
-@peer_call("read_jobs", READ_ONLY, NotHere, NotLeading, since=JOB_STEERING, timeout_s=6.0)
+@peer_call("read_jobs", READ_ONLY, NotHere, NotLeading, timeout_s=6.0)
 def read_jobs(query: JobQuery, part: JobPart, start: int, count: int, /) -> tuple[list[JobRow], int | None]:
     """Up to `count` jobs in a partition that the receiver leads, and the position at which more may follow."""
 
 
-@peer_call("relay", ReceiverChecks("the producer's epoch and sequence number"), since=HTTP_DATA, timeout_s=5.0)
+@peer_call("relay", ReceiverChecks("the producer's epoch and sequence number"), timeout_s=5.0)
 def forward_kafka_request(frame: str, principal: str, host: str, /) -> str:
     """Execute a Kafka request for a user of the HTTP API or of the console.
     The request and the response are in base64."""
@@ -118,11 +118,11 @@ def forward_coordinator_request(frame: str, principal: str, host: str, /) -> str
     """The same for a request that changes a group or takes over a transactional ID, as its coordinator."""
 
 
-@peer_call("errand", LEADER_TERM, BadRequest, since=SECOND)
+@peer_call("errand", LEADER_TERM, BadRequest)
 def run_console_request(api: str, body: Mapping[str, Any], principal: str, host: str, /) -> Any:
     """Execute a Kafka request in JSON for a console user. Nodes after 0.7.0 send only OffsetFetch."""
 
 
-@peer_call("yield", CALL_NUMBER, since=SECOND)
+@peer_call("yield", CALL_NUMBER)
 def transfer_leaderships() -> object:
     """Transfer all of the receiver's leaderships."""

@@ -22,7 +22,6 @@ from nebula.cluster.group_configs import LETTERS_TO
 from nebula.cluster.shares import RecordState, SharePartition, ShareRefused
 from nebula.cluster.shares.records import UNKNOWN, ShareKey
 from nebula.cluster.shares.spans import GIVEN_UP_STATES
-from nebula.levels import QUEUE_REPORTS
 from nebula.model import NebulaError, NodeName, TopicPartition
 from nebula.records.letters import letter_topic
 
@@ -82,10 +81,8 @@ async def queue_report(
     calls: PeerCalls,
     group: str,
     partitions: Sequence[GroupPartition],
-) -> QueueReport | None:
-    """The jobs of a share group in these partitions. None until all nodes know the peer call."""
-    if not cluster.finalized(QUEUE_REPORTS):
-        return None
+) -> QueueReport:
+    """The jobs of a share group in these partitions."""
     by_leader: dict[tuple[NodeName, str, str], list[int]] = {}
     for row in partitions[:MAX_PARTITIONS]:
         topic = cluster.topic(row["topic"])
@@ -120,7 +117,7 @@ async def queue_report(
             found = await calls.ask(leader, describe_queue_limits, group)
             limits.extend(found)
 
-    leaders = sorted({leader for leader, *_topic in by_leader if calls.is_served_by(leader, describe_queue_limits)})
+    leaders = sorted({leader for leader, *_topic in by_leader})
     requests = [*(ask_leader(*each) for each in by_leader), *map(ask_for_limits, leaders)]
     await gatherResults([Deferred.fromCoroutine(each) for each in requests])
     return {

@@ -48,8 +48,7 @@ async def open_everywhere(
 
     async def fetch(name: NodeName) -> LocalTransactions | None:
         try:
-            # Earlier releases have no such call.
-            return await ask(name) if "troubles" in snapshot.nodes[name].gauges else None
+            return await ask(name)
         except NebulaError:
             return None
 

@@ -109,7 +109,7 @@ class TopicCreation:
         if holds_schedules:
             validate_schedule_configs(name, valid)
         validate_topic(valid, state.cluster_configs, state.level, preset)
-        validate_tiering(name, {}, {**state.topics.defaults, **valid}, state.level, bool(self._settings.tier))
+        validate_tiering(name, {}, {**state.topics.defaults, **valid}, bool(self._settings.tier))
         if not assignments:
             replicas = self._place_replicas(state, partitions, replication, leader_counts)
         elif (partitions, replication) != (-1, -1):

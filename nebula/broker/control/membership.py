@@ -97,7 +97,6 @@ class ClusterMembership(NodeService, ReplicaListener):
         self._stopped = False
         replicas = host.replicas
         self.view = ClusterView(identity.me, replicas, host.presence, links, clock)
-        host.level.now = self.view.state.level
         self.formation = ClusterFormation(
             identity, configured_members(settings), links.hellos, rng, is_expected, why_not_to_found
         )
@@ -260,8 +259,7 @@ class ClusterMembership(NodeService, ReplicaListener):
         self._removal.due = True
 
     def _level_changed(self) -> None:
-        """Switch file formats to the finalized level, which may have changed."""
-        self._host.level.now = self.view.state.level
+        """Store the finalized level, which may have changed."""
         self._identity.reach(self.view.state.level)
 
     def _opened(self, replica: Replica, preferred: bool) -> None:

@@ -11,15 +11,6 @@ from nebula.cluster.shares import ShareRefused
 from nebula.cluster.shares.allocation import LimitDemand, LimitGrant
 from nebula.cluster.shares.records import ShareKey
 from nebula.cluster.transactions import TransactionPartition, TransactionRefused
-from nebula.levels import (
-    CHECKED_MARKERS,
-    NUMBERED_CALLS,
-    QUEUE_LIMITS,
-    SHARE_GROUPS,
-    SHARE_NOTICES,
-    TRANSACTION_PARTITIONS,
-    TRANSACTIONS,
-)
 from nebula.model import GroupID, NodeName, Offset, Term
 
 # ── transactions ──────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -35,41 +26,36 @@ RECALL_S = 1.0
 """The timeout of a recall. Without a response, all delegated partitions get markers."""
 
 
-@peer_call("write_markers", BOTH_TERMS, since=NUMBERED_CALLS, timeout_s=LEADER_CALL_S)
+@peer_call("write_markers", BOTH_TERMS, timeout_s=LEADER_CALL_S)
 def write_markers(rows: Sequence[AddressedMarker], /) -> list[int]:
     """End transactions in partitions that the receiver leads. Returns an error code for each marker."""
 
 
-@peer_call("end_transactions", CALL_NUMBER, since=TRANSACTIONS, timeout_s=LEADER_CALL_S)
-def write_markers_without_terms(rows: Sequence[MarkerRow], /) -> list[int]:
-    """The form of `write_markers` in releases up to 0.4.0."""
-
-
-@peer_call("enter_transaction", PRODUCER_EPOCH, since=TRANSACTIONS, timeout_s=LEADER_CALL_S)
+@peer_call("enter_transaction", PRODUCER_EPOCH, timeout_s=LEADER_CALL_S)
 def enter_transaction(name: str, producer_id: int, epoch: int, partitions: PartitionList, add: bool, /) -> int:
     """Add partitions to a transaction, or verify that it has them. Returns an error code."""
 
 
-@peer_call("verify_transaction", PRODUCER_EPOCH, since=TRANSACTION_PARTITIONS, timeout_s=LEADER_CALL_S)
+@peer_call("verify_transaction", PRODUCER_EPOCH, timeout_s=LEADER_CALL_S)
 def verify_transaction(
     name: str, producer_id: int, epoch: int, partitions: PartitionList, /
 ) -> tuple[int, PartitionList]:
     """Verify that a transaction has these partitions. Returns an error code, and all of its partitions."""
 
 
-@peer_call("delegate_transaction", PRODUCER_EPOCH, since=TRANSACTION_PARTITIONS, timeout_s=LEADER_CALL_S)
+@peer_call("delegate_transaction", PRODUCER_EPOCH, timeout_s=LEADER_CALL_S)
 def delegate_transaction(
     name: str, producer_id: int, epoch: int, partitions: PartitionList, node: NodeName, /
 ) -> tuple[int, PartitionList]:
     """Add partitions to a transaction. Returns an error code, and the partitions of a permit for `node`."""
 
 
-@peer_call("recall_transaction", PRODUCER_EPOCH, since=TRANSACTION_PARTITIONS, timeout_s=RECALL_S)
+@peer_call("recall_transaction", PRODUCER_EPOCH, timeout_s=RECALL_S)
 def recall_permit(name: str, producer_id: int, epoch: int, /) -> PartitionList | None:
     """Drop a producer's permit. Returns the partitions that have used it, if they are known."""
 
 
-@peer_call("open_partitions", READ_ONLY, TransactionRefused, since=CHECKED_MARKERS, timeout_s=LEADER_CALL_S)
+@peer_call("open_partitions", READ_ONLY, TransactionRefused, timeout_s=LEADER_CALL_S)
 def list_open_partitions(shard: int, producer_ids: list[int], /) -> list[tuple[str, int, int]]:
     """The topic, partition and producer ID of each marker that a coordinator has yet to send for these producers."""
 
@@ -85,31 +71,30 @@ StateResult = tuple[int, Any]
 @peer_call(
     "share_states",
     ReceiverChecks("the epochs of the state and of its leader, and the write's serial number"),
-    since=SHARE_GROUPS,
     timeout_s=LEADER_CALL_S,
 )
 def access_share_states(operation: str, rows: Sequence[StateRow], /) -> list[StateResult]:
-    """Read, write or describe share states that the receiver owns. Releases up to 0.4.0 also reset them with it."""
+    """Read, write or describe share states that the receiver owns."""
 
 
-@peer_call("reset_share_states", BOTH_TERMS, since=NUMBERED_CALLS, timeout_s=LEADER_CALL_S)
+@peer_call("reset_share_states", BOTH_TERMS, timeout_s=LEADER_CALL_S)
 def reset_share_states(
     operation: str, coordinator: tuple[GroupID, Term], rows: Sequence[tuple[Term, StateRow]], /
 ) -> list[StateResult]:
     """Initialize or delete share states for a group coordinator. Each row has the term of the state's owner."""
 
 
-@peer_call("share_notices", CALL_NUMBER, since=SHARE_NOTICES, timeout_s=LEADER_CALL_S)
+@peer_call("share_notices", CALL_NUMBER, timeout_s=LEADER_CALL_S)
 def notify_share_leader(kind: str, keys: Sequence[ShareKey], /) -> None:
     """Tell a partition's leader that a share state was replaced, or has dead letters to write."""
 
 
-@peer_call("allocate_queue_limits", CALL_NUMBER, ShareRefused, since=QUEUE_LIMITS, timeout_s=1.0)
+@peer_call("allocate_queue_limits", CALL_NUMBER, ShareRefused, timeout_s=1.0)
 def allocate_queue_limits(group: str, node: NodeName, demand: LimitDemand, /) -> LimitGrant:
     """Report what a node holds and wants of a queue's limits, and get its part of them."""
 
 
-@peer_call("request_queue_demand", READ_ONLY, since=QUEUE_LIMITS, timeout_s=1.0)
+@peer_call("request_queue_demand", READ_ONLY, timeout_s=1.0)
 def request_queue_demand(group: str, /) -> None:
     """Have the receiver call `allocate_queue_limits` before its next tick, because its part has changed."""
 

@@ -58,7 +58,6 @@ from nebula.cluster.groups.records import TOPIC
 from nebula.cluster.groups.share import NewState, ShareGroup, ShareGroupSettings
 from nebula.cluster.groups.streams import StreamsGroup, StreamsGroupSettings
 from nebula.cluster.transactions import ProducerEpoch
-from nebula.levels import STORED_DOWNGRADES
 from nebula.model import DecodeError, TopicPartition
 from nebula.wire import errors
 
@@ -263,10 +262,7 @@ class GroupShard(Shard):
             body = classic_record(group, self.wall_ms())
             classic = self._register(Group(group.name, self.settings, self), running=True)
             restore_group(classic, body, self.now())
-            if self._owner.topics.finalized(
-                STORED_DOWNGRADES
-            ):  # an older coordinator would load it and never rebalance
-                self.persist(classic, lambda _refused: None)
+            self.persist(classic, lambda _refused: None)
             text = "no member uses the consumer protocol any more"
             classic.prepare(Cause.OTHER, text, self.now())
 

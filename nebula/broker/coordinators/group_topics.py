@@ -14,7 +14,6 @@ from nebula.cluster.group_configs import in_effect
 from nebula.cluster.groups.assigned import ConsumedTopic
 from nebula.cluster.groups.assigned.group import AnySettings, AssignmentTask
 from nebula.cluster.groups.assigned.member import AnyUnit
-from nebula.levels import Level
 
 MIN_THREAD_TASK_SIZE = 5_000
 """The task size from which an assignment is computed on a thread. Smaller ones take a few milliseconds."""
@@ -34,9 +33,6 @@ class GroupTopics:
         """The topic of this name, if it exists."""
         topic = self._cluster.topic(name) if self._cluster is not None else None
         return ConsumedTopic(bytes.fromhex(topic.topic_id), len(topic.partitions), topic.retries) if topic else None
-
-    def finalized(self, level: Level) -> bool:
-        return self._cluster is None or self._cluster.finalized(level)
 
     def version(self) -> int:
         """A number that changes whenever a topic is created, is deleted or gains partitions."""

@@ -45,7 +45,6 @@ from nebula.cluster.shares import SharePartition
 from nebula.cluster.shares.partition import ShareRefused
 from nebula.cluster.shares.records import UNKNOWN, ShareKey, ShareState
 from nebula.errors.words import format_count
-from nebula.levels import SHARE_SPANS
 from nebula.model import Buffer, GroupID, InvalidBatch, NebulaError, NodeName, Offset, TopicPartition
 from nebula.records.batch import LOG_APPEND_TIME, Header, read_header
 from nebula.records.committed_progress import progress_of
@@ -402,7 +401,7 @@ class LagWatch:
         rows: list[PartitionLag] = []
         async for position in pace.through(positions, 3):
             if (response := responses.get(position[1:])) is not None:
-                end, seconds, start = (*response, 0)[:3]  # version 0.1.0 does not say the start
+                end, seconds, start = response
                 rows.append(PartitionLag(*position, int(end), float(seconds), int(start)))
         return rows
 
@@ -482,7 +481,7 @@ class LagWatch:
             return rows
         share_rows = [row async for row in pace.through(rows, 1) if row[:3] in keys]
         asked = [(keys[row[:3]], row.start) for row in share_rows]
-        states = await self._describe(asked, pace, self._cluster.finalized(SHARE_SPANS))
+        states = await self._describe(asked, pace, with_spans=True)
         known: dict[tuple[str, str, int], PartitionLag] = {}
         later: list[GroupPosition] = []
         for row, state in zip(share_rows, states, strict=True):

@@ -19,7 +19,6 @@ from nebula.broker.coordinators.calls import (
     recall_permit,
     verify_transaction,
     write_markers,
-    write_markers_without_terms,
 )
 from nebula.broker.coordinators.coalescing import Coalescer
 from nebula.broker.coordinators.shard import CoordinatedTopic, Shards
@@ -106,7 +105,6 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
     def serve_peers(self) -> None:
         """Register the peer calls: markers from other coordinators, and verifications from other partition leaders."""
         write_markers.serve(self._calls, self.markers.write_in_term)
-        write_markers_without_terms.serve(self._calls, self.markers.write)
         enter_transaction.serve(self._calls, self._entered)
         verify_transaction.serve(self._calls, self._answer)
         delegate_transaction.serve(self._calls, self._delegate)

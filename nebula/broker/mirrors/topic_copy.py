@@ -47,9 +47,7 @@ from nebula.cluster.mirrors import (
 from nebula.cluster.tiering import validate_tiering
 from nebula.cluster.topics import INTERNAL, Topic
 from nebula.errors.words import format_count
-from nebula.levels import OWNED_RETRIES
 from nebula.model import NodeName
-from nebula.records.retries import without_owner
 from nebula.records.schedules import target_of
 from nebula.schemas.store import SCHEMAS_TOPIC
 from nebula.wire import errors
@@ -321,8 +319,6 @@ class TopicCopy:
             raise MirrorRefused(f"it has the schedules of {target}, which is not mirrored")
         described = await self._client.call(partial(self._client.core.admin.configs, name))
         copied = copied_configs(described, self._cluster.state.topics.defaults)
-        if not self._cluster.finalized(OWNED_RETRIES):
-            copied.own = without_owner(copied.own)
         configs = copied.own | {MIRROR: f"{self._name}/{source.id.hex()}"}
         topic = self._cluster.topic(name)
         if topic is None:
@@ -349,7 +345,7 @@ class TopicCopy:
         if edits or deletions:
             validate_topic(configs, state.cluster_configs, state.level)
             in_force, now = {**state.topics.defaults, **configs}, self._clock.seconds()
-            validate_tiering(topic.name, topic.own, in_force, state.level, has_tier=True)
+            validate_tiering(topic.name, topic.own, in_force, has_tier=True)
             if MIRROR in topic.own and self.compaction.may_differ(topic.name, topic.configs, in_force, now):
                 for partition in topic.partitions:
                     await self._submit(ReportMirrorLoss(partition.group, self._clock.wall_ms(), tombstones=True))

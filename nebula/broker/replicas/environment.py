@@ -11,7 +11,6 @@ from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.disk.space import DiskSpace, Unlimited
 from nebula.broker.replicas.catch_up import CatchUpPacer
 from nebula.broker.replicas.read_ahead import ReadAhead
-from nebula.levels import FinalizedLevel
 from nebula.model import GroupID, NodeName, Position, Voter
 from nebula.records.entries import StartRecord
 from nebula.storage.background import Background, ImmediateBackground
@@ -123,8 +122,6 @@ class ReplicaEnvironment:
     journal: JournalSettings = field(default_factory=JournalSettings)
     timers: Timers | None = None
     """Pace the journal's checkpoints. Without them each syncs all its segments at once."""
-    level: FinalizedLevel = field(default_factory=FinalizedLevel)
-    """The finalized cluster level: the formats that all nodes can read."""
     catch_up: CatchUpPacer | None = None
     read_ahead: ReadAhead | None = None
     """Loads old records for queues and followers. Without it the reactor reads them from the disk."""

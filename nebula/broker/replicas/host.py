@@ -67,9 +67,6 @@ class ReplicaHost:
         self._gave_up = gave_up
         self._calm_pause = min(max(TICK, settings.heartbeat), TICK_CALM)
         self._idle_pause = max(self._calm_pause, min(2 * settings.heartbeat, settings.election_timeout / 5, TICK_IDLE))
-        self.level = environment.level
-        """The cluster level, which determines the format of replicas' files.
-        The owner of the cluster state keeps it current."""
         self.presence = Presence(environment.peers, environment.clock, settings)
         self.peer_disks = PeerDisks(me, self.presence, self._detach_refusing_leaders)
         self.drain = Drain(

@@ -237,7 +237,6 @@ class ReplicaFiles:
                 removals=self.removals,
                 verify=environment.verify,
                 mark=self._marks.of(group),
-                level=environment.level,
                 journal=self._journal.of(group),
                 is_new=is_new,
             ),

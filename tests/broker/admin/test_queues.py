@@ -12,7 +12,6 @@ from nebula.broker.admin.queues import QueueCounter, queue_report
 from nebula.cluster.shares import RecordState, SharePartition
 from nebula.cluster.shares.records import UNKNOWN
 from nebula.cluster.shares.spans import StoredSpan
-from nebula.levels import QUEUE_REPORTS
 from nebula.model import TopicPartition
 from tests.broker.admin.reported import ReportedCase, responses
 
@@ -57,7 +56,6 @@ class QueueTests(ReportedCase):
         counts = responses({"n1": ([JobCounts(0, 1, 2, 3, 9.0)], 4), "n2": ([JobCounts(1, 10, 20, 30, 0.0)], 40)})
         calls = Mock(
             ask=lambda node, call, *_: counts(node) if call is count_jobs else succeed([f"limit of {node}"]),
-            is_served_by=lambda node, _call: node == "n1",
         )
         cluster = Mock(
             state=self.state,
@@ -74,8 +72,6 @@ class QueueTests(ReportedCase):
             "given_up": 44,
             "next_due_s": 0.0,
             "uncounted": 2,
-            "limits": ["limit of n1"],
+            "limits": ["limit of n1", "limit of n2", "limit of n3"],
         }
         self.assertEqual({name: report[name] for name in expected}, expected)
-        self.state.level = QUEUE_REPORTS - 1
-        self.assertIsNone(self.successResultOf(queue_report(cluster, calls, "g", partitions)))

@@ -10,7 +10,7 @@ from typing import Literal, NamedTuple
 from attrs import define
 
 from nebula.broker.admin.failures import require_coordinator
-from nebula.broker.admin.jobs.listing import parse_selection, require_level
+from nebula.broker.admin.jobs.listing import parse_selection
 from nebula.broker.admin.leader_calls import LeaderCalls, with_retries
 from nebula.broker.admin.record_actions import RecordActions
 from nebula.broker.admin.tables import ActionBody, ActionOutcome, BadRequest, planned_offsets, text
@@ -86,7 +86,6 @@ class JobActions:
         verb, name, jobs, caller = request
         self._check(caller, Operation.DESCRIBE, Resource.GROUP, name)
         self._check(caller, Operation.ALTER_CONFIGS, Resource.GROUP, name)
-        require_level(self._cluster)
         if self._cluster.state.topics.retries_of(name) is not None:
             self._check(caller, Operation.READ, Resource.TOPIC, retry_topic(name))
             change: RetryAction = "run" if verb == "retry" else "discard"

@@ -25,9 +25,7 @@ from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.process.clock import Clock, with_timeout
 from nebula.cluster.access.acls import Operation, Resource
-from nebula.errors.client import LEVEL_TOO_LOW
 from nebula.errors.words import format_count
-from nebula.levels import JOB_STEERING
 from nebula.model import NebulaError
 from nebula.records.job_selection import ALL_JOBS, LISTED_STATES, JobSelection, ListedState
 from nebula.records.retries import retry_topic
@@ -56,13 +54,6 @@ class PartKey(NamedTuple):
 RUNNING, RETRYING, DEAD, READY = range(len(LISTED_STATES))
 
 
-def require_level(cluster: ClusterView) -> None:
-    """:raises BadRequest: some nodes may be unable to list and steer jobs."""
-    if not cluster.finalized(JOB_STEERING):
-        text = f"{LEVEL_TOO_LOW} Listing and steering jobs needs cluster level {JOB_STEERING}, of release 0.7."
-        raise BadRequest(text, "Upgrade all nodes, then run `nebula upgrade`.", 409)
-
-
 def parse_selection(jobs: object, error: object) -> JobSelection:
     """:raises BadRequest: the parameters are not a valid selection."""
     if jobs is not None and not isinstance(jobs, list):
@@ -88,7 +79,6 @@ class JobLister:
 
     async def page(self, group: GroupResponse, parameters: Query, reader: Caller) -> JobsResponse:
         """:raises BadRequest: a parameter is not valid, or the reader may not search the errors."""
-        require_level(self._cluster)
         failures, query, states = group["failures"], _job_query(group["group"], parameters), _states(parameters)
         assert failures is not None
         count, (first, start) = number(parameters, "rows", ROWS, 0, MAX_PAGE_ROWS), _parse_cursor(parameters)

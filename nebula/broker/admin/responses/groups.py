@@ -169,7 +169,7 @@ class GroupResponse(GroupSummary):
     waits_s: Annotated[float | None, "the maximum remaining wait"]
     history: Annotated[LagSeries, "the lag of the last hour"]
     configs: Annotated[list[ConfigRow], "the configs that apply to its protocol"]
-    queue: Annotated[QueueReport | None, "only for share groups, once the cluster is at level 5"]
+    queue: Annotated[QueueReport | None, "only for share groups"]
     restrictions: Annotated[RestrictionsRow | None, "only for share groups"]
     failures: Annotated[GroupFailures | None, "its dead letters and waiting retries"]
 

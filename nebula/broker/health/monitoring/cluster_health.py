@@ -8,7 +8,6 @@ from collections.abc import Callable, Sequence
 
 from nebula.broker.control.links import Links
 from nebula.broker.health.monitoring.cluster_snapshot import ClusterSnapshot
-from nebula.broker.health.monitoring.health_checks import disk_usage_problems
 from nebula.broker.health.monitoring.report_types import NodeGauges
 from nebula.broker.health.monitoring.types import LostPartition, StopResponse, Verdict
 from nebula.broker.health.monitoring.verdict import (
@@ -21,7 +20,7 @@ from nebula.broker.health.problem_kinds import ProblemKind
 from nebula.broker.health.problems import HealthProblem, is_minor
 from nebula.broker.upkeep.holds import with_merged_holds
 from nebula.errors.words import NEXT_UPGRADE_STEP, upgrade_in_progress
-from nebula.levels import FIRST, NEWEST, level_of
+from nebula.levels import NEWEST, level_of
 from nebula.model import NodeName
 
 
@@ -68,8 +67,7 @@ class ClusterAssessment:
         if cut_from := self._snapshot.cut_from(name):
             return NodeAssessment(name, "away", since, cut_from=cut_from)
         if self._links.up(name):
-            hello = self._links.hellos().get(name)
-            return NodeAssessment(name, "silent", since, is_older=hello is not None and level_of(hello) == FIRST)
+            return NodeAssessment(name, "silent", since)
         ended = self._links.ended(name)  # this is more recent than the other nodes' reports
         cut_from = self._snapshot.me if not ended and self._snapshot.reached(name) else None
         return NodeAssessment(name, "away", since, ended=ended, empty=self._is_empty(name), cut_from=cut_from)
@@ -94,17 +92,11 @@ class ClusterAssessment:
         return may_stop(names, self.assess_nodes(), self._snapshot.health.values())
 
     def problems(self) -> list[HealthProblem]:
-        """The nodes' health problems, without duplicates, the most urgent first.
-        Earlier releases report only their disk usage."""
+        """The nodes' health problems, without duplicates, the most urgent first."""
         unique: dict[tuple[str, str, str], HealthProblem] = {}
         for name in sorted(self._snapshot.reporting):
             gauges = self._snapshot.nodes[name].gauges
-            node_problems = (
-                gauges["troubles"]
-                if "troubles" in gauges
-                else disk_usage_problems(name, gauges["disk_free"], gauges["disk_size"])
-            )
-            for each in (*node_problems, *gauges.get("minor_troubles", ()), *gauges.get("lost_jobs", ())):
+            for each in (*gauges.get("troubles", ()), *gauges.get("minor_troubles", ()), *gauges.get("lost_jobs", ())):
                 if each["kind"] == ProblemKind.DISK and gauges["disk_full"]:
                     continue  # the verdict says that it is full already
                 # Each node measures a slightly different skew, so the texts of clock problems are not compared.

@@ -14,11 +14,9 @@ from nebula.broker.health.problems import HealthProblem, VerdictStatus, is_minor
 from nebula.cluster.placement import DEFAULT_REPLICAS
 from nebula.errors.words import (
     MAKE_DISK_SPACE,
-    NEXT_UPGRADE_STEP,
     format_count,
     join_names,
     lost_advice,
-    upgrade_in_progress,
 )
 from nebula.model import NodeName
 from nebula.supervisor.names import machine_of
@@ -38,8 +36,6 @@ class NodeAssessment(NamedTuple):
     """Whether the node is down because its process is not running. Otherwise the network may be at fault."""
     empty: bool = False
     """Whether the node has no partition replicas."""
-    is_older: bool = False
-    """Whether the node runs the first release, which does not report the state of its replicas."""
     cut_from: NodeName | None = None
     """A node that cannot reach this one, although another node can."""
     drained: bool = False
@@ -89,9 +85,6 @@ def verdict(
     :param problems: the health problems, most urgent first.
     :param lost: those of `offline` that no election can recover.
     """
-    older = [node.name for node in nodes if node.is_older]
-    if older:
-        return {**_verdict("warn", upgrade_in_progress(older), NEXT_UPGRADE_STEP), "mentions_upgrade": True}
     missing = [node for node in nodes if node.state != "up"]
     missing_text = ", ".join(_describe_missing(node) for node in missing)
     missing_advice = missing_nodes_advice(missing)

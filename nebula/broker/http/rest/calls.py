@@ -7,10 +7,9 @@ from typing import Any
 
 from nebula.broker.calls.declaration import LEADER_TERM, peer_call
 from nebula.broker.kafka.calls import APPEND_ERRORS
-from nebula.levels import HTTP_DATA
 
 
-@peer_call("schemas_change", LEADER_TERM, *APPEND_ERRORS, since=HTTP_DATA)
+@peer_call("schemas_change", LEADER_TERM, *APPEND_ERRORS)
 def change_schema_registry(
     method: str, path: list[str], query: Mapping[str, Any], body: str, principal: str, host: str, /
 ) -> dict[str, Any]:

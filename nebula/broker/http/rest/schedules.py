@@ -20,9 +20,8 @@ from nebula.cluster.access.acls import Operation
 from nebula.cluster.schedules import validate_new
 from nebula.cluster.topics import BadTopicName
 from nebula.errors.client import InvalidArgument
-from nebula.levels import RECURRING_SCHEDULES, SCHEDULES
 from nebula.records.recurrence_rules import RecurrenceRule
-from nebula.records.schedules import LEVEL_TOO_LOW, MAX_ID_BYTES, Schedule, reserved_header, schedule_topic
+from nebula.records.schedules import MAX_ID_BYTES, Schedule, reserved_header, schedule_topic
 
 PARAMETERS = {"GET": ("limit",), "POST": ("at", "id", "cron", "zone", "every", *PUBLISH_PARAMETERS), "DELETE": ("id",)}
 DEFAULT_LIMIT = 100
@@ -49,8 +48,6 @@ class HttpSchedules:
         check_parameters(call, PARAMETERS[call.method])
         target = call.path[1]
         self._records.admit(caller, Operation.DESCRIBE if call.method == "GET" else Operation.WRITE, target)
-        if not self._cluster.finalized(SCHEDULES):
-            raise RecordRequestRefused(501, f"Scheduled records need cluster level {SCHEDULES}. Run `nebula upgrade`.")
         try:
             validate_new(schedule_topic(target))
         except BadTopicName as error:
@@ -70,8 +67,6 @@ class HttpSchedules:
     async def _schedule(self, call: HttpCall, target: str, caller: Caller) -> HttpReply:
         now_ms = self._clock.wall_ms()
         due_ms, rule = _times(call, now_ms)
-        if rule is not None and not self._cluster.finalized(RECURRING_SCHEDULES):
-            raise RecordRequestRefused(501, _sentence(LEVEL_TOO_LOW))
         posted, ids, partition = await self._in_thread(partial(_posted_schedules, call, due_ms, rule, now_ms))
         checked_partition(partition, await self._records.topic(target, self._records.may_create(target, caller)))
         topic = await self._records.topic(schedule_topic(target), create=True)

@@ -271,7 +271,7 @@ class ConfigApi:
                 validate_schedule_configs(edit.name, after)
             validate_topic(after, state.cluster_configs, state.level, current)
             in_force = {**state.topics.defaults, **after}
-            validate_tiering(edit.name, current, in_force, state.level, bool(self.settings.tier))
+            validate_tiering(edit.name, current, in_force, bool(self.settings.tier))
             schedules = state.topics.schedules_of(edit.name)
             if schedules is not None and (following := following_edits(schedules, current, after)):
                 return [edit, EditConfigs("topic", schedules.name, following)]

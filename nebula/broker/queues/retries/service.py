@@ -35,7 +35,6 @@ from nebula.cluster.groups.consumer import TopicIdPartition
 from nebula.cluster.groups.share import NewState, ShareGroup
 from nebula.cluster.shares.records import ShareKey, ShareState
 from nebula.cluster.topics import BadTopicName, Topic
-from nebula.levels import OWNED_RETRIES
 from nebula.model import NebulaError, NotLeading
 from nebula.records.job_selection import JobRange, JobSelection
 from nebula.records.retries import PREFIX, RetryTopicStatus, retry_topic
@@ -82,7 +81,7 @@ class RetryTopics(NodeService, GroupRetries):
         if topics.version != self._topics_version:
             self._topics_version = topics.version
             self._has_topics = any(name.startswith(PREFIX) for name in topics.topics)
-        if self._has_topics and not self._is_checking and cluster.caught_up and cluster.finalized(OWNED_RETRIES):
+        if self._has_topics and not self._is_checking and cluster.caught_up:
             Deferred.fromCoroutine(self._check_all()).addErrback(
                 lambda failure: self.log.failure("the retry topics could not be checked", failure)
             )
@@ -191,8 +190,7 @@ class RetryTopics(NodeService, GroupRetries):
 
     async def _writable_topic(self, group: ShareGroup) -> Topic | None:
         """The retry topic, if its retries may be discarded."""
-        if self._cluster.finalized(OWNED_RETRIES):
-            await self._ownership.adopt(group, is_wanted=False)
+        await self._ownership.adopt(group, is_wanted=False)
         topic = self._cluster.state.topics.retries_of(group.name)
         return None if topic is None or topic.is_closed else topic
 

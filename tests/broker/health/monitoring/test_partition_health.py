@@ -309,12 +309,6 @@ class VerdictTests(SynchronousTestCase):
             lost = lost_partition(HERE._replace(hosts=tuple(hosts)), rows)
             self.assertEqual(lost and (lost["new_disks"], lost["empty"]), expected, rows)
 
-    def test_an_upgrade(self) -> None:
-        """If this failed, the other nodes would be reported as hung after the first node is upgraded."""
-        nodes = [UP[0], NodeAssessment("n2", "silent", is_older=True), NodeAssessment("n3", "silent", is_older=True)]
-        text = "An upgrade is in progress: n2 and n3 still run an older release of Nebula."
-        self.assertEqual(self.said(nodes, health(n2=None, n3=None))[:2], ("warn", text))
-
     def test_a_network_that_fails(self) -> None:
         """If this fails, a user who is woken up starts a node that runs, and does not look for the cable."""
         unsure, cut = NodeAssessment("n1", "away"), NodeAssessment("n3", "away", cut_from="n2")

@@ -16,7 +16,6 @@ from nebula.broker.http.rest.records import RETRY_TIMEOUT_S
 from nebula.broker.replicas.commit_budget import MIN_BYTES, BudgetAccount
 from nebula.broker.schedules.service import MAX_LISTED
 from nebula.cluster.commands import AddPartitions, CreateTopic, DeleteTopic
-from nebula.levels import SCHEDULES
 from nebula.model import NebulaError
 from nebula.records.batch import read_header
 from nebula.records.partitioner import partition_of
@@ -312,7 +311,7 @@ class ScheduleTests(RestCase):
         self.assertIsNone(records[-1].value)
 
     def test_recurring_schedules(self):
-        """If this failed, a rule would be lost or changed, or be acknowledged by a cluster that cannot follow it."""
+        """If this failed, a rule would be lost or changed."""
         for query in "cron=0+3+*+*+*&zone=Asia/Tokyo&at=@3999999999", "every=90s&at=@4000000000":
             self.assertEqual(self.json(f"POST {SCHEDULED}?id=a&{query}", b"v").keys(), {"id", "offset"})
         self.assertEqual(
@@ -324,8 +323,6 @@ class ScheduleTests(RestCase):
         )
         for query in "every=1h", "id=a&every=5", "id=a&every=1ms", "id=a&cron=", "id=a&at=1h&zone=UTC":
             self.assertEqual(self.status(f"POST {SCHEDULED}?{query}"), 400, query)
-        self.node.cluster.state.level = SCHEDULES
-        self.assertEqual(self.status(f"POST {SCHEDULED}?id=a&every=1h"), 501)
 
     def test_invalid_schedules(self):
         """If this failed, a schedule that cannot be delivered or cancelled would be acknowledged."""
@@ -353,8 +350,6 @@ class ScheduleTests(RestCase):
             f"POST {SCHEDULED}?at=1h&id={'a' * MAX_ID_BYTES}": 200,
         }.items():
             self.assertEqual(self.status(line), status, line)
-        self.node.cluster.state.level = SCHEDULES - 1
-        self.assertEqual(self.status(f"POST {SCHEDULED}?at=1h"), 501)
 
     def test_a_refused_write_is_not_acknowledged(self):
         """If this failed, a record would be delivered after its cancellation was confirmed, or never."""

@@ -34,8 +34,6 @@ from tests.support.simulator.cluster.member import Member
 RECEIVE = Peers.call_received
 DELAYS_S = 0.003, 0.03, 0.3, 3.0
 """A late call is delayed by about one of these: within its transaction, into the next one, or beyond an election."""
-ONLY_WITH_OLD_RELEASES = {"errand", "end_transactions", "mirror_offsets"}
-"""Calls that change state only if an earlier release makes them."""
 
 
 def declared_calls() -> list[PeerCall[Any, Any]]:
@@ -50,7 +48,7 @@ def never_late(counts: Mapping[str, int]) -> list[str]:
     """The calls that change state and can arrive late, but are not among those that `counts` has."""
     calls = declared_calls()
     can_be_late = {call.name for call in calls if call.checks not in (READ_ONLY, CONNECTION_ORDER) and call.is_relayed}
-    return sorted({*can_be_late, relay_call.name, exchange_statuses.name} - ONLY_WITH_OLD_RELEASES - counts.keys())
+    return sorted({*can_be_late, relay_call.name, exchange_statuses.name} - counts.keys())
 
 
 class ReceivedCall(NamedTuple):
