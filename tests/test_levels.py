@@ -7,21 +7,17 @@ from nebula import levels
 TIER = "quick"
 
 RELEASED = {
-    3: "CONSUMER_PROTOCOL SHARE_GROUPS TRANSACTIONS RACKS STORED_LEVEL",
-    4: "CLOCK_CHECKS GROUP_CONFIG_RESET HTTP_DATA DELAYED_RELEASES SEGMENT_LISTS",
-    5: """JOURNAL TIERS STEADY_GROUPS CONTEXT_SETTINGS MEMBERS_IN_MARKERS MIRRORS HTTP_DATA_OPT_IN TAGGED_EVENT_IDS
-        STORED_DOWNGRADES SHARE_SPANS QUEUE_REPORTS DRAIN_ORDER PROPAGATION BLANK_REPLICA_CHECK JOIN_TOKEN_COMMANDS""",
-    6: """TIER_METADATA TRANSACTION_PARTITIONS NODE_STATUS CHECKED_MIRRORS CURRENT_LAG BALLOT_COPY JOURNAL_SIZE
-        SCHEDULES SHARE_NOTICES CHECKED_ABORTS""",
-    7: """SHARE_STATES_BY_GROUP NUMBERED_CALLS ORDINARY_TOPICS PRODUCER_ID_FLOOR CHECKED_MARKERS TIERED_SCHEMAS
-        TIERED_POSITIONS TIER_GRACE TIER_LEASE BACKUP_TIME STANDBY FIRST_POSITIONS""",
-    8: "INTERNAL_REPLICATION FAILURE_COUNTS RECURRING_SCHEDULES",
+    5: "DRAIN_ORDER",
+    6: "SCHEDULES",
+    7: "TIER_GRACE BACKUP_TIME",
+    8: "RECURRING_SCHEDULES",
+    9: "JOB_STEERING OWNED_RETRIES QUEUE_LIMITS",
 }
 
 
 class LevelTests(SynchronousTestCase):
     def test_released_features_keep_their_levels(self):
-        """If this failed, nodes of two releases would disagree on what a finalized level allows."""
+        """If this failed, a client would misjudge what a cluster of an older release can do."""
         expected = {name: level for level, names in RELEASED.items() for name in names.split()}
         self.assertEqual({name: getattr(levels, name) for name in expected}, expected)
 

@@ -24,7 +24,7 @@ from nebula.cluster.configs import (
     validate_together,
 )
 from nebula.cluster.group_configs import SHARE_DEFAULTS
-from nebula.levels import FIRST, SECOND, THIRD, TIER_GRACE, Level
+from nebula.levels import TIER_GRACE, Level
 from nebula.wire.queue_restrictions import NOW, PAUSED, PAUSED_UNTIL
 
 Edit = tuple[str, str, str | None]
@@ -44,7 +44,6 @@ PRODUCER_EXPIRATION = Definition(
     default="86400000",
     low=1,
     high=INT32_MAX,
-    since=SECOND,
     doc="How long a partition keeps the state of an idle idempotent producer. "
     "If producer state would exceed 64 MiB on a node, the longest-idle producers expire earlier.",
 )
@@ -53,7 +52,6 @@ LETTER_TOPICS = Definition(
     type="boolean",
     default="true",
     choices=("true", "false"),
-    since=THIRD,
     doc="Whether a share group's dead-letter topic is created for its first letter. Otherwise the letter waits.",
 )
 GRACE_PERIOD = Definition(
@@ -74,7 +72,6 @@ CLEANER_BACKOFF = Definition(
     name="log.cleaner.backoff.ms",
     type="long",
     default="15000",
-    since=SECOND,
     doc="Interval between checks for logs to compact. The logs that are found are compacted without a pause. "
     "The effective value is at least about one second, and at most the interval "
     "between retention checks.",
@@ -82,7 +79,7 @@ CLEANER_BACKOFF = Definition(
 BROKER: dict[str, Definition] = {
     CLEANER_BACKOFF.name: CLEANER_BACKOFF,
     **{
-        name: Definition(name=name, type="long", default="9223372036854775807", since=FIRST, doc=_NO_THROTTLE)
+        name: Definition(name=name, type="long", default="9223372036854775807", doc=_NO_THROTTLE)
         for name in (
             "follower.replication.throttled.rate",
             "leader.replication.throttled.rate",
@@ -92,16 +89,12 @@ BROKER: dict[str, Definition] = {
 }
 """Configs that can be set for one broker, and for all brokers that have no value of their own."""
 CLUSTER: dict[str, Definition] = {
-    **{
-        each.broker: replace(each, name=each.broker, since=max(each.since, each.broker_since))
-        for each in DEFINITIONS.values()
-        if each.broker
-    },
+    **{each.broker: replace(each, name=each.broker) for each in DEFINITIONS.values() if each.broker},
     **CLUSTER_ALONE,
     **SHARE_DEFAULTS,
-    **{name: replace(each, since=max(each.since, SECOND)) for name, each in BROKER.items()},
+    **BROKER,
 }
-"""Configs that can be set for the whole cluster. The first release had no defaults for those of brokers."""
+"""Configs that can be set for the whole cluster."""
 
 
 def apply_edits(

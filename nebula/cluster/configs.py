@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from nebula.levels import FIRST, Level
+from nebula.levels import OLDEST, Level
 from nebula.model import NebulaError
 
 INT32_MAX, INT64_MAX = 2**31 - 1, 2**63 - 1
@@ -46,16 +46,13 @@ class Definition:
     choices: tuple[str, ...] = ()
     check: Callable[[str], bool] | None = None
     """Returns whether a value outside `choices` is valid. It may raise a ValueError with the reason."""
-    since: Level
-    """The level of the first release that knows it. Older nodes could not apply a command that names it."""
-    shortcuts: str = "none"
-    """Which shortcuts a topic may take if this config does not have its default: none, fast_path, or both (the fast
-    path and `ProduceShortcut`). They do not call `Admission`, so allow one only if it implements the config, or
-    writes do not need it."""
+    since: Level = OLDEST
+    """The level of the release that adds it. Older nodes could not apply a command that names it."""
+    fast_path: bool = False
+    """Whether a topic may take the fast path if this config does not have its default. That path does not call
+    `Admission`, so allow it only if it implements the config, or writes do not need it."""
     broker: str = ""
     """Kafka's broker config that sets the cluster's default for this topic config; empty if there is none."""
-    broker_since: Level = FIRST
-    """The level of the first release that knows `broker`, if that is later than `since`."""
     copied: bool = False
     """Whether a backup or mirror copies the value even if the topic has it from a default.
     Such configs decide which records a topic keeps and accepts."""
@@ -141,114 +138,114 @@ _PARSERS: dict[str, Callable[[Definition, str], ConfigValue]] = {
 # unless it says otherwise, a boolean may be false or true, and `max` is the largest long. `default` and
 # `since` are required.
 _TABLE = f"""
-segment.bytes int default=8388608 low=1024 since=1 shortcuts=both broker=log.segment.bytes
+segment.bytes int default=8388608 low=1024 fast_path=true broker=log.segment.bytes
   Size at which the log rolls to a new segment file. Retention deletes whole segments. If this size is 1 MiB or more, the first segment that a partition ever writes rolls at 50 to 100 % of it, so that partitions do not all roll at once.
-segment.ms long default=604800000 low=1 since=1 shortcuts=both broker=log.roll.ms
+segment.ms long default=604800000 low=1 fast_path=true broker=log.roll.ms
   Age at which the log rolls to a new segment file, even if the current one is not full.
-retention.ms long default=604800000 low=-1 since=1 shortcuts=both broker=log.retention.ms copied=true deletes=delete
+retention.ms long default=604800000 low=-1 fast_path=true broker=log.retention.ms copied=true deletes=delete
   How long records are retained, from the later of their timestamp and their arrival; -1 means forever. Unless this is set, for the topic or
   the cluster, only records that every group of the topic has finished are deleted. If it is set, only active groups keep records longer.
-retention.bytes long default=-1 low=-1 since=1 shortcuts=both broker=log.retention.bytes copied=true deletes=delete
+retention.bytes long default=-1 low=-1 fast_path=true broker=log.retention.bytes copied=true deletes=delete
   Size above which a partition's oldest segments are deleted; -1 means no limit. Only whole segments are deleted, and only at each retention check, so a partition can be larger.
-nebula.retention.segments long default=-1 low=-1 since=1 shortcuts=both deletes=delete
+nebula.retention.segments long default=-1 low=-1 fast_path=true deletes=delete
   Maximum number of segment files per partition, including the active one; -1 or 0 means no limit.
-nebula.retention.groups boolean default=true since=1 shortcuts=both
+nebula.retention.groups boolean default=true fast_path=true
   Whether to retain records that an active consumer group has not consumed, regardless of their age. This applies to each partition in which
   the group has committed an offset and, once its members have left, to the topic's other partitions too. With false, the default of
   retention.ms deletes unread records as well.
-nebula.retention.group.bytes long default=1073741824 low=-1 since=1 shortcuts=both
+nebula.retention.group.bytes long default=1073741824 low=-1 fast_path=true
   Maximum number of bytes per partition that are retained only because a group has not consumed them; -1 means no limit. The oldest are
   deleted first. The default applies only to retention limits that somebody has set.
-nebula.retention.group.idle.ms long default=604800000 since=1 shortcuts=both
+nebula.retention.group.idle.ms long default=604800000 fast_path=true
   How long after its last commit a consumer group without members still counts as active. A share group always does. This applies
   only to retention limits that somebody has set.
-nebula.retention.consumed boolean default=false since=1 shortcuts=both
+nebula.retention.consumed boolean default=false fast_path=true
   Whether to delete records once every group that commits offsets for the topic has consumed them, without waiting for retention.ms or
   retention.bytes.
-nebula.deletion.protection boolean default=false since=8 shortcuts=both
+nebula.deletion.protection boolean default=false fast_path=true
   If true, nobody can delete the topic or its schedule topic, not even a super user. Its records can still expire or be trimmed.
-max.message.bytes int default=1048588 high={MAX_BATCH} since=1 shortcuts=both broker=message.max.bytes copied=true
+max.message.bytes int default=1048588 high={MAX_BATCH} fast_path=true broker=message.max.bytes copied=true
   Maximum size of a record batch, after compression.
-min.insync.replicas int default=1 low=1 since=1 shortcuts=fast_path broker=min.insync.replicas
+min.insync.replicas int default=1 low=1 fast_path=true broker=min.insync.replicas
   Minimum number of replicas that must have a write on disk before it is acknowledged, regardless of acks. The effective value is at least a
   quorum, and at most the replication factor. If too few replicas are reachable, the write is rejected.
-message.timestamp.type string default=CreateTime choices=CreateTime,LogAppendTime since=1 shortcuts=fast_path
+message.timestamp.type string default=CreateTime choices=CreateTime,LogAppendTime fast_path=true
     broker=log.message.timestamp.type copied=true
   Whether a record's timestamp is set by the producer (CreateTime) or by the broker (LogAppendTime).
-message.timestamp.before.max.ms long default=max since=1 shortcuts=both broker=log.message.timestamp.before.max.ms copied=true
+message.timestamp.before.max.ms long default=max fast_path=true broker=log.message.timestamp.before.max.ms copied=true
   How far a producer's timestamp may be behind the broker's clock.
-message.timestamp.after.max.ms long default=3600000 since=1 shortcuts=both broker=log.message.timestamp.after.max.ms copied=true
+message.timestamp.after.max.ms long default=3600000 fast_path=true broker=log.message.timestamp.after.max.ms copied=true
   How far a producer's timestamp may be ahead of the broker's clock.
-compression.type string default=producer choices=producer,uncompressed,gzip,snappy,lz4,zstd since=1 broker=compression.type
+compression.type string default=producer choices=producer,uncompressed,gzip,snappy,lz4,zstd broker=compression.type
   The codec in which batches are stored. `producer` keeps the producer's codec; with any other value, the leader recompresses batches that
   use a different codec.
-cleanup.policy list default=delete choices=compact,delete since=1 shortcuts=fast_path broker=log.cleanup.policy copied=true
+cleanup.policy list default=delete choices=compact,delete fast_path=true broker=log.cleanup.policy copied=true
   `delete` deletes old records. `compact` keeps the latest record of each key, so every record needs a key. Both can be combined; with
   neither, records are kept forever.
-delete.retention.ms long default=86400000 since=1 shortcuts=both broker=log.cleaner.delete.retention.ms copied=true deletes=compact
+delete.retention.ms long default=86400000 fast_path=true broker=log.cleaner.delete.retention.ms copied=true deletes=compact
   How long compaction keeps a tombstone (a record without a value, which deletes its key) after its first pass.
-min.cleanable.dirty.ratio double default=0.5 high=1 since=1 shortcuts=both broker=log.cleaner.min.cleanable.ratio
+min.cleanable.dirty.ratio double default=0.5 high=1 fast_path=true broker=log.cleaner.min.cleanable.ratio
   The fraction of a log that must be uncompacted before the log is compacted again.
-min.compaction.lag.ms long default=0 since=1 shortcuts=both broker=log.cleaner.min.compaction.lag.ms copied=true deletes=compact
+min.compaction.lag.ms long default=0 fast_path=true broker=log.cleaner.min.compaction.lag.ms copied=true deletes=compact
   Minimum time for which a record stays uncompacted.
-max.compaction.lag.ms long default=604800000 low=1 since=1 shortcuts=both broker=log.cleaner.max.compaction.lag.ms copied=true
+max.compaction.lag.ms long default=604800000 low=1 fast_path=true broker=log.cleaner.max.compaction.lag.ms copied=true
   Maximum time for which a record stays uncompacted. When a record reaches this age, its segment is rolled and the log is compacted
   regardless of min.cleanable.dirty.ratio. It cannot be set to less than min.compaction.lag.ms.
-unclean.leader.election.enable boolean default=false choices=false since=1 shortcuts=both broker=unclean.leader.election.enable
+unclean.leader.election.enable boolean default=false choices=false fast_path=true broker=unclean.leader.election.enable
   Must be false: a replica that lacks committed records can never be elected.
-write.caching boolean default=false since=1 shortcuts=both
+write.caching boolean default=false fast_path=true
   If true, a write is acknowledged once a quorum has it in the page cache, about a second before it is on disk. If even one replica loses
   power, acknowledged records may be lost, also from committed transactions. It is never used for internal topics.
-remote.storage.enable boolean default=false since=1 shortcuts=both
+remote.storage.enable boolean default=false fast_path=true
   Whether committed records are uploaded to the bucket that the nodes name with --tier. Not for compacted topics, or with write.caching.
-local.retention.ms long default=-2 low=-2 since=4 shortcuts=both
+local.retention.ms long default=-2 low=-2 fast_path=true
   With tiered storage, how long uploaded records also stay on the nodes' disks; -2 for the value of retention.ms.
-local.retention.bytes long default=-2 low=-2 since=4 shortcuts=both
+local.retention.bytes long default=-2 low=-2 fast_path=true
   With tiered storage, about how many bytes of each partition stay on the nodes' disks; -2 for the value of retention.bytes. Records that
   are not uploaded yet stay in any case.
-nebula.tier.upload.ms long default=3600000 since=5 shortcuts=both
+nebula.tier.upload.ms long default=3600000 fast_path=true
   With tiered storage, how long a committed record may wait for its upload. Full segments are uploaded at once.
-remote.log.copy.disable boolean default=false since=4 shortcuts=both
+remote.log.copy.disable boolean default=false fast_path=true
   Stop uploads and local retention. The records in the bucket stay readable until they expire.
-remote.log.delete.on.disable boolean default=false since=4 shortcuts=both
+remote.log.delete.on.disable boolean default=false fast_path=true
   Must be true to set remote.storage.enable back to false, which deletes the records that are only in the bucket.
-nebula.restoring boolean default=false since=3
+nebula.restoring boolean default=false
   Set by `nebula backup restore` while it fills the topic. The topic then accepts only batches from a backup, at their original offsets.
   Producers retry until the restore is finished, and so do share groups, and consumer groups that have no offset yet.
-nebula.mirror string default= since=5
+nebula.mirror string default=
   Set by `nebula mirror create` and removed by `nebula mirror promote`: the mirror that fills the topic, and the id of the source's topic.
   Producers get a retriable error meanwhile.
-nebula.mirror.promoted string default= since=6 shortcuts=both
+nebula.mirror.promoted string default= fast_path=true
   Set by `nebula mirror promote`: the id of the cluster that the topic has followed. A mirror of that cluster leaves the topic open, unless
   it is created with `--readopt`.
-nebula.mirror.promotion string default= since=7 shortcuts=both
+nebula.mirror.promotion string default= fast_path=true
   Set by the nodes on a schedule topic or on `_schemas`, until they have finished its promotion. Afterwards it has the result, if they have
   corrected anything.
-nebula.mirror.fenced boolean default=false since=7
+nebula.mirror.fenced boolean default=false
   Set at the source by `nebula mirror promote`, and removed when a mirror adopts the topic. Producers get a retriable error, and no
   scheduled record is delivered.
-nebula.mirror.fenced.by string default= since=7 shortcuts=both
+nebula.mirror.fenced.by string default= fast_path=true
   The ID of the cluster that has set the fence. No other cluster's promotion removes that fence when it gives up.
-nebula.schedules.unreconciled string default= since=6 shortcuts=both
+nebula.schedules.unreconciled string default= fast_path=true
   Set on a schedule topic by a restore, until its schedules have been compared with the records of its target. Nothing is
   delivered meanwhile. `nebula schedule reconcile` finishes an interrupted comparison.
-nebula.schedules.max.pending long default=10000000 since=7 shortcuts=both
+nebula.schedules.max.pending long default=10000000 fast_path=true
   The maximum number of pending schedules for the topic. Each takes about 190 bytes of memory on one node.
-nebula.schedules.ordinary boolean default=false since=7 shortcuts=both
+nebula.schedules.ordinary boolean default=false fast_path=true
   Set by `nebula backup restore` when it creates an ordinary topic that has the name of a schedule topic. A later change has no effect.
-nebula.retries.group string default= since=9 shortcuts=both
+nebula.retries.group string default= fast_path=true
   Set by the nodes on the topic `retry.GROUP`: the share group whose retries it holds, percent-encoded.
-nebula.retries.topics list default= since=9 shortcuts=both
+nebula.retries.topics list default= fast_path=true
   Set by the nodes on a retry topic: the topics of its jobs.
-nebula.retries.start.offsets string default= since=9 shortcuts=both
+nebula.retries.start.offsets string default= fast_path=true
   Set by the nodes on a retry topic when its group is deleted: the offset in each partition at which a later group of that name begins.
-errors.deadletterqueue.group.enable boolean default=false choices=true,false since=3 shortcuts=both
+errors.deadletterqueue.group.enable boolean default=false choices=true,false fast_path=true
   Whether share groups may write their dead letters to the topic.
-nebula.letters.topics list default= since=10 shortcuts=both
+nebula.letters.topics list default= since=10 fast_path=true
   Set by the nodes on a dead letter topic: the topics whose records it has copies of. Only users who may read them all may read it.
-confluent.key.schema.validation boolean default=false choices=true,false since=4
+confluent.key.schema.validation boolean default=false choices=true,false
   Whether each non-null key must refer to a schema of the subject TOPIC-key in the registry.
-confluent.value.schema.validation boolean default=false choices=true,false since=4
+confluent.value.schema.validation boolean default=false choices=true,false
   Whether each non-null value must refer to a schema of the subject TOPIC-value in the registry.
 """  # noqa: E501
 UNRECONCILED, MAX_PENDING = "nebula.schedules.unreconciled", "nebula.schedules.max.pending"
@@ -265,38 +262,38 @@ SET_BY_NEBULA = frozenset(
 UNFINISHED = "unfinished:"
 """The beginning of `PROMOTION` while the nodes have work left. JSON follows it, and is the whole value afterwards."""
 _FOR_TOOLS = """
-compression.gzip.level int default=-1 low=-1 high=9 since=1 shortcuts=both broker=compression.gzip.level broker_since=2
+compression.gzip.level int default=-1 low=-1 high=9 fast_path=true broker=compression.gzip.level
   The gzip level used when the leader compresses; -1 means the library's default.
-compression.lz4.level int default=9 low=1 high=17 since=1 shortcuts=both broker=compression.lz4.level broker_since=2
+compression.lz4.level int default=9 low=1 high=17 fast_path=true broker=compression.lz4.level
   The lz4 level used when the leader compresses.
-compression.zstd.level int default=3 low=-131072 high=22 since=1 shortcuts=both broker=compression.zstd.level broker_since=2
+compression.zstd.level int default=3 low=-131072 high=22 fast_path=true broker=compression.zstd.level
   The zstd level used when the leader compresses.
-file.delete.delay.ms long default=60000 since=1 shortcuts=both broker=log.segment.delete.delay.ms broker_since=2
+file.delete.delay.ms long default=60000 fast_path=true broker=log.segment.delete.delay.ms
   No effect: files are removed immediately, and readers keep them open. In Kafka, the delay before a deleted file is removed.
-flush.messages long default=max low=1 since=1 shortcuts=both broker=log.flush.interval.messages broker_since=2
+flush.messages long default=max low=1 fast_path=true broker=log.flush.interval.messages
   No effect: a write is acknowledged only after a quorum has fsynced it. In Kafka, the number of messages between fsyncs.
-flush.ms long default=max since=1 shortcuts=both broker=log.flush.interval.ms broker_since=2
+flush.ms long default=max fast_path=true broker=log.flush.interval.ms
   No effect: a write is acknowledged only after a quorum has fsynced it. In Kafka, the time between fsyncs.
-follower.replication.throttled.replicas list default= since=1 shortcuts=both
+follower.replication.throttled.replicas list default= fast_path=true
   No effect: a window limits the data in flight to a replica that is catching up. Accepted because kafka-reassign-partitions sets it.
-leader.replication.throttled.replicas list default= since=1 shortcuts=both
+leader.replication.throttled.replicas list default= fast_path=true
   No effect: a window limits the data in flight to a replica that is catching up. Accepted because kafka-reassign-partitions sets it.
-index.interval.bytes int default=4096 since=1 shortcuts=both broker=log.index.interval.bytes broker_since=2
+index.interval.bytes int default=4096 fast_path=true broker=log.index.interval.bytes
   No effect: the log's index has its own spacing. In Kafka, the number of bytes between index entries.
-preallocate boolean default=false since=1 shortcuts=both broker=log.preallocate broker_since=2
+preallocate boolean default=false fast_path=true broker=log.preallocate
   No effect: Nebula decides by itself which segment files to preallocate. In Kafka, whether a new segment file is preallocated.
-segment.index.bytes int default=10485760 low=4 since=1 shortcuts=both broker=log.index.size.max.bytes broker_since=2
+segment.index.bytes int default=10485760 low=4 fast_path=true broker=log.index.size.max.bytes
   No effect: indexes grow as needed. In Kafka, the size of an index file.
-segment.jitter.ms long default=0 since=1 shortcuts=both broker=log.roll.jitter.ms
+segment.jitter.ms long default=0 fast_path=true broker=log.roll.jitter.ms
   No effect: segment.ms applies as it is set. In Kafka, a random variation of segment.ms.
 """  # noqa: E501
 """Configs that tools and frameworks set or copy by themselves."""
 
 
 _FIELD_PARSERS: dict[str, Callable[[str], object]] = {
-    **dict.fromkeys(("low", "high", "since", "broker_since"), int),
-    **dict.fromkeys(("shortcuts", "broker", "deletes"), str),
-    "copied": "true".__eq__,
+    **dict.fromkeys(("low", "high", "since"), int),
+    **dict.fromkeys(("broker", "deletes"), str),
+    **dict.fromkeys(("copied", "fast_path"), "true".__eq__),
 }
 
 
@@ -304,8 +301,6 @@ def _defined(entry: str) -> Definition:
     head, *doc = entry.replace("\n    ", " ").split("\n  ")  # four spaces continue the first line
     name, kind, *rest = head.split()
     options = dict(each.split("=") for each in rest)
-    if not {"default", "since"} <= options.keys():
-        raise ValueError(f"the config {name} needs default= and since=")
     default, choices = options.pop("default"), options.pop("choices", "false,true" if kind == "boolean" else "")
     fields: dict[str, Any] = {"high": INT32_MAX if kind == "int" else INT64_MAX}
     fields |= {key: _FIELD_PARSERS[key](text) for key, text in options.items()}
@@ -356,7 +351,7 @@ def check_level(configs: Iterable[str], level: Level) -> None:
     """
     for name in configs:
         definition = DEFINITIONS.get(name)
-        if definition is not None and definition.since > level:
+        if definition is not None and definition.since > max(OLDEST, level):
             raise BadConfig(
                 f"NEB-1111 The cluster's level is too low for the config {name}. "
                 "Upgrade all nodes, then run `nebula upgrade`."
@@ -428,12 +423,10 @@ def described_values(described: Mapping[str, DescribedConfig]) -> dict[str, str]
     return values
 
 
-def allows_shortcut(configs: Mapping[str, str], fast_path: bool = False) -> bool:
-    """Whether produce requests for a topic with these configs may take `ProduceShortcut` or, with
-    `fast_path`, the fast path."""
-    allowed = ("both", "fast_path") if fast_path else ("both",)
+def allows_fast_path(configs: Mapping[str, str]) -> bool:
+    """Whether produce requests for a topic with these configs may take the fast path."""
     return all(
-        definition is None or definition.shortcuts in allowed or text == definition.default
+        definition is None or definition.fast_path or text == definition.default
         for name, text in configs.items()
         for definition in [DEFINITIONS.get(name)]
     )

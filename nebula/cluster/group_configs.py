@@ -16,7 +16,6 @@ from nebula.cluster.shares.settings import (
     duration_ms,
 )
 from nebula.cluster.topics import validate_name
-from nebula.levels import CONSUMER_PROTOCOL, FOURTH, QUEUE_LIMITS, SHARE_GROUPS
 from nebula.records.letters import LETTER_PREFIX, LETTERS_ALLOWED, letter_topic
 from nebula.records.schedules import DUE_MS
 from nebula.wire.queue_restrictions import MAX_RATE, MAX_RUNNING, PAUSED, PAUSED_UNTIL, QueueRestrictions
@@ -27,7 +26,6 @@ GROUP_SESSION = Definition(
     default="45000",
     low=1_000,
     high=3_600_000,
-    since=CONSUMER_PROTOCOL,
     doc=(
         "Session timeout for members with `group.protocol=consumer`. "
         "A member that sends no heartbeat for this long is removed."
@@ -39,7 +37,6 @@ GROUP_HEARTBEAT = Definition(
     default="5000",
     low=100,
     high=600_000,
-    since=CONSUMER_PROTOCOL,
     doc="Heartbeat interval for members with `group.protocol=consumer`.",
 )
 GROUP_INTERVAL = Definition(
@@ -48,29 +45,28 @@ GROUP_INTERVAL = Definition(
     default="1000",
     low=0,
     high=15_000,
-    since=FOURTH,
     doc="Minimum interval between two partition assignments for members with `group.protocol=consumer`.",
 )
 STREAMS_GROUPS = (
     Definition(
         name="streams.session.timeout.ms", type="int", default="45000", low=1_000, high=3_600_000,
-        since=CONSUMER_PROTOCOL, doc="Session timeout for Kafka Streams instances with `group.protocol=streams`. "
+        doc="Session timeout for Kafka Streams instances with `group.protocol=streams`. "
         "When it expires, the instance's tasks are reassigned.",
     ),
     Definition(
         name="streams.heartbeat.interval.ms", type="int", default="5000", low=100, high=600_000,
-        since=CONSUMER_PROTOCOL, doc="Heartbeat interval for Kafka Streams instances.",
+        doc="Heartbeat interval for Kafka Streams instances.",
     ),
     Definition(
-        name="streams.num.standby.replicas", type="int", default="0", low=0, high=2, since=CONSUMER_PROTOCOL,
+        name="streams.num.standby.replicas", type="int", default="0", low=0, high=2,
         doc="Number of standby replicas of each task's state.",
     ),
     Definition(
         name="streams.initial.rebalance.delay.ms", type="int", default="3000", low=0, high=300_000,
-        since=CONSUMER_PROTOCOL, doc="How long the first instance waits for other instances before tasks are assigned.",
+        doc="How long the first instance waits for other instances before tasks are assigned.",
     ),
     Definition(
-        name="streams.assignment.interval.ms", type="int", default="1000", low=0, high=15_000, since=CONSUMER_PROTOCOL,
+        name="streams.assignment.interval.ms", type="int", default="1000", low=0, high=15_000,
         doc="Minimum interval between two task assignments.",
     ),
 )  # fmt: skip
@@ -80,7 +76,6 @@ SESSION = Definition(
     default="45000",
     low=1_000,
     high=3_600_000,
-    since=SHARE_GROUPS,
     doc="Session timeout for share group members. A member that sends no heartbeat for this long is removed.",
 )
 HEARTBEAT = Definition(
@@ -89,7 +84,6 @@ HEARTBEAT = Definition(
     default="5000",
     low=100,
     high=600_000,
-    since=SHARE_GROUPS,
     doc="Heartbeat interval for share group members.",
 )
 INTERVAL = Definition(
@@ -98,7 +92,6 @@ INTERVAL = Definition(
     default="0",
     low=0,
     high=15_000,
-    since=FOURTH,
     doc="Minimum interval between two partition assignments in a share group.",
 )
 LOCK = Definition(
@@ -107,7 +100,6 @@ LOCK = Definition(
     default="30000",
     low=1_000,
     high=3_600_000,
-    since=SHARE_GROUPS,
     doc="How long a member holds the lock on a record before the record is redelivered. Unless it is set, "
     "Celery workers that run tasks in their own process get ten minutes.",
 )
@@ -119,7 +111,6 @@ DELIVERIES = Definition(
     default="5",
     low=2,
     high=25,
-    since=SHARE_GROUPS,
     doc="Maximum number of delivery attempts for a record. After the last one, the record is archived.",
 )
 RECORDS_OUT = Definition(
@@ -128,7 +119,6 @@ RECORDS_OUT = Definition(
     default="2000",
     low=100,
     high=10_000,
-    since=SHARE_GROUPS,
     doc="Maximum number of in-flight records per partition, counted from the first record that is not settled. "
     "If this is not set, the Python client's members may hold 20,000 more.",
 )
@@ -137,7 +127,6 @@ RESET = Definition(
     type="string",
     default=LATEST,
     choices=(LATEST, EARLIEST),
-    since=SHARE_GROUPS,
     check=lambda text: text.startswith(BY_DURATION) and duration_ms(text.removeprefix(BY_DURATION)) >= 0,
     doc="Where a share group starts to consume a topic: "
     "`latest`, `earliest`, or a duration such as `by_duration:P7D` (seven days ago). "
@@ -148,7 +137,6 @@ ISOLATION = Definition(
     type="string",
     default=READ_COMMITTED,
     choices=("read_uncommitted", READ_COMMITTED),
-    since=SHARE_GROUPS,
     doc="Whether a share group receives the records of open and aborted transactions.",
 )
 RENEWS = Definition(
@@ -156,7 +144,6 @@ RENEWS = Definition(
     type="boolean",
     default="true",
     choices=("true", "false"),
-    since=SHARE_GROUPS,
     doc="Whether members may renew the lock on a record.",
 )
 
@@ -175,7 +162,6 @@ LETTERS_TO = Definition(
     default="",
     choices=("",),
     check=_takes_letters,
-    since=SHARE_GROUPS,
     doc="The dead-letter topic for records that the share group rejects or cannot deliver. Unless this is set, it is "
     "`dlq.GROUP`. With the empty name, the group has no dead letters. "
     f"Its name must begin with `dlq.`, and its config `{LETTERS_ALLOWED}` must be `true`.",
@@ -185,27 +171,26 @@ LETTERS_COPY = Definition(
     type="boolean",
     default="true",
     choices=("true", "false"),
-    since=SHARE_GROUPS,
     doc="Whether a dead letter includes the record's key, value and headers, in addition to its original position. "
     "Unless this is set, only users who may read the record's topic may read the dead-letter topic.",
 )
 RESTRICTIONS = (
     Definition(
-        name=PAUSED, type="boolean", default="false", choices=("true", "false"), since=QUEUE_LIMITS,
+        name=PAUSED, type="boolean", default="false", choices=("true", "false"),
         doc="Whether the share group is paused until it is resumed. Its members then get no records.",
     ),
     Definition(
-        name=PAUSED_UNTIL, type="long", default="0", high=DUE_MS.stop - 1, since=QUEUE_LIMITS,
+        name=PAUSED_UNTIL, type="long", default="0", high=DUE_MS.stop - 1,
         doc="The end of the share group's latest pause, in milliseconds since 1970. The group is paused before that "
         "time. Setting 0 stores the present time, and the operation APPEND keeps the later of two times.",
     ),
     Definition(
-        name=MAX_RATE, type="double", default="-1", low=-1, high=1_000_000, since=QUEUE_LIMITS,
+        name=MAX_RATE, type="double", default="-1", low=-1, high=1_000_000,
         doc="Maximum number of records per second that all members of the share group get together, including "
         "retries. It may be a fraction, but not 0. -1 means no limit.",
     ),
     Definition(
-        name=MAX_RUNNING, type="int", default="-1", low=-1, high=INT32_MAX, since=QUEUE_LIMITS,
+        name=MAX_RUNNING, type="int", default="-1", low=-1, high=INT32_MAX,
         doc="Maximum number of records that all members of the share group have acquired and not yet acknowledged. "
         "It cannot be 0. -1 means no limit.",
     ),
@@ -230,13 +215,12 @@ def cluster_name(name: str, bound: str = "") -> str:
 SHARE_DEFAULTS: dict[str, Definition] = {
     each.name: each
     for each in (
-        *(replace(each, name=cluster_name(each.name), since=FOURTH) for each in INHERITED),
+        *(replace(each, name=cluster_name(each.name)) for each in INHERITED),
         *(
             replace(
                 each,
                 name=cluster_name(each.name, bound),
                 default=str(value),
-                since=FOURTH,
                 doc=f"The {word} allowed value of `{each.name}` for a group.",
             )
             for each in BOUNDED

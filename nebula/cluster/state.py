@@ -213,7 +213,7 @@ class ClusterState:
 
     def finalized(self, level: Level) -> bool:
         """Whether the cluster has finalized this level (`nebula.levels`), so that all nodes support and use it."""
-        return self.level >= level
+        return max(OLDEST, self.level) >= level
 
     def share_state_locator(self, key: ShareKey) -> str:
         """The string whose hash selects the partition of the state topic that has a share state.

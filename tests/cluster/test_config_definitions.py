@@ -7,7 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.cluster import configs
 from nebula.cluster.admission import Admission, TopicNotWritable
 from nebula.cluster.config_deletions import deletion_warning
-from nebula.cluster.configs import DEFINITIONS, allows_shortcut
+from nebula.cluster.configs import DEFINITIONS, allows_fast_path
 from nebula.records.record import build_batch
 
 TIER = "quick"
@@ -21,30 +21,26 @@ class DefinitionTests(SynchronousTestCase):
     def test_a_new_config_keeps_a_topic_off_the_fast_path(self):
         """If this fails, a new config has no effect on most produce requests,
         because they never reach the code that implements it."""
-        self.define("nebula.frozen boolean default=false since=6")
+        self.define("nebula.frozen boolean default=false since=10")
         for value, allowed in (("true", False), ("false", True)):
             configs = {"nebula.frozen": value}
-            self.assertEqual(allows_shortcut(configs, fast_path=True), allowed)
+            self.assertEqual(allows_fast_path(configs), allowed)
 
-    def test_a_definition_can_allow_the_shortcuts(self):
+    def test_a_definition_can_allow_the_fast_path(self):
         """If this fails, a topic loses the fast path for a config that does not affect writes,
-        or keeps a shortcut that ignores one."""
-        for name, value, python, fast_path in (
-            ("retention.ms", "5", True, True),
-            ("cleanup.policy", "compact", False, True),
-            ("min.insync.replicas", "3", False, True),
-            ("compression.type", "lz4", False, False),
-            ("nebula.mirror", "old", False, False),
+        or keeps it although it ignores one."""
+        for name, value, allowed in (
+            ("retention.ms", "5", True),
+            ("cleanup.policy", "compact", True),
+            ("min.insync.replicas", "3", True),
+            ("compression.type", "lz4", False),
+            ("nebula.mirror", "old", False),
         ):
-            allowed = allows_shortcut({name: value}), allows_shortcut({name: value}, fast_path=True)
-            self.assertEqual(allowed, (python, fast_path), name)
+            self.assertEqual(allows_fast_path({name: value}), allowed, name)
 
-    def test_a_config_needs_a_level(self):
-        """If this fails, a config without a level is accepted while older nodes cannot apply it,
-        or a misspelled field is ignored."""
-        self.assertRaises(ValueError, self.define, "nebula.frozen boolean default=false")
-        self.assertRaises(KeyError, self.define, "nebula.frozen boolean default=false since=6 shortcut=both")
-        self.assertEqual({definition.shortcuts for definition in DEFINITIONS.values()}, {"none", "fast_path", "both"})
+    def test_an_unknown_field(self):
+        """If this fails, a misspelled field is ignored."""
+        self.assertRaises(KeyError, self.define, "nebula.frozen boolean default=false fastpath=true")
 
     def test_every_writer_gets_the_refusal(self):
         """If this fails, a writer other than the Produce API takes offsets of a mirrored or restoring topic."""
@@ -54,7 +50,7 @@ class DefinitionTests(SynchronousTestCase):
 
     def test_a_change_that_deletes_records_has_a_warning(self):
         """If this fails, records are deleted without a warning, or a harmless change has one."""
-        self.define("nebula.retention.records long default=-1 low=-1 since=6 deletes=delete")
+        self.define("nebula.retention.records long default=-1 low=-1 since=10 deletes=delete")
         for before, after, words in (
             ({}, {"retention.ms": "7"}, "older than 7 ms"),
             ({}, {"nebula.retention.records": "5"}, "A lower nebula.retention.records"),

@@ -2,7 +2,6 @@
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula import levels
 from nebula.cluster import tiering
 from nebula.cluster.configs import BadConfig
 from nebula.cluster.tiering import (
@@ -122,8 +121,8 @@ class TierPolicyTests(SynchronousTestCase):
 
     def test_disabling_needs_a_confirmation(self):
         """If this failed, one config change would delete the bucket's records, or tiering could never be disabled."""
-        self.assertRaises(BadConfig, validate_tiering, "t", TIERED, {}, levels.NEWEST, True)
-        validate_tiering("t", TIERED, {"remote.log.delete.on.disable": "true"}, levels.NEWEST, True)
+        self.assertRaises(BadConfig, validate_tiering, "t", TIERED, {}, True)
+        validate_tiering("t", TIERED, {"remote.log.delete.on.disable": "true"}, True)
 
     def test_local_limits_are_inherited_only_by_default(self):
         """If this failed, a local limit of -1 or 0 would be replaced by the topic's retention."""

@@ -23,10 +23,9 @@ ON = {"remote.storage.enable": "true"}
 
 class Configs(SynchronousTestCase):
     def test_refusals(self):
-        """A topic could be tiered in a way that loses or revives records, or that older nodes cannot follow."""
+        """A topic could be tiered in a way that loses or revives records."""
         for message, changes in (
             ("--tier", {"has_tier": False}),
-            ("NEB-1111", {"level": 4}),
             ("internal", {"topic": "__consumer_offsets"}),
             ("compacted", {"after": ON | {"cleanup.policy": "compact,delete"}}),
             ("write.caching", {"after": ON | {"write.caching": "true"}}),
@@ -35,7 +34,7 @@ class Configs(SynchronousTestCase):
             ("no effect", {"after": ON | {"local.retention.ms": "5", "remote.log.copy.disable": "true"}}),
             ("remote.log.delete.on.disable", {"before": ON, "after": {}}),
         ):
-            valid = {"topic": "t", "before": {}, "after": ON, "level": 5, "has_tier": True}
+            valid = {"topic": "t", "before": {}, "after": ON, "has_tier": True}
             validate_tiering(**valid)
             self.assertIn(message, str(self.assertRaises(BadConfig, validate_tiering, **(valid | changes))))
 

@@ -44,7 +44,6 @@ from nebula.cluster.mirrors import PromoteMirror, SetMirror
 from nebula.cluster.needed_levels import needed_level
 from nebula.cluster.results import Result, refused_result
 from nebula.cluster.state import ClusterState
-from nebula.levels import OLDEST
 from nebula.model import (
     Buffer,
     DecodeError,
@@ -139,14 +138,10 @@ class Controller:
         """
         if self.replica.leads:
             return self.submit_here(commands.encode(command))
-        if not self._allows(command):
+        if not self.state.finalized(needed_level(command)):
             return succeed(OLDER_NODES)  # the leader may be of an older release, and not ask
         may_pass_on = isinstance(command, RegisterNode)  # a node that is not registered may have no link to the leader
         return Deferred.fromCoroutine(self._submit_elsewhere(commands.encode(command).decode(), may_pass_on))
-
-    def _allows(self, command: Command) -> bool:
-        """Whether all nodes know a command. A new cluster's state has no level before its first registration."""
-        return needed_level(command) <= max(OLDEST, self.state.level)
 
     async def _submit_elsewhere(self, encoded: str, may_pass_on: bool) -> Result:
         """Send a command to the leader. If this node does not know the present one, a peer may."""
@@ -208,7 +203,7 @@ class Controller:
         result: Deferred[Result] = Deferred()
         batch = build_batch([(None, encoded, (), 0)])
         try:
-            if not self._allows(commands.decode(encoded)):
+            if not self.state.finalized(needed_level(commands.decode(encoded))):
                 return succeed(OLDER_NODES)
             done = self.replica.append(batch, read_header(batch))
         except DecodeError as unreadable:

@@ -58,9 +58,6 @@ class Identity:
         """The highest level that was finalized while the node was there. At least `OLDEST` once it has a cluster."""
         self.founded = 0
         """The level at which the node and others founded their cluster; 0 if it joined one."""
-        self.keeps_http_data = False
-        """Whether the node served a schema registry under 0.2.0 because of --insecure,
-        which later releases do not infer."""
 
     @classmethod
     def load(
@@ -115,7 +112,6 @@ class Identity:
         identity.cluster_requires_auth = bool(stored.get("cluster_requires_auth", False))
         identity.founded = int(stored["founded"])
         identity.level = int(stored["level"])
-        identity.keeps_http_data = bool(stored.get("keeps_http_data", False))
         return identity
 
     @property
@@ -135,7 +131,7 @@ class Identity:
             "token": self.token,
             "founded": self.founded,
             "level": self.level,
-        } | ({"keeps_http_data": True} if self.keeps_http_data else {})
+        }
         data = json.dumps({**stored, "crc": _checksum(stored)}, indent=1).encode()
         retry_if_disk_full(self._space, self._disk.replace_file, self._path, data)
 
@@ -161,11 +157,6 @@ class Identity:
         if self.cluster_requires_auth != is_required:
             self.cluster_requires_auth = is_required
             self.save()
-
-    def keep_http_data(self) -> None:
-        """Remember `keeps_http_data` beyond the upgrade."""
-        self.keeps_http_data = True
-        self.save()
 
     def reach(self, level: Level) -> None:
         """Record that `level` is finalized, so that releases which do not support it refuse this data directory."""

@@ -29,7 +29,7 @@ from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.replicas.requested_markers import RequestedMarkers
 from nebula.broker.replicas.statistics import UnreportedCounters
-from nebula.cluster.configs import allows_shortcut
+from nebula.cluster.configs import allows_fast_path
 from nebula.cluster.topics import INTERNAL, Topic
 from nebula.model import GroupID, InvariantBroken, Offset, Position, Term, Voter
 from nebula.native.boundary import (
@@ -90,7 +90,7 @@ class FastPathTopic(NamedTuple):
         if topic is None:
             return cls()
         # `Admission` checks schedules.
-        is_plain = allows_shortcut(topic.configs, fast_path=True) and not target_of(topic.name)
+        is_plain = allows_fast_path(topic.configs) and not target_of(topic.name)
         groups = tuple(each.group for each in topic.partitions)
         return cls(topic.topic_id, topic.configs, groups, is_plain and topic.name not in INTERNAL)
 

@@ -16,7 +16,6 @@ from nebula.broker.admin.queues import QueueCounter
 from nebula.broker.admin.tables import BadRequest
 from nebula.broker.schedules import steering
 from nebula.cluster.groups import GroupError
-from nebula.errors.client import from_kafka
 from nebula.records.committed_progress import metadata_of
 from nebula.records.committed_retries import CommittedRetry, encode_retries
 from nebula.records.retries import RetryOwner, RetryState
@@ -113,15 +112,6 @@ class QueueTests(JobCase):
             sorted((row["filter"], row["jobs"]) for row in page["errors"]),
             sorted([("=HTTP 404", 1), ("=HTTP 503", 1), ("=timeout", 1)] * 2),
         )
-
-    def test_before_the_upgrade_is_finalized(self):
-        """If this failed, the client would ask its user to report a bug, or repeat the remedy."""
-        self.patch(listing, "JOB_STEERING", 99)
-        keys = ["nebula.api/jobs/list/g?current=1"]
-        body = {"resources": [{"resource_type": 32, "resource_name": "g", "configuration_keys": keys}]}
-        (row,) = self.call("DescribeConfigs", 1, body)["results"]
-        text = str(from_kafka(row["error_code"], row["error_message"]))
-        self.assertEqual((text[:8], text.count("`nebula upgrade`")), ("NEB-1111", 1), text)
 
     def test_one_job(self):
         """If this failed, a job would be shown with another's record, or with the headers of its retry."""

@@ -8,7 +8,6 @@ from twisted.internet.defer import succeed
 
 from nebula.broker.admin import node_actions
 from nebula.cluster.commands import Reassign, RegisterNode
-from nebula.levels import DRAIN_ORDER
 from tests.broker.admin.reported import ReportedCase
 from tests.broker.http.nodes import ROOT
 
@@ -81,7 +80,6 @@ class NodeActionTests(ReportedCase):
         self.create("__consumer_offsets", "n2")
         self.state.carry_out(Reassign("a", 0, ("n2",)))
         self.state.carry_out(Reassign("a", 1, ("n3",)))
-        self.state.level = DRAIN_ORDER
         self.successResultOf(self.actions.drain(N2, ROOT, True))
         _order, (_call, moved) = self.requests
         self.assertCountEqual(moved, [("a", 0), ("__consumer_offsets", 0)])

@@ -51,8 +51,8 @@ class TransactionTests(ReportedCase):
             ],
         )
         self.assertEqual((self.listed("pay".__eq__)["total"], self.listed()["incomplete"]), (1, None))
-        del self.reports["n2"], self.snapshot.nodes["n3"].gauges["troubles"]
-        self.assertEqual(self.listed()["incomplete"], "n2 and n3 did not report open transactions.")
+        del self.reports["n2"]
+        self.assertEqual(self.listed()["incomplete"], "n2 did not report open transactions.")
         self.patch(transactions, "MAX_REPORTED_ROWS", 5)
         self.assertIn("only its oldest 5", self.listed()["incomplete"])
 

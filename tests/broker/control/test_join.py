@@ -133,7 +133,6 @@ class StoredSecurityTests(SynchronousTestCase):
         for change, field in (
             (Identity.secure, "secured"),
             (Identity.require_auth, "auth_required"),
-            (Identity.keep_http_data, "keeps_http_data"),
         ):
             load = partial(Identity.load, SimulatedDisk(), "/d", "n1", random.Random(1))
             self.assertFalse(load().born_open)

@@ -250,14 +250,6 @@ class LagTests(test_health.StandIn):
         self.clock.advance(200)
         self.assertEqual(measure(4), (1, True, True), "the attempt is overdue")
 
-    def test_a_leader_of_version_0_1_0(self) -> None:
-        """If this failed, no lag would be known while a cluster is upgraded,
-        and each look for it would leave a traceback."""
-        self.leaders[2] = "n1"
-        self.answer = lambda _method, params: succeed([row and row[:2] for row in self.watch.here(params)])
-        self.watch.rows()
-        self.assertEqual({row.partition: row.records for row in self.watch.rows()}, {0: 6, 1: 0})
-
     def test_leaders_are_asked_now_and_then(self) -> None:
         """Broken: every scrape of every Prometheus asks all leaders about all offsets."""
         for _ in range(5):

@@ -7,8 +7,10 @@ CONFIGS = """
 import json
 from nebula.cluster.config_edits import BROKER, CLUSTER
 from nebula.cluster.configs import DEFINITIONS
+from nebula.cluster.group_configs import GROUPS
 
-print(json.dumps({"topic": sorted(DEFINITIONS), "broker": sorted(BROKER), "cluster": sorted(CLUSTER)}))
+scopes = {"topic": DEFINITIONS, "broker": BROKER, "cluster": CLUSTER, "group": GROUPS}
+print(json.dumps({scope: sorted(names) for scope, names in scopes.items()}))
 """
 """The configs that a release knows, by what they can be set for."""
 

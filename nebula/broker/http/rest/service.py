@@ -29,11 +29,9 @@ from nebula.broker.process.jobs import Job, JobRunner
 from nebula.broker.replicas.commit_budget import CommitBudget
 from nebula.broker.schedules.service import Schedules
 from nebula.broker.settings import NodeSettings
-from nebula.levels import HTTP_DATA, HTTP_DATA_OPT_IN
 from nebula.model import NebulaError
 from nebula.schemas import RegistryRefusal
 from nebula.schemas.api import MAX_REQUEST_BYTES, RegistryRequest
-from nebula.schemas.store import SCHEMAS_TOPIC
 
 REGISTRY_JSON = "application/vnd.schemaregistry.v1+json"
 
@@ -62,7 +60,6 @@ class RestService(NodeService):
         """:param reader: authenticates an `Authorization` header from an address."""
         self._cluster, self._authorizer, self._settings, self._reader = cluster, authorizer, settings, reader
         self._identity = identity
-        self._examined_insecure = False
         self.registry = registry
         self._threads = jobs(), jobs()
         in_thread = partial(run_in_thread, self._threads[0], True)
@@ -126,20 +123,12 @@ class RestService(NodeService):
         if call.accepts_events and not cluster.caught_up:
             raise RecordRequestRefused(503, "This node has not caught up with its cluster yet.")
         caller = self._reader(*call.who)
-        self._examine_insecure()
-        undecided = self._depends_on_history() and not cluster.caught_up
-        if not self._serves_data() and not undecided:
+        if not self._serves_data():
             raise RecordRequestRefused(
                 403, "This node does not serve records or schemas over HTTP. Start it with --http-data on."
             )
         if not cluster.caught_up or cluster.is_stale:
             raise RecordRequestRefused(503, "This node has not caught up with its cluster yet.")
-        if not cluster.finalized(HTTP_DATA):
-            raise RecordRequestRefused(
-                501,
-                "Records and schemas are available over HTTP only after the cluster's upgrade is finalized. "
-                "Run `nebula upgrade`.",
-            )
         return caller
 
     def _serves_like_client_port(self) -> bool:
@@ -150,43 +139,10 @@ class RestService(NodeService):
             not settings.listen_http and settings.console != "off" and settings.console_values
         )
 
-    def _depends_on_history(self) -> bool:
-        """Whether the settings are those with which 0.2.0 served records and schemas, and later releases do not."""
-        return self._settings.http_data == "auto" and self._settings.insecure and not self._serves_like_client_port()
-
     def _serves_data(self) -> bool:
-        if self._depends_on_history():
-            return self._identity.keeps_http_data
         return self._settings.http_data == "on" or (
             self._settings.http_data == "auto" and self._serves_like_client_port()
         )
-
-    def _examine_insecure(self) -> None:
-        """Once the cluster's state is known, keep serving a registry that was used under 0.2.0,
-        and log the decision."""
-        if self._examined_insecure or not self._cluster.caught_up or not self._depends_on_history():
-            return
-        if not self._cluster.finalized(HTTP_DATA_OPT_IN) and self._cluster.topic(SCHEMAS_TOPIC) is not None:
-            try:
-                self._identity.keep_http_data()
-            except OSError:  # the disk is full, so the next call tries again
-                return
-        self._examined_insecure = True
-        if self._identity.keeps_http_data:
-            self.log.warn(
-                "the HTTP port serves records and schemas without authentication, as it did under Nebula 0.2.0. "
-                "Confirm that with --http-data on, or end it with --http-data off"
-            )
-        elif not self._cluster.finalized(HTTP_DATA_OPT_IN) or 0 < self._identity.founded < HTTP_DATA_OPT_IN:
-            self.log.warn(
-                "the HTTP port serves neither records nor schemas, although it did with these settings under "
-                "Nebula 0.2.0. "
-                "Turn them on with --http-data on, or confirm that with --http-data off"
-            )
-
-    def tick(self) -> None:
-        """Called about once a second."""
-        self._examine_insecure()
 
     def stopService(self) -> None:
         """End the threads, and before them the processes that they may wait for."""

@@ -70,7 +70,7 @@ from nebula.cluster.mirrors import MIRROR, PROMOTED
 from nebula.cluster.schedules import following_edits, validate_schedule_configs
 from nebula.cluster.tiering import validate_tiering
 from nebula.cluster.topics import Topic, validate_name
-from nebula.levels import DEFAULT_LETTERS, OLDEST
+from nebula.levels import DEFAULT_LETTERS
 from nebula.records.letters import letter_sources, letter_topic
 from nebula.records.retries import RetryOwner
 from nebula.wire import bodies, errors
@@ -80,7 +80,6 @@ if TYPE_CHECKING:
 
 GROUP_DESCRIPTION = Definition(
     name="nebula.portrait",
-    since=OLDEST,
     type="string",
     default="",
     doc="The coordinator's view of this group, as JSON: its members and rebalances.",

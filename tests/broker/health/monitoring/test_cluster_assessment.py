@@ -186,10 +186,9 @@ class VerdictTests(AssessmentCase):
         self.assertEqual(self.outcome()[0], "bad")
 
     def test_disks(self):
-        """If this failed, a full disk would be a mere warning, or a filling one of an earlier release none."""
+        """If this failed, a full disk would be a mere warning."""
         for gauges, status, count in (
             ({"disk_free": 11}, "ok", 0),
-            ({"disk_free": 10}, "warn", 1),
             ({"disk_free": 1, "disk_full": True}, "bad", 0),
         ):
             self.report("n2", **gauges)

@@ -8,8 +8,6 @@ from nebula import __version__
 from nebula.broker.admin.source import EVENTS
 from nebula.broker.http.rest import service
 from nebula.broker.settings import load_settings
-from nebula.levels import HTTP_DATA, HTTP_DATA_OPT_IN
-from nebula.schemas.store import SCHEMAS_TOPIC
 from tests.broker.http.nodes import SECURED
 from tests.broker.http.rest.case import RestCase
 from tests.support.simulator.calls import calls_through
@@ -32,34 +30,8 @@ class OpenClusterTests(SettingsCase):
         self.assertEqual(
             [self.status_with(), self.status_with(insecure=True), self.status_with(http_data="off")], [200, 200, 403]
         )
-        for settings in OWN_LISTENER, {"console": "off"}, {"console_values": False}:
+        for settings in OWN_LISTENER, OWN_LISTENER | {"insecure": True}, {"console": "off"}, {"console_values": False}:
             self.assertEqual([self.status_with(**settings), self.status_with(**settings, http_data="on")], [403, 200])
-
-    def test_only_a_registry_from_release_0_2_0_stays_open(self):
-        """If this failed, an upgrade would close a registry that is in use, or open a port that never had one."""
-        cluster, insecure = self.node.cluster, {"insecure": True, **OWN_LISTENER}
-        cluster.state.level = HTTP_DATA
-        self.assertEqual(self.status_with(**insecure), 403)
-        self.node.create(SCHEMAS_TOPIC, cleanup_policy="compact")
-        self.assertEqual(self.status_with(**OWN_LISTENER), 403)
-        with mock.patch.object(cluster, "caught_up", False):
-            self.assertEqual(self.status_with(**insecure), 503)
-        cluster.state.level = HTTP_DATA_OPT_IN
-        self.assertEqual(self.status_with(**insecure), 403)
-        cluster.state.level = HTTP_DATA
-        with mock.patch.object(self.node.broker.identity, "keep_http_data", side_effect=OSError("the disk is full")):
-            self.assertEqual(self.status_with(**insecure), 403)
-        self.assertEqual(self.status(VERSION), 200)
-        cluster.state.level = HTTP_DATA_OPT_IN
-        self.assertEqual([self.status_with(**insecure), self.status_with(**insecure, http_data="off")], [200, 403])
-
-    def test_only_an_upgrade_from_0_2_0_warns(self):
-        """If this failed, a new cluster would warn about a release that it never ran, or an upgraded one not at all."""
-        self.patch(service.RestService, "log", log := mock.Mock())
-        for level, warnings in (HTTP_DATA_OPT_IN, 0), (HTTP_DATA, 1):
-            self.node.cluster.state.level = level
-            self.status_with(insecure=True, **OWN_LISTENER)
-            self.assertEqual(log.warn.call_count, warnings)
 
     def test_responses_of_the_registry(self):
         """If this failed, Confluent's clients would misread a response, or an oversized request would be parsed."""
@@ -99,13 +71,12 @@ class SecuredClusterTests(SettingsCase):
         self.assertEqual([self.status(VERSION), self.status(VERSION, accept=EVENTS)], [401, 503])
 
     def test_an_outdated_node_serves_nothing(self):
-        """If this failed, a node would decide with outdated ACLs, or make calls that older nodes do not know."""
+        """If this failed, a node would decide with outdated ACLs."""
         cluster = self.node.cluster
         for owner, name, value, status in (
             (cluster, "caught_up", False, 503),
             (cluster, "is_stale", True, 503),
-            (cluster.state, "level", HTTP_DATA - 1, 501),
-            (cluster.state, "level", HTTP_DATA, 200),
+            (cluster, "is_stale", False, 200),
         ):
             with mock.patch.object(owner, name, value):
                 self.assertEqual(self.status(VERSION), status, name)
