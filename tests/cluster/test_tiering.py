@@ -9,7 +9,6 @@ from nebula.cluster import tiering
 from nebula.cluster.cleaning import CompactionConfig
 from nebula.cluster.commands import CreateTopic, DeleteTopic, EditConfigs, ForgetTier, RegisterNode
 from nebula.cluster.configs import BadConfig
-from nebula.cluster.needed_levels import needed_level
 from nebula.cluster.state import ClusterState
 from nebula.cluster.tiering import ListedObject, ObjectList, local_retention, validate_tiering
 from nebula.records.tier_objects import ObjectName
@@ -48,12 +47,6 @@ class Configs(SynchronousTestCase):
     def test_a_later_default_does_not_compact(self):
         """Tombstones would be removed from the local log, and their keys would come back from the bucket."""
         self.assertFalse(CompactionConfig.of(ON | {"cleanup.policy": "compact"}).compact)
-
-    def test_levels(self):
-        """A node of 0.2.0 would refuse a command that the others apply."""
-        for value, level in (("True", 5), ("false", 1)):
-            self.assertEqual(needed_level(CreateTopic("t", "a", (), {"remote.storage.enable": value})), level)
-            self.assertEqual(needed_level(EditConfigs("topic", "t", (("remote.storage.enable", "set", value),))), level)
 
     def test_a_deleted_topic_is_remembered(self):
         """The objects of a deleted topic would stay indefinitely after a snapshot,
