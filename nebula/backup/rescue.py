@@ -8,7 +8,6 @@ translated. No file is changed.
 from __future__ import annotations
 
 import sys
-import time
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from itertools import islice
@@ -38,7 +37,7 @@ from nebula.broker.disk.offline import (
 )
 from nebula.client.core.values import KeptTime
 from nebula.cluster.admission import Admission
-from nebula.cluster.config_edits import INHERITED, topic_defaults
+from nebula.cluster.config_edits import INHERITED
 from nebula.cluster.configs import DEFINITIONS, BadConfig, effective_config, validate_configs
 from nebula.cluster.equality import config_differences, missing_partitions, without_closing_configs
 from nebula.cluster.state import ClusterState
@@ -207,15 +206,11 @@ class Rescue:
             kept = values_to_keep(cluster, catalog_of_state(state), self._created, self.is_full_rescue, self.notes)
             for name in self._created:
                 self._topics[name] = self._topics[name]._replace(configs=kept | self._topics[name].configs)
-        defaults = topic_defaults(cluster.defaults())
         if self.is_full_rescue and state is not None:
-            defaults |= state.topics.defaults
             self.notes.append(self._summary(state))
         self._note_groups()
         if state is None or state.cluster_id != cluster.client.cluster_id():
             self._note_omitted(names)
-        expired = Counter[str]()
-        cutoffs_ms = {name: self._retention_cutoff_ms(name, defaults) for name in self._topics}
         spans = self._spans(cluster, self._compare_partition_counts(cluster))
         for tp, files in self.partitions:
             name = self.into(tp).topic
@@ -230,20 +225,12 @@ class Rescue:
                     self.left_out[batch_state] += records
                     continue
                 count, newest_ms = count + records, max(newest_ms, batch.header.max_timestamp)
-                if 0 <= batch.header.max_timestamp < cutoffs_ms[name]:
-                    expired[name] += records
             if files.corruptions or files.quarantined:
                 why = "this replica is corrupt or incomplete; another one may have more"
                 self.missing[f"some records of {tp} ({why})"] = None
             self.counts.append(sum(1 for _ in self._records(tp, files)) if target_of(name) else count)
             if name in self._existing:
                 self._compare_records(cluster, tp, files, spans.get(self.into(tp)), newest_ms)
-        for name, count in (+expired).items():
-            self.notes.append(
-                f"{name}: retention.ms will soon delete {count:,} of the records, which keep their timestamps. "
-                "To keep them, add"
-                " -c retention.ms=-1"
-            )
 
     @property
     def _created(self) -> set[str]:
@@ -444,16 +431,6 @@ class Rescue:
             " groups, the quotas, and missing users and ACLs are set, also those that were changed or removed in the"
             " cluster"
         )
-
-    def _retention_cutoff_ms(self, name: str, defaults: Mapping[str, str]) -> float:
-        """The time before which retention will delete a topic's records."""
-        if name in self._existing and name not in self._interrupted:
-            configs = self._existing[name] | self._overrides(name)
-        else:
-            configs = {**defaults, **self._topics[name].configs}
-        retention = effective_config(configs, "retention.ms")
-        deletes = "delete" in effective_config(configs, "cleanup.policy") and retention.isdecimal()
-        return time.time() * 1000 - int(retention) if deletes else 0
 
     # ── carrying it out ─────────────────────────────────────────────────────────────────────────────────────────────
 

@@ -142,8 +142,6 @@ class Restorer:
         """The value of `UNRECONCILED` for each schedule topic that is restored together with its target."""
         self._extended: set[str] = set()
         """Topics that get records from the tier which are newer than the backup."""
-        self._oldest_ms: dict[TopicPartition, int] = {}
-        """The timestamp of the first batch that was read of each partition."""
         self._closed = ClosedTopics(cluster, store)
         self._is_continued = False
         """Whether an earlier restore has begun some of the topics."""
@@ -552,8 +550,6 @@ class Restorer:
         key = topic_id, tp.partition
         sources = merged(self._copied.get(key, ()), self._tier.objects(*key, self._ranges.get(key, ()), at))
         for batch, header in batches_between(self._store, sources, at, end, note_gap, self._downloads):
-            if header.max_timestamp >= 0:
-                self._oldest_ms.setdefault(tp, header.max_timestamp)
             yield batch, header.base_offset, header.end_offset
 
     def finish(self, topics: list[TopicToRestore], is_whole: bool) -> None:
@@ -566,7 +562,6 @@ class Restorer:
             self.groups_of(topics)
         self._protect_schema_ids(topics, with_mirrors=is_whole)
         self.open(topics)
-        self._note_expiry(topics)
         if is_whole:
             self.mirrors()
             self._closed.note_others([topic.into for topic in topics], self.notes)
@@ -613,22 +608,6 @@ class Restorer:
         send_concurrently(
             lambda topic: self._writer.open_topic(topic.into, self._topic_configs(topic), CONFIGS_WHILE_FILLING), closed
         )
-
-    def _note_expiry(self, topics: list[TopicToRestore]) -> None:
-        """Warn of the topics whose oldest records retention is going to delete."""
-        oldest_ms = {tp.topic: ms for tp, ms in sorted(self._oldest_ms.items(), key=lambda each: -each[1])}
-        expiring = []
-        for name, into in topics:
-            saved = replace(self._catalog.topics[name], configs=self._topic_configs(TopicToRestore(name, into)))
-            retention = self._effective_config(saved, "retention.ms")
-            deletes = "delete" in self._effective_config(saved, "cleanup.policy") and retention.isdecimal()
-            if deletes and into in oldest_ms and oldest_ms[into] < time() * 1000 - int(retention):
-                expiring.append(into)
-        if expiring:
-            self.notes.append(
-                f"retention.ms will soon delete the oldest records of {join_abridged(expiring, ', ')}, which keep their"
-                " timestamps. To keep them, restore with -c retention.ms=-1"
-            )
 
     def groups(self) -> None:
         """Set the configs of the cluster, its nodes and its groups, and then the groups' positions.

@@ -18,7 +18,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "topic create": ("nebula topic create orders -p 6 -r 3", "nebula topic create users -c cleanup.policy=compact"),
     "topic list": ("nebula topic list", "nebula topic list --all -o json"),
     "topic describe": ("nebula topic describe orders", "nebula topic describe orders --configs"),
-    "topic alter": ("nebula topic alter orders -c retention.ms=3d", "nebula topic alter orders -p 12"),
+    "topic alter": ("nebula topic alter orders -c retention.ms=3d --yes", "nebula topic alter orders -p 12"),
     "topic delete": ("nebula topic delete orders", "nebula topic delete orders --yes"),
     "topic trim": ("nebula topic trim orders 0 1500", "nebula topic trim orders-0 end --yes"),
     "topic move": ("nebula topic move orders n1,n2,n3", "nebula topic move orders-0 n2,n3"),

@@ -8,6 +8,7 @@ follow the same pattern in `nebula.backup`.
 - `reports`: fetches the nodes' reports, whose paths and types `report_paths` lists.
 - `nodes`: the names and states of the nodes. `groups`: lists all groups.
 - `reassignment`: starts replica moves, and waits for them. `draining`, `balancing` and `topics` plan such moves.
+- `topic_changes`: finds out whether a change of a topic deletes records or moves keys.
 - `upgrade`: reads and finalizes the cluster level.
 - `secret_rotation` and `join_tokens`: the credentials of the nodes of a secured cluster.
 - `tiered_storage`: checks, adopts and purges the bucket.

@@ -80,16 +80,13 @@ class RescueTests(SynchronousTestCase):
         self.assertEqual(self.client.group_offsets("middle"), {FIRST: 3, SECOND: 6})
 
     def test_into_a_topic_that_is_in_use(self) -> None:
-        """If this failed, retention would delete rescued records without a warning,
-        or groups would skip the topic's own records."""
+        """If this failed, groups would skip the topic's own records."""
         self.client.create_topic("orders", 1, 1)
         self.client.publish_many("orders", [(None, "new")] * 2)
         self.client.reset_group("behind", "orders", 1)
-        self.assertIn("orders: retention.ms will soon delete 12 of the records", self.rescue(self.data).err)
         self.assertRegex(self.rescue(self.data).out, r"orders +0 +6 +0\n")  # its own records do not count
         self.assertIn("unknown", self.unknown_offsets().out)
         ran = self.rescue(self.data, "-c", "retention.ms=-1", "--yes")
-        self.assertNotIn("will soon delete", ran.err)
         self.assertIn("orders-0 also has other records", ran.err)
         self.assertEqual(self.client.topic_configs("orders")["retention.ms"].value, "-1")
         self.assertEqual(self.client.group_offsets("middle"), {FIRST: 0, SECOND: 6})

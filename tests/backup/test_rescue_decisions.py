@@ -166,10 +166,10 @@ class RecordTests(RescueCase):
         self.write("t", b"e", b"e", time_ms=1000)
         day = {"retention.ms": "86400000"}
         self.assertRaises(BackupFailed, self.rescue, configs={"retention.ms": "soon"})
-        self.rescue("t", target="a", configs=day, notes=["will soon delete 1 of"])
+        self.rescue("t", target="a", configs=day)
         self.rescue("t", target="b", configs=day | COMPACTED, notes=["compaction will delete"])
         self.existing("", day)
-        self.rescue("t", notes=["keeps its configs", "will soon delete 1 of"])
+        self.rescue("t", notes=["keeps its configs"])
         self.new.set_configs(None, {"log.retention.bytes": "9"})
         self.rescue("t", target="c", notes=["could delete restored records"])
         self.assertEqual(self.new.own_configs("c")["retention.bytes"], "-1")

@@ -118,16 +118,6 @@ class FillingTests(MemoryCase):
         self.restore("u", missing=["some groups"])
         self.restore("t=other", missing=["t-0"])
 
-    def test_records_that_will_expire(self):
-        """If this failed, retention would delete restored records without a warning."""
-        self.old.add_partitions("t", 2)
-        self.old.log(*T1).write("a", time_ms=1000)
-        self.old.log(*T1).write("b")
-        self.back_up()
-        self.restored(notes=["will soon delete the oldest records of t"])
-        for configs in COMPACTED, {"retention.ms": "-1"}:
-            self.restored(configs=configs)
-
     def test_given_configs_that_would_delete_keys(self):
         """If this failed, -c would let retention delete schemas, or the last values of a compacted topic."""
         for name in ("_schemas", "table"):

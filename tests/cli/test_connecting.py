@@ -81,7 +81,7 @@ class ExitStatusTests(FakeClusterCase):
             "acl add a read topic a", "acl remove a --yes", "user passwd a --generate", "user remove a --yes",
             "quota set --user a producer_byte_rate=1", "group alter a -c a=1", "group reset a -t orders --to 0 --yes",
             "group remove-member a b --yes", "txn abort a --yes", "schedule cancel orders a", "topic create orders",
-            "topic alter orders -p 4", "topic alter orders -c segment.ms=1h", "topic trim orders-0 end --yes",
+            "topic alter orders -p 4 --yes", "topic alter orders -c segment.ms=1h", "topic trim orders-0 end --yes",
             "topic move orders n2", "topic recreate orders --yes", "topic resend orders --yes", "members drain n1",
             "members undrain n3", "members remove n3 --yes", "upgrade --yes",
         ):  # fmt: skip

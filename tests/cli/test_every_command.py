@@ -50,7 +50,7 @@ CASES = [
     Case("topic create t{n} -p 1", "CreateTopics", after=GONE),
     Case("topic list"),
     Case("topic describe orders"),
-    Case("topic alter t{n} -c retention.ms=99d", "IncrementalAlterConfigs", TOPIC, GONE),
+    Case("topic alter t{n} -c retention.ms=99d --yes", "IncrementalAlterConfigs", TOPIC, GONE),
     Case("topic delete t{n} --yes", "DeleteTopics", TOPIC, GONE),
     Case("topic trim t{n} 0 end --yes", "DeleteRecords", (*TOPIC, "topic produce t{n} {d}/lines"), GONE),
     Case("topic move t{n} 1,2", "AlterPartitionReassignments", TOPIC, GONE),

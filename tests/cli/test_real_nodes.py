@@ -57,7 +57,7 @@ class TopicTests(SynchronousTestCase):
         self.assertEqual(
             [(r["partition"], len(r["replicas"]), r["records"]) for r in described], [(0, 3, 0), (1, 3, 0)]
         )
-        self.assertEqual(nebula("topic", "alter", "life", "-p", "4", "-c", "retention.ms=70000").code, 0)
+        self.assertEqual(nebula("topic", "alter", "life", "-p", "4", "-c", "retention.ms=70000", "--yes").code, 0)
         eventually("four partitions", lambda: len(rows("topic", "describe", "life")) == 4)
 
         def retention() -> tuple[str, bool]:

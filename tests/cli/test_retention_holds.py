@@ -35,7 +35,7 @@ class HoldTests(FakeClusterCase):
         self.topics["logs"], self.configs["logs"] = [partition()], {"retention.ms": "604800000"}
         self.reports["topics/logs"] = report()
         self.expect(0, "topic describe logs", without=["stopped"])
-        self.expect(0, "topic alter logs -c retention.ms=1m", "stopped (lag of 90 records)", changes=None)
+        self.expect(0, "topic alter logs -c retention.ms=1m --yes", "stopped (lag of 90 records)", changes=None)
         self.reports["topics/logs"] = report(retention_ms=60_000)
         self.expect(0, "topic describe logs", "`nebula group delete stopped`", without=["live"])
         self.reports["topics/logs"] = NotAuthorised()

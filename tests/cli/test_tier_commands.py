@@ -138,7 +138,7 @@ class GraceTests(FakeClusterCase):
     def test_a_shorter_period_needs_yes(self):
         """If this failed, deleted records would be removed for good without a confirmation."""
         for period in ("1h", "0"):
-            self.expect(0, f"tier grace {period}", "would remove")
+            self.expect(1, f"tier grace {period}", "would remove")
         for arguments, hours in (("2h", 2), ("3h", 3), ("1h --yes", 1), ("0 --yes", 0)):
             self.expect(0, f"tier grace {arguments}", changes=[(None, {self.NAME: str(hours * 3_600_000)})])
 
@@ -152,7 +152,7 @@ class GraceTests(FakeClusterCase):
     def test_the_default_period_is_protected_too(self):
         """If this failed, the first change of the period could delete objects without --yes."""
         self.patch(ClusterAccess, "defaults", lambda _access: {})
-        self.expect(0, "tier grace 23h", "would remove")
+        self.expect(1, "tier grace 23h", "would remove")
 
 
 def kept(*topics, listed=1, tiered=3):

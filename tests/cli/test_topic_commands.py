@@ -127,33 +127,22 @@ class ConfigurationTests(TopicCase):
     def test_alter_makes_each_change(self):
         """If this failed, a change would be reported and not made."""
         self.configs["orders"] = {"of.another.broker": "1"}
+        self.responses["consume"] = NotAuthorised()
         added = ("add_partitions", "orders", 4)
+        self.expect(1, "topic alter orders -p 4", "Most keys move")
         altered = ("alter_topic_configs", "orders", {"segment.ms": "60000", "of.another.broker": None})
-        self.expect(0, "topic alter orders -p 4", changes=[added])
-        self.expect(0, "topic alter orders -p 4 -c segment.ms=60s --unset of.another.broker", changes=[altered, added])
+        self.expect(0, "topic alter orders -p 4 --yes", changes=[added])
+        self.expect(
+            0, "topic alter orders -p 4 -c segment.ms=60s --unset of.another.broker --yes", changes=[altered, added]
+        )
         self.expect(2, "topic alter orders")
         self.expect(2, "topic alter orders --unset retention.m")
-
-    def test_the_end_of_tiering_has_no_undo(self):
-        """If this failed, a command would be advised that brings no record back."""
-        self.configs["orders"] = {"remote.storage.enable": "true", "retention.ms": "-1", "cleanup.policy": "delete"}
-        shorten = "topic alter orders -c retention.ms=5"
-        self.expect(0, shorten, "run at once: nebula topic alter orders -c retention.ms=-1", changes=None)
-        self.expect(0, f"{shorten} -c remote.storage.enable=false", "warning", without=["at once"], changes=None)
 
     def test_describe_configs(self):
         """If this failed, overridden configs would look like defaults."""
         self.responses["topic_configs"] = configs({"a": "1"}, default=True) | configs({"b": "2"})
         self.assertEqual(self.columns(0, "topic describe orders -c", "config", "set_here"), [("b", True), ("a", False)])
         self.expect(0, "topic describe orders", "overridden for this topic: b=2\n")
-
-    def test_a_warning_names_the_change_that_undoes_it(self):
-        """If this failed, a change to or from a default would delete records without a usable warning."""
-        default = configs({"cleanup.policy": "delete", "retention.ms": "9000"}, default=True)
-        self.responses["topic_configs"] = in_turn(default | configs({"retention.ms": "-1"}), default)
-        self.expect(0, "topic alter orders --unset retention.ms", "orders -c retention.ms=-1", changes=None)
-        self.expect(0, "topic alter orders -c retention.ms=7", "older than 7 ms", "--unset retention.ms", changes=None)
-        self.expect(0, "topic alter orders -c retention.ms=-1", without=["warning"], changes=None)
 
     def test_kafkas_spellings(self):
         """If this failed, the options and headings that users know from Kafka would be missing."""

@@ -45,24 +45,3 @@ class BenchTests(SynchronousTestCase):
             for words, count in ((["publish", "-n", "20"], 20), (["latency", "other", "-r", "50", "-t", "0.1"], 5)):
                 ran = nebula("bench", *words, "-o", "json", "-b", broker.bootstrap)
                 self.assertEqual((ran.code, json.loads(ran.out or "{}").get("records")), (0, count), ran)
-
-
-class TopicAlterTests(SynchronousTestCase):
-    @in_tier("gate")
-    def test_a_change_that_deletes_records_prints_a_warning(self):
-        """Broken: a mistyped retention deletes all records, and the command only says "changed"."""
-        broker = self.enterContext(Broker())
-        broker.client().create_topic("orders", partitions=1)
-
-        def alter(*words):
-            ran = nebula("topic", "alter", "orders", *words, "-b", broker.bootstrap)
-            self.assertEqual(ran.code, 0, ran)
-            return ran.err
-
-        said = alter("-c", "retention.ms=7")
-        self.assertIn("deletes records older than 7 ms", said)
-        self.assertIn(f"nebula topic alter -b {broker.bootstrap} orders --unset retention.ms", said)
-        self.assertEqual(alter("-c", "retention.ms=-1"), "changed orders\n")
-        self.assertIn(" orders -c retention.ms=-1", alter("--unset", "retention.ms"))
-        misspelt = nebula("topic", "alter", "orders", "--unset", "retention.m", "-b", broker.bootstrap)
-        self.assertEqual((misspelt.code, "did you mean retention.ms" in misspelt.err), (2, True))

@@ -151,7 +151,9 @@ def grace(period: str | None, yes: bool, brokers: BrokerList) -> None:
         if period is None:
             click.echo(format_duration(current_ms / 1000))
         elif new_ms < current_ms and not yes:
-            click.echo(f"would remove the records that were deleted over {period} ago; add --yes to do it", err=True)
+            raise click.ClickException(
+                f"this would remove the records that were deleted over {period} ago; add --yes to do it"
+            )
         else:
             cluster.set_configs(None, {GRACE_PERIOD.name: str(round(new_ms))})
             click.echo(f"deleted records now stay in the bucket for {format_duration(new_ms / 1000)}", err=True)

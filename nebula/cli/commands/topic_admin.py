@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import shlex
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
@@ -21,14 +20,15 @@ from nebula.cli.health import node_names, note_missing_offsets, out_of_sync, wit
 from nebula.cli.output import format_count, output_option, printable, show, show_one
 from nebula.cli.running import FAILED, UNHEALTHY
 from nebula.cli.terminal import TERMINAL
-from nebula.cluster.config_deletions import deletion_warning, lowered_limits
+from nebula.cluster.config_deletions import lowered_limits
 from nebula.cluster.config_units import in_words
-from nebula.cluster.configs import DELETION_PROTECTION, BadConfig, described_values, find_definition
-from nebula.errors.client import ClientError, InvalidPartitions, OffsetOutOfRange, TopicExists, TopicProtected
+from nebula.cluster.configs import DELETION_PROTECTION, BadConfig, find_definition
+from nebula.errors.client import ClientError, NotAuthorised, OffsetOutOfRange, TopicExists, TopicProtected
 from nebula.errors.words import format_duration
 from nebula.operations import report_paths
 from nebula.operations.nodes import list_nodes
 from nebula.operations.reports import fetch_report_rows
+from nebula.operations.topic_changes import has_records, plan_config_change, split_warning
 from nebula.operations.topics import cancel_moves, find_lost_partitions, move_topic, recreate_partitions
 
 if TYPE_CHECKING:
@@ -231,59 +231,56 @@ def _tier_rows(
 @click.option("-p", "--partitions", type=click.IntRange(1), help="New number of partitions; it can only be increased.")
 @CONFIG
 @click.option("--unset", multiple=True, metavar="NAME", help="Reset a config to its default; may be repeated.")
+@click.option("--yes", is_flag=True, help="Also make a change that deletes records, or moves keys.")
 @brokers_option
 def alter(
-    name: str, partitions: int | None, configs: tuple[str, ...], unset: tuple[str, ...], brokers: BrokerList
+    name: str, partitions: int | None, configs: tuple[str, ...], unset: tuple[str, ...], yes: bool, brokers: BrokerList
 ) -> None:
     """Change the configs of the topic NAME, or add partitions.
-    Adding partitions can change which partition a key maps to.
 
-    The change takes effect without --yes.
-    If it deletes records, as a shorter retention does, the command prints a warning.
+    A change that deletes records, as a shorter retention or compaction does, needs --yes. So do more partitions if the
+    records have keys. Without it, the command shows the effect, changes nothing, and exits with status 1.
     """
     changes: dict[str, str | None] = {**parse_configs(configs), **dict.fromkeys(unset)}
     if not changes and partitions is None:
         raise click.UsageError("nothing to change: give -c NAME=VALUE, --unset NAME or -p NUMBER")
     with connect(brokers) as client:
+        change = plan_config_change(client, _configs_to_change(client, name, unset, bool(changes)), changes)
+        count = len(client.describe_topic(name, offsets=False).partitions) if partitions else 0
+        is_growing = partitions is not None and partitions > count
+        is_at_risk = bool(change.warning or is_growing) and not yes and has_records(client, name)
+        split = split_warning(client, name, change.after) if is_growing and is_at_risk else None
+        for warning in filter(None, (change.warning, split)):
+            click.echo(f"warning: {warning}", err=True)
+        if is_at_risk and (change.warning or split):
+            raise click.ClickException(f"nothing was changed; add --yes to change {name}")
         if changes:
-            _alter_configs(client, name, changes)
-        if partitions is not None:
-            try:
-                client.add_partitions(name, partitions)
-            except InvalidPartitions:  # Kafka's protocol also refuses the present count
-                if len(client.describe_topic(name, offsets=False).partitions) != partitions:
-                    raise
-                click.echo(f"{name} already has {format_count(partitions, 'partition')}", err=True)
-                if not changes:
-                    return
+            client.alter_topic_configs(name, changes)
+            if lowered_limits(change.before, change.after) and (hold := retention_hold(client, name, change.after)):
+                click.echo(f"{hold.text} {hold.do}", err=True)
+        if partitions == count:  # Kafka's protocol refuses the present count
+            click.echo(f"{name} already has {format_count(count, 'partition')}", err=True)
+            if not changes:
+                return
+        elif partitions is not None:
+            client.add_partitions(name, partitions)
     click.echo(f"changed {name}", err=True)
 
 
-def _alter_configs(client: NebulaClient, name: str, changes: Mapping[str, str | None]) -> None:
-    """Change configs. If that deletes records, say so, and how to undo it."""
-    before = client.topic_configs(name)
-    try:  # Kafka's protocol accepts the deletion of any name
-        for key in (key for key, value in changes.items() if value is None and key not in before):
+def _configs_to_change(client: NebulaClient, name: str, unset: Collection[str], is_needed: bool) -> dict[str, Config]:
+    """A topic's configs. :raises UsageError: it has none of a name in `unset`, which Kafka's protocol would accept."""
+    try:
+        described = client.topic_configs(name)
+    except NotAuthorised:  # adding partitions needs no permission to read the configs
+        if is_needed:
+            raise
+        return {}
+    try:
+        for key in (key for key in unset if key not in described):
             find_definition(key)
     except BadConfig as error:
         raise click.UsageError(f"--unset: {error}") from None
-    client.alter_topic_configs(name, changes)
-    old = described_values(before)
-    # Only the cluster knows the default to which a config returns.
-    now = client.topic_configs(name) if None in changes.values() else before
-    new = described_values(now)
-    new |= {key: value for key, value in changes.items() if value is not None}
-    warning = deletion_warning(old, new)
-    was_tiered, is_tiered = (each.get("remote.storage.enable", "").lower() == "true" for each in (old, new))
-    if warning and was_tiered and not is_tiered:  # no config moves the log start back
-        click.echo(f"warning: {warning}", err=True)
-    elif warning:
-        known = [before[key] for key in changes if key in before]
-        undo = [("--unset", each.name) if each.default else ("-c", f"{each.name}={each.value}") for each in known]
-        command = shlex.join(["nebula", "topic", "alter", name, *(word for pair in undo for word in pair)])
-        click.echo(f"warning: {warning}\nIf this was a mistake, run at once: {command}", err=True)
-    if lowered_limits(old, new) and (hold := retention_hold(client, name, new)):
-        click.echo(f"{hold.text} {hold.do}", err=True)
+    return described
 
 
 @click.command()

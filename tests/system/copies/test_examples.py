@@ -186,9 +186,8 @@ class BackupTests(MachineCase):
             result = self.live.run("backup", "restore", self.place, "--dry-run", *options)
             self.assertEqual((result.code, word in result.err, result.out), (1, True, ""), result)
 
-    def test_a_dry_run_and_expiring_records(self) -> None:
-        """If this failed, a dry run would change the cluster, or retention would delete restored records without a
-        warning."""
+    def test_a_dry_run(self) -> None:
+        """If this failed, a dry run would change the cluster."""
         self.live.client.create_topic("old", 1, 1)
         self.live.client.publish("old", "k", "v", timestamp_ms=1_700_000_000_000)
         self.machine.create_backup()
@@ -198,9 +197,6 @@ class BackupTests(MachineCase):
             result.out, f"would restore 9 offsets of the cluster {self.live.client.cluster_id()} as of .*old"
         )
         self.assertEqual((result.code, site.client.topics()), (0, []))
-        self.assertIn("will soon delete the oldest records of old,", site.run("backup", "restore", self.place).err)
-        result = site.run("backup", "restore", self.place, "-t", "old=kept", "-c", "retention.ms=-1")
-        self.assertNotIn("soon delete", result.err)
 
     def test_keep_counts_each_selection(self) -> None:
         """If this failed, backups of one topic would evict the only full one, or `create` would remove folders of
@@ -507,7 +503,7 @@ class TierTests(MachineCase):
         live, before = self.world.live, self.world.live.contents()[ARCHIVE].records
         live.delete_local_segments()
         off = "-c", "remote.storage.enable=false", "-c", "remote.log.delete.on.disable=true"
-        warning = live.run("topic", "alter", ARCHIVE, *off).err
+        warning = live.run("topic", "alter", ARCHIVE, *off, "--yes").err
         self.assertEqual(("--with-deleted" in warning, "topic alter" in warning), (True, False), warning)
         live.wait("the deletion", lambda: ARCHIVE in live.run("tier", "purge").out)
         options = "-t", f"{ARCHIVE}={LOG}2", "--with-deleted"
@@ -541,7 +537,7 @@ class TierTests(MachineCase):
         """If this failed, a shorter period would delete objects without --yes, or nobody would learn that it is 0."""
         machine = self.begin(TieredBackups, False)
         live = self.world.live
-        self.assertEqual([live.run("tier", "grace", grace).code for grace in ("soon", "0")], [2, 0])
+        self.assertEqual([live.run("tier", "grace", grace).code for grace in ("soon", "0")], [2, 1])
         self.assertEqual(live.run("tier", "grace").out, "24 hours\n")
         self.assertNotIn("tier grace", live.run("doctor").out)
         self.assertEqual(live.run("backup", "create", machine.url).err.count("\n"), 1)

@@ -50,7 +50,7 @@ class CommandTests(SynchronousTestCase):
         self.refused("NEB-1102", "topic", "create", "cli-x", "-c", "retention.sm=1")
         self.refused("NEB-1106", "topic", "create", "cli-x", "-r", "9")
         self.assertEqual([row["records"] for row in rows("topic", "describe", "cli-life")], [0, 0])
-        self.done("topic", "alter", "cli-life", "-p", "4", "-c", "retention.ms=70000")
+        self.done("topic", "alter", "cli-life", "-p", "4", "-c", "retention.ms=70000", "--yes")
         eventually("four partitions", lambda: len(rows("topic", "describe", "cli-life")) == 4)
         self.refused("NEB-1105", "topic", "alter", "cli-life", "-p", "3")
 
