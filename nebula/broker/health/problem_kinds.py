@@ -50,7 +50,7 @@ class ProblemKind(StrEnum):
 
     FITNESS = ProblemDefinition(
         "fitness",
-        "A node fails a [fitness check](partial-failures.md)",
+        "A node fails a [fitness check](reliability.md#partial-failures)",
         ProblemAlert(
             "NebulaNodeUnfit",
             "30s",
