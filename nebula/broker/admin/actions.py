@@ -175,16 +175,16 @@ class Actions:
         self._check(reader, Operation.ALTER_CONFIGS, Resource.TOPIC, name)
         topic = existing_topic(name, self._snapshot)
         await self._alter_configs(TOPIC, name, configs, reader, execute=False)  # validates them
-        defaults = {key: each.default for key, each in DEFINITIONS.items()} | dict(self._snapshot.state.topics.defaults)
-        before = defaults | dict(topic.own)
+        inherited, built_in = self._snapshot.state.topics.defaults, {k: v.default for k, v in DEFINITIONS.items()}
+        set_before, set_after = {**inherited, **topic.own}, {**inherited, **_edited(topic.own, configs)}
+        before, after = built_in | set_before, built_in | set_after
         _check_names(configs, before)
-        after = defaults | _edited(topic.own, configs)
         expiring = (
             await self._describe_expiring(topic, int(after["retention.ms"]))
-            if "retention.ms" in lowered_limits(before, after)
+            if "retention.ms" in lowered_limits(set_before, set_after)
             else ""
         )
-        warning = deletion_warning(before, after, expiring)
+        warning = deletion_warning(set_before, set_after, expiring)
         if execute:
             await self._alter_configs(TOPIC, name, configs, reader, execute)
         return _config_outcome("topic", name, configs, before, after, execute)._replace(warning=warning)

@@ -570,7 +570,8 @@ class ActionTests(ConsoleCase):
         self.assertIn("oldest segments", warning(nebula_retention_segments=2))
         self.assertIn("exceeds 1 GiB", warning(retention_bytes="1g"))
         self.assertIn("whose key has a newer record", warning(cleanup_policy="compact"))
-        self.assertEqual([warning(retention_ms="30d"), warning(retention_ms=-1), warning(segment_ms="1h")], [""] * 3)
+        self.assertIn("older than 30 days", warning(retention_ms="30d"))
+        self.assertEqual([warning(retention_ms=-1), warning(segment_ms="1h")], [""] * 2)
         self.act("topic-configure", topic="orders", configs={"retention.ms": -1})
         self.assertIn("older than 7 days", warning(retention_ms=None))
 

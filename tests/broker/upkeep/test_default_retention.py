@@ -2,6 +2,7 @@
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.health.monitoring.health_checks import _limit_problems
 from nebula.broker.upkeep.deleted_jobs import QueuePosition
 from nebula.broker.upkeep.holds import hold_problem, with_merged_holds
 from nebula.cluster.cleaning import NeededOffsets
@@ -72,6 +73,12 @@ class HoldTests(RetentionTestCase):
             "The topic t keeps 3.0 GiB of records that are older than 7 days, because the group b is not reading them. "
             "It grows by 2.0 MiB a day.",
         )
+
+    def test_many_topics(self):
+        """If this failed, the line that counts the unlisted topics would be shown as a topic."""
+        hold = {"reason": "no_group", "group": "", "age_ms": DAY_MS, "bytes": 1, "bytes_per_day": 1}
+        shown = with_merged_holds(_limit_problems((hold_problem(f"t{number}", hold) for number in range(23)), "n1"))
+        self.assertEqual((len(shown), shown[0]["text"]), (21, "n1 has 3 more problems of the kind 'retention'."))
 
     def test_dead_letters_stay_although_somebody_has_read_them(self):
         """If this failed, letters would expire in a topic that Nebula has not created."""

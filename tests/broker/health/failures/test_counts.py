@@ -216,6 +216,8 @@ class DeadLetterTests(FailureCase):
 
     def test_topics_whose_letters_expire(self):
         """If this failed, `doctor` would not warn of expiring letters, or would object to a deliberate retention."""
+        self.assertEqual(self.get("failures")["expiring"], [])
+        self.node.submit(EditConfigs("cluster", "", (("log.retention.ms", "set", "604800000"),)))
         self.assertEqual(self.get("failures")["expiring"], [{"topic": "orders-dead", "retention_ms": 604_800_000}])
         for value in ("-1", "1000"):
             self.configure("orders-dead", "retention.ms", value)
