@@ -1,4 +1,4 @@
-"""Converts CSV files with a header row to JSON lines, for `nebula topic produce --csv`."""
+"""Reads records from CSV files with a header row, for `nebula topic produce --csv`."""
 
 from __future__ import annotations
 
@@ -6,18 +6,13 @@ import csv
 import json
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator
-from itertools import chain, repeat
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Iterable, Iterator
+from itertools import chain
 
-import click
-
-from nebula.cli.output import format_count
-from nebula.records.lines import FIELDS
+from nebula.cli.output import format_count, printable
+from nebula.cli.record_lines import NumberedRecords
+from nebula.records.lines import FIELDS, RecordLine, foreign_fields, parse_fields
 from nebula.text_files import SAVE, UnclearText
-
-if TYPE_CHECKING:
-    pass
 
 SEPARATORS = ",;\t"
 """Excel uses semicolons in locales that have a decimal comma."""
@@ -29,46 +24,35 @@ TITLE_LINES = 10
 """The maximum number of title lines above the header row."""
 MAX_CELL_LENGTH = 64 << 20
 """In characters. No record can have more bytes."""
+Notify = Callable[[str], object]
+_to_json = json.JSONEncoder(ensure_ascii=False).encode
 
 
-def csv_as_json_lines(lines: Iterable[bytes], null: bool = False, whole_rows: bool = False) -> Iterator[bytes]:
-    """Convert CSV to lines for `JsonPublisher`: one for each line of the input, so that errors have the right number.
-
-    With a column `value`, the columns have the meanings of the fields of a JSON line. Without one, each row is
-    published as a JSON object.
+def csv_records(
+    lines: Iterable[bytes], notify: Notify, null: bool = False, whole_rows: bool = False
+) -> NumberedRecords:
+    """If the columns are the fields of a JSON line, they have those meanings. Otherwise a row becomes a JSON object.
 
     :param null: publish an empty value as null.
-    :param whole_rows: publish each row as a JSON object even if there is a column `value`.
-    :raises UnclearText: a line is not valid CSV. The earlier rows have been yielded.
+    :param whole_rows: publish each row as a JSON object in any case.
     """
     texts = _decoded(lines)
     csv.field_size_limit(MAX_CELL_LENGTH)
-    skipped, buffered, separator = _find_header(texts)
-    yield from repeat(b"\n", skipped)
+    skipped, buffered, separator = _find_header(texts, notify)
     has_spaces = bool(buffered) and 0 < buffered[0].count(separator) == buffered[0].count(separator + " ")
     rows = csv.reader(chain(buffered, texts), delimiter=separator, strict=True, skipinitialspace=has_spaces)
-    header: list[str] = []
-    names: list[str] = []
-    lines_read = skipped
+    line = skipped + 1
     try:
+        columns = Columns(next(rows, []), notify, whole_rows)
+        line = skipped + rows.line_num + 1
         for cells in rows:
-            stripped = [cell.strip().lstrip("\ufeff") for cell in cells]
-            if not names:
-                header = stripped
-                names = _column_names(stripped, whole_rows)
-                yield b"\n"
-            elif not cells or (len(names) > 1 and (not any(stripped) or stripped == header)):  # a repeated header row
-                yield b"\n"
-            else:
-                record = _record_fields(_cells_by_name(names, cells, lines_read + 1), null, whole_rows)
-                yield json.dumps(record, ensure_ascii=False).encode() + b"\n"
-            yield from repeat(b"\n", skipped + rows.line_num - lines_read - 1)
-            lines_read = skipped + rows.line_num
+            yield line, None if columns.is_filler(cells) else columns.record(cells, line, null)
+            line = skipped + rows.line_num + 1
     except csv.Error as error:
-        raise UnclearText(f"line {lines_read + 1:,} is not a valid CSV row: {error}") from error
+        raise UnclearText(f"line {line:,} is not a valid CSV row: {error}") from error
 
 
-def _find_header(texts: Iterator[str]) -> tuple[int, list[str], str]:
+def _find_header(texts: Iterator[str], notify: Notify) -> tuple[int, list[str], str]:
     """Return the number of lines above the header row, the lines read from that row on, and the separator.
 
     A line with too few cells counts as a title only if a later row names the fields of a record.
@@ -87,9 +71,7 @@ def _find_header(texts: Iterator[str]) -> tuple[int, list[str], str]:
         buffered.append(text)
         if "value" in cells and (len(buffered) == 1 or len(FIELDS.intersection(cells)) > 1):
             if len(buffered) > 1:
-                click.echo(
-                    f"the table starts at line {skipped + len(buffered)}; the lines above it are skipped", err=True
-                )
+                notify(f"the table starts at line {skipped + len(buffered)}; the lines above it are skipped")
             return skipped + len(buffered) - 1, [text], declared or _separator(text)
         filled += any(cells)
         if (len(cells) > 1 and cells[-1]) or filled > TITLE_LINES:
@@ -119,49 +101,74 @@ def _decoded(lines: Iterable[bytes]) -> Iterator[str]:
         yield from LINE.findall(text.removesuffix("\x1a"))  # DOS's end-of-file mark
 
 
-def _column_names(names: list[str], whole_rows: bool) -> list[str]:
-    """Return the names of the columns. They are case-insensitive if all of them are fields of a record."""
-    if (
-        not whole_rows
-        and FIELDS.issuperset(name.lower() for name in names if name)
-        and "value" in map(str.lower, names)
-    ):
-        names = [name.lower() for name in names]
-    duplicates = sorted(name for name, count in Counter(names).items() if name and count > 1)
-    if duplicates:
-        raise UnclearText(f"the header row names the column {duplicates[0]!r} twice")
-    if whole_rows:
-        return names
-    if "value" not in names:
-        click.echo("no column is named value, so each row is published as JSON", err=True)
-    elif not FIELDS.issuperset(filter(None, names)):
-        click.echo(
-            "the value column is used as each record's value; --whole-rows publishes all columns as JSON", err=True
-        )
-    return names
+def _stripped(cells: list[str]) -> list[str]:
+    return [cell.strip().lstrip("\ufeff") for cell in cells]
 
 
-def _cells_by_name(names: list[str], cells: list[str], line: int) -> dict[str, str]:
-    """Return a row's cells by column. A column without a name must be empty, or have the row numbers of pandas."""
-    if any(names[len(cells) :]) or any(cell.strip() for cell in cells[len(names) :]):
-        advice = "Delete any title above the header row. " if len(names) == 1 else ""
-        raise UnclearText(
-            f"line {line:,} has {format_count(len(cells), 'column')}, but the header row has {len(names)}. "
-            f"{advice}Put double quotes around a cell that contains the separator"
+def _are_record_fields(names: list[str]) -> bool:
+    lowered = {name.lower() for name in names if name}
+    return "value" in lowered and not foreign_fields(lowered)
+
+
+class Columns:
+    """The header row of a table."""
+
+    def __init__(self, cells: list[str], notify: Notify, whole_rows: bool) -> None:
+        self._header = _stripped(cells)
+        self._are_fields = not whole_rows and _are_record_fields(self._header)
+        self._names = [name.lower() for name in self._header] if self._are_fields else self._header
+        if duplicates := sorted(name for name, count in Counter(self._names).items() if name and count > 1):
+            raise UnclearText(f"the header row names the column {duplicates[0]!r} twice")
+        if cells and not whole_rows and not self._are_fields:
+            notify("the columns are not just a record's value, key and so on, so each row is published as JSON")
+        self._key = next((name for name in ("key", "Key", "KEY") if name in self._names), "")
+        self._has_unnamed = "" in self._names
+        self._rows = self._row_number = 0
+
+    def is_filler(self, cells: list[str]) -> bool:
+        """Whether a row is empty, or repeats the header."""
+        if len(self._names) <= 1 or not cells:
+            return not cells
+        return _stripped(cells[:1]) in ([""], self._header[:1]) and (
+            not any(stripped := _stripped(cells)) or stripped == self._header
         )
-    for number, (name, cell) in enumerate(zip(names, cells, strict=False)):
-        if not name and cell.strip() and (number or not cell.strip().isdigit()):
+
+    def record(self, cells: list[str], line: int, null: bool) -> RecordLine:
+        """:raises UnclearText: the row is not a record."""
+        self._rows += 1
+        if self._rows <= TITLE_LINES and not self._are_fields and cells[1:] and _are_record_fields(_stripped(cells)):
+            raise UnclearText(f"line {line:,} looks like the header row. Delete the lines above it")
+        if len(cells) != len(self._names) or self._has_unnamed:
+            self._check_cells(cells, line)
+        row = dict(zip(self._names, cells, strict=False))
+        row.pop("", None)
+        if self._are_fields:  # empty cells are omitted
+            sources = {name: _to_json(cell.strip()) for name, cell in row.items() if cell.strip()}
+            sources["value"] = "null" if null and not row["value"] else _to_json(row["value"])
+        else:
+            sources = {"value": _to_json(row)}
+        if row.get(self._key):
+            sources["key"] = _to_json(row[self._key])
+        try:
+            return parse_fields(sources)
+        except ValueError as error:
+            raise UnclearText(f"line {line:,} is not a record: {printable(error)}") from error
+
+    def _check_cells(self, cells: list[str], line: int) -> None:
+        """A column without a name must be empty, or only count the rows, as the first one of pandas does."""
+        names = self._names
+        if any(names[len(cells) :]) or any(cell.strip() for cell in cells[len(names) :]):
+            advice = "Delete any title above the header row. " if len(names) == 1 else ""
             raise UnclearText(
-                f"line {line:,} has {cell[:30]!r} in column {number + 1}, which has no name. "
-                "Name the column in the header row, or delete any title above that row"
+                f"line {line:,} has {format_count(len(cells), 'column')}, but the header row has {len(names)}. "
+                f"{advice}Put double quotes around a cell that contains the separator"
             )
-    return {name: cell for name, cell in zip(names, cells, strict=False) if name}
-
-
-def _record_fields(row: dict[str, str], null: bool, whole_rows: bool) -> dict[str, Any]:
-    """Convert a CSV row to the fields of the equivalent JSON line. Empty cells are omitted."""
-    if whole_rows or "value" not in row:
-        return {"key": row.get("key", row.get("Key", row.get("KEY"))) or None, "value": row}
-    fields: dict[str, Any] = {name: cell.strip() for name, cell in row.items() if cell.strip()}
-    fields["key"], fields["value"] = row.get("key") or None, row["value"] or (None if null else "")
-    return fields
+        for number, (name, cell) in enumerate(zip(names, cells, strict=False)):
+            if name or not cell.strip():
+                continue
+            if number or cell.strip() not in ("0", "1", str(self._row_number + 1)):
+                raise UnclearText(
+                    f"line {line:,} has {cell[:30]!r} in column {number + 1}, which has no name. "
+                    "Name the column in the header row, or delete any title above that row"
+                )
+            self._row_number = int(cell)

@@ -14,6 +14,8 @@ from typing import Any, Self
 
 WHITESPACE = " \t\r\n"
 _SPACE = re.compile(r"[ \t\r\n]*")
+_match_next_name = re.compile(r'[ \t\r\n]*,[ \t\r\n]*"([^"\\\x00-\x1f]*)"[ \t\r\n]*:[ \t\r\n]*').match
+"""Matches everything between two values of an object, if the name has no escapes."""
 _skip_value = json.JSONDecoder(parse_float=len, parse_int=len).raw_decode
 """Validates a value and finds its end. Numbers are not converted, so they may have any length."""
 
@@ -65,20 +67,6 @@ def dumps(value: Any, separators: tuple[str, str] = (",", ":"), convert: Callabl
 _encode = json.JSONEncoder(ensure_ascii=False).encode
 
 
-def normalized(text: str) -> str:
-    """JSON text as `json.dumps` formats it, with spaces and ASCII escapes, which is how 0.2.0 stored it.
-    No number is rounded."""
-
-    def encode(value: Any) -> str:
-        if isinstance(value, dict):
-            return "{" + ", ".join(f"{json.dumps(name)}: {encode(each)}" for name, each in value.items()) + "}"
-        if isinstance(value, list):
-            return "[" + ", ".join(map(encode, value)) + "]"
-        return value.text if isinstance(value, JsonNumber) and not fits_double(value.text) else json.dumps(value)
-
-    return encode(loads(text))
-
-
 def members(text: str) -> Iterator[tuple[str, str]]:
     """The name and source text of each member of a JSON object or array, in order.
     The items of an array have empty names.
@@ -89,28 +77,35 @@ def members(text: str) -> Iterator[tuple[str, str]]:
     closing = {"{": "}", "[": "]"}.get(text[at : at + 1])
     if closing is None:
         raise json.JSONDecodeError("Expecting an object or array", text, at)
+    is_object = closing == "}"
     at = _after_space(text, at + 1)
     has_more = not text.startswith(closing, at)
+    name, at = _member_start(text, at, is_object) if has_more else ("", at)
     while has_more:
-        name = ""
-        if closing == "}":
-            _expect('"', text, at, "a name in double quotes")
-            name, at = _skip_value(text, at)
-            at = _after_space(text, at)
-            _expect(":", text, at)
-            at = _after_space(text, at + 1)
         end = _skip_value(text, at)[1]
         yield name, text[at:end]
-        at = _after_space(text, end)
-        has_more = text.startswith(",", at)
-        if has_more:
-            at = _after_space(text, at + 1)
+        if is_object and (plain := _match_next_name(text, end)):
+            name, at = plain[1], plain.end()
+        elif has_more := text.startswith(",", at := _after_space(text, end)):
+            name, at = _member_start(text, _after_space(text, at + 1), is_object)
     _expect(closing, text, at)
     if _after_space(text, at + 1) < len(text):
         raise json.JSONDecodeError("Extra data", text, at + 1)
 
 
+def _member_start(text: str, at: int, has_name: bool) -> tuple[str, int]:
+    """The name of the member that begins here, and the position of its value."""
+    if not has_name:
+        return "", at
+    _expect('"', text, at, "a name in double quotes")
+    name, at = _skip_value(text, at)
+    _expect(":", text, at := _after_space(text, at))
+    return name, _after_space(text, at + 1)
+
+
 def _after_space(text: str, at: int) -> int:
+    if text[at : at + 1] not in WHITESPACE:
+        return at
     space = _SPACE.match(text, at)
     return space.end() if space else at
 

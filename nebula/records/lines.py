@@ -13,7 +13,8 @@ from __future__ import annotations
 import base64
 import json
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
+from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
@@ -21,19 +22,22 @@ from itertools import islice
 from typing import NamedTuple
 
 from nebula.model import Buffer
-from nebula.records.json_text import WHITESPACE, members, normalized
+from nebula.records.json_text import WHITESPACE, members
 from nebula.records.record import RECENT_SECONDS
 
 BASE64 = "base64:"
 """The prefix of bytes that are not text."""
-FIELDS = frozenset({"key", "value", "headers", "timestamp", "partition", "topic", "offset"})
+OWN_FIELDS = frozenset({"key", "value", "headers", "timestamp", "partition"})
+FIELDS = OWN_FIELDS | {"topic", "offset"}
+"""The fields of a stored record's line, which also says where the record was read."""
 MAX_HEADERS = 10_000
 """The maximum number of headers in a line. Each takes about 400 bytes of memory until it is stored."""
 MAX_HEADER_NAME_BYTES = 32_767
 NUMBER = re.compile(r"-?[0-9]{1,19}(\.[0-9]{1,30})?([eE][+-]?[0-9]{1,2})?")
 LONG_NUMBER = re.compile(r"[0-9]{9}")
 """The start of a text that is a number of milliseconds. Python would read some of those as dates in the year 1701."""
-LineHeaders = list[tuple[str, bytes | None]]
+LineHeaders = tuple[tuple[str, bytes | None], ...]
+_decode_string = json.JSONDecoder().raw_decode
 
 
 class RecordLine(NamedTuple):
@@ -42,20 +46,12 @@ class RecordLine(NamedTuple):
     key: bytes | None
     value: bytes | None
     headers: LineHeaders
-    partition: int | None
-    """The partition; None if the key selects it."""
     timestamp_ms: int | None
     """The record's timestamp; None for the current time."""
-    fields: frozenset[str] = frozenset()
-    """The names in the line, including any that are not in FIELDS."""
-    has_json_key: bool = False
-    """Whether the key is neither null nor a string."""
-
-    def key_depends_on_spelling(self) -> bool:
-        """Whether normalized JSON, which 0.2.0 stored, would be another key."""
-        with suppress(ValueError, RecursionError):
-            return self.has_json_key and self.key is not None and normalized(self.key.decode()).encode() != self.key
-        return False
+    partition: int | None
+    """The partition; None if the key selects it."""
+    fields: Container[str] = ()
+    """The names in the line."""
 
 
 def as_text(data: Buffer | None) -> str | None:
@@ -108,7 +104,13 @@ def format_line(
     return "{" + line.replace("\r", " ").replace("\n", " ").encode(errors="backslashreplace").decode() + "}"
 
 
-def unknown_fields(line: bytes) -> set[str] | None:
+def foreign_fields(names: AbstractSet[str]) -> AbstractSet[str]:
+    """The names whose values a record would lose.
+    Without a partition and an offset, `topic` and `offset` are the user's data, and not a record's origin."""
+    return names - (FIELDS if "offset" in names and "partition" in names else OWN_FIELDS)
+
+
+def unknown_fields(line: bytes) -> AbstractSet[str] | None:
     """The fields of a line that records do not have. None if the line is not an object that has a value."""
     with suppress(ValueError, RecursionError):
         names = {name for name, _source in members(_decode_line(line))}
@@ -116,31 +118,44 @@ def unknown_fields(line: bytes) -> set[str] | None:
     return None
 
 
-def parse_line(line: bytes, normalize: bool = False) -> RecordLine | None:
+def parse_line(line: bytes) -> RecordLine | None:
     """The record in a line, or None for a blank line.
 
-    :param normalize: store JSON as `json_text.normalized` spells it.
     :raises ValueError: the line is not a record. The message gives the reason.
     """
-    if not line.strip():
+    if not line or line.isspace():
         return None
     try:
-        row = _field_sources(_decode_line(line))
-        headers = list(islice(_parse_headers(row.get("headers", "null"), normalize), MAX_HEADERS + 1))
-        key_source = row.get("key", "null")
-        key, value = _field_bytes(key_source, normalize), _field_bytes(row["value"], normalize)
-    except json.JSONDecodeError as error:
-        if error.msg == "Extra data":
-            raise ValueError("more text follows the record; end each record with a line feed") from None
-        raise ValueError(f"it is not valid JSON at character {error.pos + 1}: {error.msg}") from None
-    except RecursionError:
-        raise ValueError("it is nested too deeply") from None
-    if len(headers) > MAX_HEADERS:
-        raise ValueError(f"it has more than {MAX_HEADERS:,} headers")
-    partition = _parse_partition(row.get("partition", "null"))
-    timestamp = _parse_timestamp(row.get("timestamp", "null"), is_copy="offset" in row)
-    has_json_key = key is not None and not key_source.startswith('"')
-    return RecordLine(key, value, headers, partition, timestamp, frozenset(row), has_json_key)
+        sources = _field_sources(_decode_line(line))
+    except (json.JSONDecodeError, RecursionError) as error:
+        raise _invalid_json(error) from None
+    if foreign := foreign_fields(sources.keys()):
+        raise ValueError(f"a record has no field {min(foreign)[:50]!r}; move it into the value or the headers")
+    return parse_fields(sources)
+
+
+def parse_fields(sources: Mapping[str, str]) -> RecordLine:
+    """The record whose fields have these JSON texts. :raises ValueError: one is invalid."""
+    headers: LineHeaders = ()
+    if (source := sources.get("headers", "[]")) != "[]":
+        try:
+            headers = tuple(islice(_parse_headers(source), MAX_HEADERS + 1))
+        except (json.JSONDecodeError, RecursionError) as error:
+            raise _invalid_json(error) from None
+        if len(headers) > MAX_HEADERS:
+            raise ValueError(f"it has more than {MAX_HEADERS:,} headers")
+    key, value = _field_bytes(sources.get("key", "null")), _field_bytes(sources["value"])
+    partition = _parse_partition(sources.get("partition", "null"))
+    timestamp = _parse_timestamp(sources.get("timestamp", "null"), "offset" in sources)
+    return RecordLine(key, value, headers, timestamp, partition, tuple(sources))
+
+
+def _invalid_json(error: json.JSONDecodeError | RecursionError) -> ValueError:
+    if isinstance(error, RecursionError):
+        return ValueError("it is nested too deeply")
+    if error.msg == "Extra data":
+        return ValueError("more text follows the record; end each record with a line feed")
+    return ValueError(f"it is not valid JSON at character {error.pos + 1}: {error.msg}")
 
 
 def _decode_line(line: bytes) -> str:
@@ -164,8 +179,8 @@ def _field_sources(text: str) -> dict[str, str]:
         raise ValueError("it has no value, because it is not a JSON object")
     row: dict[str, str] = {}
     for name, source in members(text):
-        if name in row and name in FIELDS:
-            raise ValueError(f"it has the field {name!r} twice")
+        if name in row:
+            raise ValueError(f"it has the field {name[:50]!r} twice")
         row[name] = source
     if "value" not in row:
         raise ValueError("it has no value")
@@ -174,15 +189,15 @@ def _field_sources(text: str) -> dict[str, str]:
 
 def _unquote(source: str) -> str:
     """The content of a JSON string, or the source text of any other value."""
-    return str(json.loads(source)) if source.startswith('"') else source
+    return _decode_string(source)[0] if source.startswith('"') else source
 
 
-def _field_bytes(source: str, normalize: bool) -> bytes | None:
+def _field_bytes(source: str) -> bytes | None:
     if source == "null":
         return None
     if source.startswith('"'):
-        return from_text(_unquote(source))
-    return (normalized(source) if normalize else source).encode()
+        return from_text(_decode_string(source)[0])
+    return source.encode()
 
 
 def _utf8(text: str) -> bytes:
@@ -192,7 +207,7 @@ def _utf8(text: str) -> bytes:
         raise ValueError(f"it has the unpaired surrogate {text[error.start]!a}, which UTF-8 cannot store") from None
 
 
-def _parse_headers(source: str, normalize: bool) -> Iterator[tuple[str, bytes | None]]:
+def _parse_headers(source: str) -> Iterator[tuple[str, bytes | None]]:
     """Headers from an object or an array of pairs. Either may be inside a string, as in a cell of a CSV file."""
     source = _unquote(source).strip(WHITESPACE)
     if source in ("null", ""):
@@ -204,7 +219,7 @@ def _parse_headers(source: str, normalize: bool) -> Iterator[tuple[str, bytes | 
             name, value = _header_pair(value)
         if len(_utf8(name)) > MAX_HEADER_NAME_BYTES:
             raise ValueError(f"a header name is longer than {MAX_HEADER_NAME_BYTES:,} bytes")
-        yield name, _field_bytes(value, normalize)
+        yield name, _field_bytes(value)
 
 
 def _header_pair(source: str) -> tuple[str, str]:
@@ -216,8 +231,10 @@ def _header_pair(source: str) -> tuple[str, str]:
     raise ValueError(f"its headers contain {source[:40]!r}, which is not a [name, value] pair")
 
 
-def _parse_number(source: str) -> Decimal | None:
+def _parse_number(source: str) -> Decimal | int | None:
     """A number, also one that is quoted or written as 3.0: pandas does that in columns with gaps."""
+    if len(source) < 20 and source.isdigit():
+        return int(source)
     text = _unquote(source)
     return Decimal(text) if NUMBER.fullmatch(text) else None
 
@@ -237,13 +254,15 @@ def _parse_timestamp(source: str, is_copy: bool) -> int | None:
     :param is_copy: the line has an offset, so it is a copy of a stored record,
         and keeps a time that looks like seconds.
     """
+    if source == "null":
+        return None
     date = _date_ms(_unquote(source)) if source.startswith('"') else None
     if date is not None:
         if date < 0:
             raise ValueError(f"its timestamp is {source[:40]}, before 1970")
         return date
     number = _parse_number(source)
-    if source == "null" or number == -1:
+    if number == -1:
         return None
     if number is not None and int(number) in RECENT_SECONDS and not is_copy:
         raise ValueError(f"its timestamp is {number}, in seconds; give milliseconds ({int(number * 1000)}) or a date")

@@ -215,8 +215,8 @@ class TailingTests(Live):
         await self.good("produce", "copies", "-J", text=copied)
         await self.good("produce", "things", "-J", text='{"value": {"x": 1}, "headers": {"from": "me"}}')
         self.assertEqual((await self.good("consume", "things", "-e", "-f", "%s %h\\n")).out, '{"x": 1} from=me\n')
-        ran = await self.good("produce", "things", "-J", text='{"value": 1, "Key": "a"}')
-        self.assertIn("ignored: Key. A record's fields are key, value,", ran.err)
+        ran = await self.ran("produce", "things", "-J", text='{"value": 1, "Key": "a"}')
+        self.assertIn("a record has no field 'Key'", ran.err)
         both = await self.good("consume", "orders", "copies", "-e", "-f", "%k\\n")
         self.assertEqual(sorted(both.out.split()), sorted([f"k{n}" for n in range(6)] * 2))
 

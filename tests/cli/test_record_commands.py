@@ -1,15 +1,20 @@
 """The records that `nebula produce` sends, and those that `nebula consume` prints and commits."""
 
 import json
+import sys
 from concurrent.futures import Future
-from contextlib import AbstractContextManager
-from unittest.mock import Mock
+from contextlib import AbstractContextManager, redirect_stderr
+from io import StringIO
+from unittest.mock import Mock, patch
 
-from nebula.cli import record_lines
+from nebula.cli import record_import
 from nebula.cli.commands import bench, consume
+from nebula.cli.main import root
+from nebula.cli.running import run
 from nebula.client import Message, TopicPartition
 from nebula.errors.client import DeliveryUnknown, NotAuthorised, RecordTooLarge
-from tests.cli.fake_cluster import FakeClusterCase, in_turn, partition, respond
+from nebula.testing import Broker
+from tests.cli.fake_cluster import CommandCase, FakeClusterCase, in_turn, partition, respond
 
 TIER = "quick"
 
@@ -26,8 +31,9 @@ class ProduceTests(FakeClusterCase):
     def setUp(self):
         super().setUp()
         self.topics["orders"], self.partitions = [partition(0), partition(1)], []
-        self.responses["publish_many"] = lambda _topic, rows, partition: [self.store(partition) for _ in rows]
-        self.responses["publish_later"] = lambda *_record, partition, **_more: finished(self.store(partition))
+        self.responses["publish_many"] = lambda _topic, rows, partition: [
+            self.store(row[4] or partition) for row in rows
+        ]
 
     def store(self, number):
         self.partitions.append(number)
@@ -36,7 +42,7 @@ class ProduceTests(FakeClusterCase):
     def test_tombstones_need_the_null_option(self):
         """If this failed, a line would delete its key in a compacted topic."""
         for option, empty in (("", b""), ("-Z", None)):
-            rows = [(key, value, [("h", b"1")]) for key, value in ((b"a", empty), (b"b", b"c=d"), (b"k", b"e"))]
+            rows = [(*pair, (("h", b"1"),), None, None) for pair in ((b"a", empty), (b"b", b"c=d"), (b"k", b"e"))]
             command, changes = f"produce orders-1 -K = -k k -H h=1 {option}", [("publish_many", "orders", rows)]
             self.expect(0, command, "3 records published", stdin="a=\nb=c=d\r\ne", changes=changes)
         self.assertEqual(set(self.partitions), {1})
@@ -52,7 +58,6 @@ class ProduceTests(FakeClusterCase):
         lines = '{"value": "v"}\n' * 4
         self.expect(1, "produce orders", "line 1. 0 records were published", stdin=lines, changes=None)
         error.results = [STORED, error, STORED, DeliveryUnknown()]
-        self.responses["publish_later"] = in_turn(*map(finished, error.results))
         phrases = (
             "line 2. 2 records were published. 1 other record may",
             "1 record of them came after",
@@ -60,25 +65,24 @@ class ProduceTests(FakeClusterCase):
         )
         for option in ("", "-J"):
             self.expect(1, f"produce orders {option}", *phrases, stdin=lines, changes=None)
-        self.responses["publish_later"] = in_turn(finished(STORED), error, finished(STORED))
-        self.expect(1, "produce orders -J", "line 2. 1 record was published.\n", stdin=lines)
 
     def test_partitions_of_json_lines(self):
         """If this failed, a copy would change partitions, or an existing topic would get more."""
         line = '{"value": "v", "partition": %d}'
         for option in ("", "--by-key", "-p 0"):
-            self.expect(0, f"produce orders -J {option}", "offset 7", stdin=line % 1)
+            self.expect(0, f"produce orders -J {option}", "offset 7", stdin=line % 1, changes=None)
         self.assertEqual(self.partitions, [1, None, 0])
         self.expect(1, "produce orders -J", "belongs to partition 2", stdin=line % 2)
         self.responses["offsets"] = {0: (0, 0), 1: (0, 0)}
         growth = [("create_topic", "new"), ("add_partitions", "new", 3)]
         for number in range(3):
-            self.expect(0, "produce new -J", stdin=line % number, changes=growth[:number])
+            self.expect(0, "produce new -J", stdin=line % number, changes=None)
+            self.assertEqual(self.client.changes[:-1], growth[:number])
 
     def test_options_that_would_be_ignored(self):
         """If this failed, records would be stored without the keys or headers that were asked for."""
         conflicts = [f"{form} {option}" for form in ("-J", "--csv") for option in ("-K =", "-k ''", "-H a=b")]
-        for options in (*conflicts, "-J -Z", "-J --csv", "--whole-rows", "--normalize-json", "-H a", "-H =b"):
+        for options in (*conflicts, "-J -Z", "-J --csv", "--whole-rows", "-H a", "-H =b"):
             self.expect(2, f"produce orders {options}")
 
     def test_a_benchmark_counts_only_acknowledged_records(self):
@@ -93,7 +97,7 @@ class ProduceTests(FakeClusterCase):
 
     def test_counts_and_partitions_span_batches(self):
         """If this failed, a long file would get too few partitions, or a wrong count of stored records."""
-        self.patch(record_lines, "MAX_BATCH_LINES", 2)
+        self.patch(record_import, "MAX_BATCH_RECORDS", 2)
         self.responses["offsets"] = {0: (0, 0)}
         lines = "".join(json.dumps({"value": "v", "partition": n}) + "\n" for n in (2, 0, 1, 3))
         self.expect(1, "produce new -J", "line 5", "4 records were", stdin=lines + "{", changes=None)
@@ -102,9 +106,16 @@ class ProduceTests(FakeClusterCase):
     def test_options_and_invalid_rows_of_a_table(self):
         """If this failed, an empty cell would delete its key unasked, or a partial import would succeed."""
         values = []
-        self.responses["publish_later"] = lambda _topic, _key, value, **_more: values.append(value) or finished(STORED)
+        self.responses["publish_many"] = lambda _topic, rows, partition: values.append(rows[0][1]) or [STORED]
         for option in ("", "-Z", "--whole-rows"):
-            self.expect(1, f"produce orders --csv {option}", "line 3", "1 record was", stdin="key,value\nk,\nshort\n")
+            self.expect(
+                1,
+                f"produce orders --csv {option}",
+                "line 3",
+                "1 record was",
+                stdin="key,value\nk,\nshort\n",
+                changes=None,
+            )
         self.assertEqual(values, [b"", None, b'{"key": "k", "value": ""}'])
 
     def test_a_benchmark_notices_an_early_failure(self):
@@ -113,6 +124,65 @@ class ProduceTests(FakeClusterCase):
             self.patch(bench, "IN_FLIGHT", in_flight)
             self.responses["publish_later"] = in_turn(finished(NotAuthorised()), finished(STORED))
             self.expect(1, "bench publish orders -n 2", changes=None)
+
+
+class FileTests(CommandCase):
+    """Imports into a real broker, with a batch for each record."""
+
+    def setUp(self):
+        super().setUp()
+        broker = self.enterContext(Broker())
+        self.address, self.client = broker.bootstrap, broker.client()
+        self.patch(record_import, "MAX_BATCH_RECORDS", 1)
+
+    def values(self, topic):
+        return [record.text() for record in self.client.consume(topic, until_end=True)]
+
+    def test_a_refused_file_stores_nothing(self):
+        """If this failed, the corrected file would duplicate the records before its bad line."""
+        configs = {"max.message.bytes": 500, "cleanup.policy": "compact", "message.timestamp.before.max.ms": 10**7}
+        self.client.create_topic("t", 1, configs=configs)
+        good = '{"key": "k", "value": "%s"}\n' % ("v" * 400)
+        for options, text, cause in (
+            ("-J", good + '{"key": "k", "value": "v",}', "not valid JSON"),
+            ("-J", good + '{"key": "k", "value": "v", "unit": "m"}', "no field 'unit'"),
+            ("-J", good + '{"value": "v"}', "has no key, and t is compacted"),
+            ("-J", good + '{"key": "k", "value": "v", "partition": 1}', "t has 1 partition"),
+            ("-J", good + '{"key": "k", "value": "v", "timestamp": "2099-01-01"}', "timestamp.after.max.ms"),
+            ("-J", good + '{"key": "k", "value": "v", "timestamp": "2001-01-01"}', "timestamp.before.max.ms"),
+            ("-K =", "k=v\nk=" + "v" * 440, "max.message.bytes is 500"),
+            ("--csv", 'key,value\nk,"v', "not a valid CSV row"),
+        ):
+            self.expect(1, f"produce t {options} {self.file('bad', text)}", "line 2", cause, "0 records were published")
+        self.expect(1, "produce t -K = -m k=v -m v", "has no key")
+        self.assertEqual(self.values("t"), [])
+        self.expect(0, f"produce t -J {self.file('good', good * 2)}", "2 records published")
+        self.expect(0, f"produce t -k k -z gzip {self.file('good', 'v' * 5000)}")
+        self.assertEqual(list(map(len, self.values("t"))), [400, 400, 5000])
+
+    def test_limits_of_other_topics(self):
+        """If this failed, a file would be stored in part in a new topic, or in one that validates schemas."""
+        self.expect(1, f"produce new {self.file('large', 'v' + chr(10) + 'v' * (2 << 20))}", "max.message.bytes")
+        self.assertEqual(self.client.topics(), [])
+        self.client.create_topic("t", configs={"confluent.value.schema.validation": True})
+        self.expect(1, f"produce t -Z -k k {self.file('plain', chr(10) + 'v')}", "line 2", "0 records were published")
+
+    def test_a_redirected_file(self):
+        """If this failed, `< FILE` would skip the check, or publish lines that the shell has already read."""
+        self.client.create_topic("t", 1)
+        for last, status in ("{", 1), ('{"value": "b"}', 0):
+            with open(self.file("lines", f'title\n{{"value": "a"}}\n{last}')) as file, patch.object(sys, "stdin", file):
+                file.buffer.readline()
+                with redirect_stderr(StringIO()):
+                    self.assertEqual(run(root, ["produce", "t", "-J", "-b", self.address]), status)
+        self.assertEqual(self.values("t"), ["a", "b"])
+
+    def test_a_message_is_one_record(self):
+        """If this failed, each line of a formatted JSON document would become a record."""
+        self.client.create_topic("t", 1)
+        self.expect(0, """produce t -m '{\n"a": 1\n}' -m ''""", "2 records published")
+        self.expect(0, """produce t -J -m '{\n"value": "v"\n}'""", "1 record published")
+        self.assertEqual(self.values("t"), ['{\n"a": 1\n}', "", "v"])
 
 
 class FakeRecords(AbstractContextManager):

@@ -4,18 +4,20 @@ from __future__ import annotations
 
 import io
 import json
-from concurrent.futures import Future
-from functools import partial
+from types import SimpleNamespace
 from typing import Any
 
 import click
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli.csv_records import csv_as_json_lines
-from nebula.cli.record_lines import JsonPublisher, TextFormat, TextPublisher, batches, parsed
+from nebula.cli import record_lines
+from nebula.cli.csv_records import csv_records
+from nebula.cli.record_import import RecordImport
+from nebula.cli.record_lines import json_records, lines_of, text_records, without_ends
 from nebula.client.core.values import time_ms
 from nebula.errors.client import DeliveryTimeout, DeliveryUnknown
 from nebula.records.lines import as_text
+from nebula.records.lines import parse_line as parsed
 from nebula.text_files import UnclearText
 
 TIER = "quick"
@@ -27,34 +29,32 @@ class Client:
     def __init__(self, room: int = 1 << 30) -> None:
         self.room, self.taken = room, list[Any]()
 
-    def topics(self, internal: bool) -> list[str]:
-        return ["t"]
+    def describe_topic(self, topic: str, offsets: bool) -> Any:
+        return SimpleNamespace(partitions=[0, 1])
 
-    def offsets(self, topic: str) -> dict[int, tuple[int, int]]:
-        return {0: (0, 0), 1: (0, 0)}
-
-    def publish_later(self, topic: str, key: Any, value: Any, **more: Any) -> Future[Any]:
-        future: Future[Any] = Future()
-        self.taken.append((key, value, more))
-        if len(self.taken) <= self.room:
-            future.set_result({})
-        else:
-            future.set_exception((DeliveryUnknown if len(self.taken) == self.room + 1 else DeliveryTimeout)("late"))
-        return future
+    def topic_configs(self, topic: str) -> dict[str, Any]:
+        return {}
 
     def publish_many(self, topic: str, rows: Any, partition: int | None) -> list[Any]:
         self.taken += rows
-        return [{} for _ in rows]
+        if len(rows) <= self.room:
+            return [{} for _ in rows]
+        error = DeliveryUnknown("late")
+        error.results = [{}] * self.room + [error] + [DeliveryTimeout("late")] * (len(rows) - self.room - 1)
+        raise error
+
+
+def importer(client: Any = None) -> RecordImport:
+    return RecordImport(client or Client(), "t", None, False)
 
 
 class ImportTests(SynchronousTestCase):
-    """Files of records."""
+    """Streams of records."""
 
-    def sent(self, data: bytes, client: Client) -> JsonPublisher:
-        publisher = JsonPublisher(client, "t", None, False)  # type: ignore[arg-type]
-        for lines in batches(io.BytesIO(data)):
-            publisher.publish(lines)
-        return publisher
+    def sent(self, data: bytes, client: Client) -> None:
+        publisher = importer(client)
+        for batch in publisher.batches(json_records(lines_of(io.BytesIO(data)))):
+            publisher.publish(batch)
 
     def test_values_come_back(self) -> None:
         """If this failed, a copy would hold other values than its topic."""
@@ -71,7 +71,7 @@ class ImportTests(SynchronousTestCase):
             line = json.dumps({"key": as_text(value), "value": as_text(value), "headers": [["h", as_text(value)]]})
             record = parsed(line.encode())
             assert record is not None
-            self.assertEqual((record.key, record.value, record.headers), (value, value, [("h", value)]))
+            self.assertEqual((record.key, record.value, record.headers), (value, value, (("h", value),)))
 
     def test_files_of_the_first_release(self) -> None:
         """If this failed, backups that exist could not be read any more."""
@@ -102,9 +102,8 @@ class ImportTests(SynchronousTestCase):
         for given in (1766300000, "1766300000", 1766300000.0):
             line = json.dumps({"value": "v", "timestamp": given}).encode()
             self.assertIn("give milliseconds (1766300000000)", str(self.assertRaises(ValueError, parsed, line)))
-        copied = parsed(b'{"value": "v", "timestamp": 1766300000, "offset": 7}')
-        assert copied is not None
-        self.assertEqual(time_ms("time", copied.timestamp_ms), 1766300000)
+        self.sent(b'{"value": "v", "timestamp": 1766300000, "partition": 0, "offset": 7}', client := Client())
+        self.assertEqual(time_ms("time", client.taken[0][3]), 1766300000)
 
     def test_times_as_text(self) -> None:
         """If this failed, some times in tables would be read as dates of the year 1701."""
@@ -133,17 +132,21 @@ class ImportTests(SynchronousTestCase):
             assert record is not None
             self.assertEqual((record.partition, record.timestamp_ms), (2, 2))
 
-    def test_wrong_columns(self) -> None:
-        """If this failed, a file whose column is called Key would be published without keys,
-        and nobody would hear of it."""
-        lines = b'{"value": 1, "Key": "a"}\n{"value": 1, "time": 5}\n{"value": 1, "topic": "t", "offset": 7}\n'
-        self.assertEqual(self.sent(lines, Client()).ignored_fields, {"Key", "time"})
-
     def test_large_files(self) -> None:
         """If this failed, a file would wait for the cluster every few lines,
         or its lines would not fit into the memory."""
-        self.assertEqual([len(lines) for lines in batches(io.BytesIO(b"x\n" * 7000))], [5000, 2000])
-        self.assertEqual([len(lines) for lines in batches(io.BytesIO((b"x" * 2_000_000 + b"\n") * 4))], [3, 1])
+        for texts, counts in ([b"x"] * 7000, [5000, 2000]), ([b"x" * 2_000_000] * 4, [3, 1]):
+            self.assertEqual(list(map(len, importer().batches(text_records(texts, None, None, False, ())))), counts)
+        self.patch(record_lines, "MAX_LINE_BYTES", 4)
+        file = io.BytesIO(b"abc\n" + b"x" * 100)
+        self.assertIn("line 2 is longer", str(self.assertRaises(UnclearText, list, lines_of(file))))
+        self.assertEqual(file.tell(), 9)
+
+    def test_a_pipe_does_not_wait_for_a_full_batch(self) -> None:
+        """If this failed, a record from a slow program would stay unpublished, also before an empty line."""
+        waits = iter([False, True, True])
+        records = json_records([b'{"value": 1}', b"\n", b'{"value": 2}'])
+        self.assertEqual(list(map(len, importer().batches(records, lambda: next(waits)))), [1, 1])
 
     def test_an_outage(self) -> None:
         """If this failed, nobody would know where to go on after the cluster was away."""
@@ -158,13 +161,10 @@ class ImportTests(SynchronousTestCase):
         """If this failed, a file from an editor or shell of Windows would give other keys than it shows."""
         text = "k1=größe\r\nk2=ĊࠊX\r\n\r\nlast=1"
         for encoding in ("utf-8", "utf-8-sig", "utf-16", "utf-32"):
-            client = Client()
-            publisher = TextPublisher(client, "t", None, TextFormat(b"=", None, False, []))  # type: ignore[arg-type]
-            for lines in batches(io.BytesIO(text.encode(encoding))):
-                publisher.publish(lines)
+            records = text_records(without_ends(lines_of(io.BytesIO(text.encode(encoding)))), b"=", None, False, ())
             wanted = [(b"k1", "größe".encode()), (b"k2", "ĊࠊX".encode()), (None, b""), (b"last", b"1")]
-            self.assertEqual([row[:2] for row in client.taken], wanted, encoding)
-        self.assertEqual(list(batches(io.BytesIO(b"caf\xe9\n\xff\xfe"))), [[b"caf\xe9\n", b"\xff\xfe"]], "bytes stay")
+            self.assertEqual([record[:2] for _number, record in records], wanted, encoding)
+        self.assertEqual(list(lines_of(io.BytesIO(b"caf\xe9\n\xff\xfe"))), [b"caf\xe9\n", b"\xff\xfe"], "bytes stay")
 
 
 class TableTests(SynchronousTestCase):
@@ -172,15 +172,15 @@ class TableTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.said: list[str] = []
-        self.patch(click, "echo", lambda text, err: self.said.append(text))
 
     def published(self, text: str, encoding: str = "utf-8", null: bool = False) -> list[tuple[Any, Any, Any]]:
         """Key, value, and what else each record has."""
-        client = Client()
-        publisher = JsonPublisher(client, "t", None, False)  # type: ignore[arg-type]
-        for lines in batches(io.BytesIO(text.encode(encoding)), convert=partial(csv_as_json_lines, null=null)):
-            publisher.publish(lines)
-        return [(key, value, {k: v for k, v in more.items() if v}) for key, value, more in client.taken]
+        records = csv_records(lines_of(io.BytesIO(text.encode(encoding))), self.said.append, null)
+        return [
+            (*record[:2], {name: each for name, each in zip(record._fields[2:5], record[2:5], strict=True) if each})
+            for _line, record in records
+            if record
+        ]
 
     def test_columns_of_records(self) -> None:
         """If this failed, a column would be published as text, or not at all."""
@@ -189,7 +189,7 @@ class TableTests(SynchronousTestCase):
             ",base64:/w==,2026-11-25T10:00:00+00:00,,\r\nk3,,,0.0,[]\r\n"
         )
         rows = [
-            (b"k1", b'a, "b"\nc', {"timestamp_ms": 1766300000000, "partition": 1, "headers": [("h", b"x")]}),
+            (b"k1", b'a, "b"\nc', {"timestamp_ms": 1766300000000, "partition": 1, "headers": (("h", b"x"),)}),
             (None, b"\xff", {"timestamp_ms": 1795600800000}),
             (b"k3", b"", {}),
         ]
@@ -208,7 +208,17 @@ class TableTests(SynchronousTestCase):
                 (b"8", {"key": "8", "name": "a,b", "timestamp": ""}),
             ],
         )
-        self.assertEqual(self.said, ["no column is named value, so each row is published as JSON"])
+        self.assertEqual(
+            self.said, ["the columns are not just a record's value, key and so on, so each row is published as JSON"]
+        )
+
+    def test_no_column_is_dropped(self) -> None:
+        """If this failed, only the column `value` of a table would be stored."""
+        for names in "sensor,unit,value", "key,topic,value", "value,offset,timestamp":
+            ((_key, value, _more),) = self.published(f"{names}\na,b,c\n")
+            self.assertEqual(json.loads(value), dict(zip(names.split(","), "abc", strict=True)))
+        copy = self.published("topic,partition,offset,key,value\nt,1,7,k,v\n")
+        self.assertEqual(copy, [(b"k", b"v", {"partition": 1})])
 
     def test_as_people_save_them(self) -> None:
         """If this failed, a table from a spreadsheet or a database would give other records than a clean one."""
@@ -233,6 +243,8 @@ class TableTests(SynchronousTestCase):
             ("Orders,,\nid,name,sum\n1,a,2\n", "line 2 has 'name' in column 2, which has no name"),
             ("Orders\nid,name\n1,a\n", "Delete any title"),
             ("Title,\nkey,value,\nk,v,lost\n", "line 3 has 'lost' in column 3"),
+            (",sum\n1,5\n4711,7\n", "line 3 has '4711' in column 1, which has no name"),
+            ("Exported,today\nBy,Ada\nkey,value\nk,v\n", "line 3 looks like the header row"),
             (",sum\n2026-11-25,7\n", "in column 1, which has no name"),
         ):
             self.assertIn(why, str(self.assertRaises(UnclearText, self.published, table)))
@@ -249,5 +261,5 @@ class TableTests(SynchronousTestCase):
             self.assertIn(why, str(self.assertRaises(UnclearText, self.published, start + rest)))
         self.assertIn("'value' twice", str(self.assertRaises(UnclearText, self.published, "value,value\n")))
         self.assertIn("line 1 is not UTF-8", str(self.assertRaises(UnclearText, self.published, "größe\n", "cp1252")))
-        slip = self.assertRaises(click.ClickException, self.published, start + "a,1766300000\n")
-        self.assertRegex(str(slip), r"^line 4: .* in seconds; .*\. 1 record was published$")
+        slip = self.assertRaises(UnclearText, self.published, start + "a,1766300000\n")
+        self.assertRegex(str(slip), "^line 4 is not a record: .* in seconds")

@@ -29,20 +29,20 @@ class LineTests(SynchronousTestCase):
     def test_round_trip(self, key: Any, value: Any, headers: Any, timestamp: int) -> None:
         """If this failed, a copy made with lines would differ from its topic."""
         line = format_line("t", 3, 7, timestamp, key, value, headers)
-        self.assertEqual(parsed(line)[:5], (key, value, headers, 3, timestamp))
+        self.assertEqual(parsed(line)[:5], (key, value, tuple(headers), timestamp, 3))
 
     def test_json_is_stored_as_written(self) -> None:
         """If this failed, numbers would lose digits, and a JSON key would hash differently than from
         other producers."""
         for source in ('{"id":1}', '[1.10, 1E2 ,12345678901234567.89,"ü\\u00fc"]', "9" * 5000, "-0.0", '{"a":1,"a":2}'):
             record = parsed(f'{{ "key" :{source}, "headers":{{"h": {source} }},"value":\t{source}}}\r\n')
-            self.assertEqual(record[:3], (source.encode(), source.encode(), [("h", source.encode())]))
+            self.assertEqual(record[:3], (source.encode(), source.encode(), (("h", source.encode()),)))
 
     def test_forms_of_headers(self) -> None:
         """If this failed, a repeated header would be lost, or a table's export would come back with other headers."""
         table = '[{"name": "h", "value": "1"}, {"value": null, "name": "h"}]'
         for source in ('{"h": 1, "h": null}', '[["h", "1"], ["h", null]]', table, json.dumps(table)):
-            self.assertEqual(parsed(f'{{"value": 1, "headers": {source}}}').headers, [("h", b"1"), ("h", None)])
+            self.assertEqual(parsed(f'{{"value": 1, "headers": {source}}}').headers, (("h", b"1"), ("h", None)))
 
     @in_tier("gate")
     def test_header_limit(self) -> None:
@@ -64,6 +64,9 @@ class LineTests(SynchronousTestCase):
         or the error would not name the cause."""
         for rest, cause in {
             ', "value": 2}': "twice",
+            ', "Key": "k"}': "no field 'Key'",
+            ', "topic": "sensors/1"}': "no field 'topic'",
+            ', "offset": 0.3}': "no field 'offset'",
             "} {}": "line feed",
             ",}": "Expecting",
             ', "headers": ["ab"]}': "pair",

@@ -64,14 +64,3 @@ class OlderFormTests(SynchronousTestCase):
         self.assertEqual(("'+49" in body, "escape_formulas=false" in notice), (True, True))
         body, notice = self.get("t/records?format=csv&escape_formulas=false")
         self.assertEqual(("'+49" in body, notice), (False, ""))
-
-    def test_json_keys(self) -> None:
-        """If this failed, `produce -J` would not say why a tombstone misses a key that 0.2.0 stored."""
-        options = ((), ("--normalize-json",), ("--no-normalize-json",))
-        errors = [
-            self.run_command("produce", "t", "-J", *option, text='{"key":{"id":1},"value":null}').err
-            for option in options
-        ]
-        self.assertEqual(["--normalize-json" in error for error in errors], [True, False, False])
-        keys = [record.key for record in self.client.consume("t", until_end=True)]
-        self.assertEqual(keys, [b'{"id":1}', b'{"id": 1}', b'{"id":1}'])

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import io
 import os
 import shlex
-from functools import partial
+from collections.abc import Callable, Iterable
+from functools import cache, partial
 from typing import TYPE_CHECKING, Any, BinaryIO
 
 import click
@@ -13,22 +13,21 @@ import click
 from nebula.cli import names
 from nebula.cli.arguments import parse_header, unescape
 from nebula.cli.cluster import BrokerList, brokers_option, connect, parse_partition
-from nebula.cli.csv_records import csv_as_json_lines
-from nebula.cli.output import format_count, printable, progress
+from nebula.cli.csv_records import csv_records
+from nebula.cli.output import format_count, progress
 from nebula.cli.record_lines import (
-    JsonPublisher,
-    LinePublisher,
-    TextFormat,
-    TextPublisher,
+    NumberedRecords,
     argument_bytes,
-    batches,
-    bytes_read,
+    json_records,
+    lines_of,
     size_of,
+    text_records,
+    without_ends,
+    would_wait,
 )
-from nebula.text_files import UnclearText
 
 if TYPE_CHECKING:
-    from nebula.client import NebulaClient
+    from nebula.cli.record_import import RecordImport
 
 
 class RecordsFile(click.File):
@@ -44,7 +43,11 @@ class RecordsFile(click.File):
 @click.argument("topic", shell_complete=names.topics)
 @click.argument("file", type=RecordsFile("rb"), default="-")
 @click.option(
-    "-m", "--message", "messages", multiple=True, help="Publish this text instead of a file; may be repeated."
+    "-m",
+    "--message",
+    "messages",
+    multiple=True,
+    help="Publish this text as one record, instead of a file; may be repeated.",
 )
 @click.option(
     "-J", "--json", "as_json", is_flag=True, help="Read each line as a JSON record, in the format of `consume -J`."
@@ -54,11 +57,11 @@ class RecordsFile(click.File):
     "as_csv",
     is_flag=True,
     help="Read FILE as CSV with a header row. "
-    "The columns are value, key, headers, timestamp and partition, as with -J. "
-    "Without a value column, each row is published as JSON.",
+    "Columns named value, key, headers, timestamp and partition are those fields, as with -J. "
+    "With any other column, or without value, each row is published as JSON.",
 )
 @click.option(
-    "--whole-rows", is_flag=True, help="With --csv: publish each row as JSON even if a column is named value."
+    "--whole-rows", is_flag=True, help="With --csv: publish each row as JSON even if its columns are a record's fields."
 )
 @click.option(
     "-K",
@@ -80,12 +83,6 @@ class RecordsFile(click.File):
 @click.option(
     "--by-key", is_flag=True, help="With -J or --csv: partition by key, and ignore the partitions in the input."
 )
-@click.option(
-    "--normalize-json/--no-normalize-json",
-    default=None,
-    help="With -J or --csv: store JSON keys, values and headers with spaces and ASCII escapes, as Nebula 0.2.0 did. "
-    "By default they are stored as written.",
-)
 @brokers_option
 def produce(
     topic: str,
@@ -101,10 +98,11 @@ def produce(
     compression: str | None,
     null: bool,
     by_key: bool,
-    normalize_json: bool | None,
     brokers: BrokerList,
 ) -> None:
     """Publish each line of FILE (default: standard input) to TOPIC. Exits once a quorum has all records on disk.
+
+    A regular file is checked completely before its first record is published. A pipe is published as it arrives.
 
     With -J, records keep the timestamp and partition given in their lines,
     so `consume -J` piped into `produce -J` copies a topic.
@@ -115,59 +113,50 @@ def produce(
         raise click.UsageError("with -J, each line defines its whole record: omit -K, -k, -H and -Z")
     if whole_rows and not as_csv:
         raise click.UsageError("--whole-rows applies to CSV files: add --csv")
-    if normalize_json and not (as_json or as_csv):
-        raise click.UsageError("--normalize-json applies to JSON lines and CSV rows: add -J or --csv")
-    parsed_headers = [parse_header(text) for text in headers]
     delimiter = argument_bytes(unescape(key_delimiter)) if key_delimiter else None
-    if messages:
-        file = io.BytesIO(b"".join(argument_bytes(text) + b"\n" for text in messages))
-    elif file.isatty():
-        click.echo("enter one record per line; press Ctrl-D to finish", err=True)
+    fixed_key, pairs = None if key is None else argument_bytes(key), list(map(parse_header, headers))
+    notify = cache(partial(click.echo, err=True))  # a file is read twice
+
+    def records(lines: Iterable[bytes]) -> NumberedRecords:
+        if as_csv:
+            return csv_records(lines, notify, null, whole_rows)
+        if as_json:
+            return json_records(lines)
+        return text_records(lines if messages else without_ends(lines), delimiter, fixed_key, null, tuple(pairs))
+
+    if not messages and file.isatty():
+        notify("enter one record per line; press Ctrl-D to finish")
     elif not as_csv and not as_json and str(getattr(file, "name", "")).endswith(".csv"):
-        click.echo("each line is published unchanged, including the first; add --csv to read the file as CSV", err=True)
-    fixed_key = None if key is None else argument_bytes(key)
-    with connect(brokers, compression=compression) as client, progress("publishing", size_of(file), "B") as on_progress:
+        notify("each line is published unchanged, including the first; add --csv to read the file as CSV")
+    from nebula.cli.record_import import RecordImport
+
+    with connect(brokers, compression=compression) as client:
         topic, partition = parse_partition(client, topic, partition)
-        is_new = _is_missing(client, topic)
-        if as_json or as_csv:
-            publisher: LinePublisher = JsonPublisher(client, topic, partition, by_key, bool(normalize_json))
+        importer = RecordImport(client, topic, partition, by_key, compression)
+        if messages:
+            for batch in list(importer.batches(records(map(argument_bytes, messages)))):
+                importer.publish(batch)
+        elif size_of(file):
+            _publish_file(importer, file, records)
         else:
-            publisher = TextPublisher(client, topic, partition, TextFormat(delimiter, fixed_key, null, parsed_headers))
-        try:
-            position = bytes_read(file)
-            table_lines = partial(csv_as_json_lines, null=null, whole_rows=whole_rows)
-            for lines in batches(file, not messages, table_lines if as_csv else iter):
-                publisher.publish(lines)
-                previous, position = position, bytes_read(file)
+            for batch in importer.batches(records(lines_of(file)), partial(would_wait, file)):
+                importer.publish(batch)
+    where = " (partition {partition}, offset {offset})".format(**importer.last_result) if importer.count == 1 else ""
+    notify(f"{format_count(importer.count, 'record')} published to {topic}{where}")
+    if importer.is_new_topic and importer.count:
+        notify(f"the topic {topic} did not exist, and was created")
+
+
+def _publish_file(
+    importer: RecordImport, file: BinaryIO, records: Callable[[Iterable[bytes]], NumberedRecords]
+) -> None:
+    """Read a regular file twice: to check all its records, and then to publish them."""
+    start = file.tell()
+    for activity in "checking", "publishing":
+        position = file.seek(start)
+        with progress(activity, size_of(file) - start, "B") as on_progress:
+            for batch in importer.batches(records(lines_of(file))):
+                if activity == "publishing":
+                    importer.publish(batch)
+                previous, position = position, file.tell()
                 on_progress(position - previous)
-        except UnclearText as error:
-            raise click.ClickException(f"{error}. {publisher.stored()}") from error
-    where = " (partition {partition}, offset {offset})".format(**publisher.last_result) if publisher.count == 1 else ""
-    click.echo(f"{format_count(publisher.count, 'record')} published to {topic}{where}", err=True)
-    if is_new and publisher.count:
-        click.echo(f"the topic {topic} did not exist, and was created", err=True)
-    if isinstance(publisher, JsonPublisher):
-        _print_notices(publisher, chose_spelling=normalize_json is not None)
-
-
-def _is_missing(client: NebulaClient, topic: str) -> bool:
-    from nebula.errors import NoSuchTopic, NotAuthorised
-
-    try:
-        client.describe_topic(topic, offsets=False)
-    except (NoSuchTopic, NotAuthorised) as refused:
-        return isinstance(refused, NoSuchTopic)
-    return False
-
-
-def _print_notices(publisher: JsonPublisher, chose_spelling: bool) -> None:
-    if publisher.key_depends_on_spelling and not chose_spelling:
-        click.echo(
-            "JSON keys were stored as written. "
-            "To replace or delete keys that Nebula 0.2.0 stored, add --normalize-json; "
-            "--no-normalize-json hides this notice",
-            err=True,
-        )
-    if publisher.ignored_fields:
-        left_out = ", ".join(printable(name.encode("utf-8", "replace")) for name in sorted(publisher.ignored_fields))
-        click.echo(f"ignored: {left_out}. A record's fields are key, value, headers, timestamp and partition", err=True)

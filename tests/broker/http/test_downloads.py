@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.admin.decoders import describe_bytes
 from nebula.broker.http import downloads
 from nebula.broker.http.downloads import IncompleteDownload, form_of
-from nebula.cli.record_lines import parsed
+from nebula.records.lines import parse_line
 
 TIER = "quick"
 
@@ -46,10 +46,10 @@ class DownloadTests(SynchronousTestCase):
         lines = saved("json", *values, b'{\n"n": 0.10000000000000000001}').splitlines()
         self.assertEqual(json.loads(lines[0])["value"]["id"], 7)
         self.assertIn(b"0.10000000000000000001", lines.pop())
-        copies = [parsed(line) for line in lines]
+        copies = [parse_line(line) for line in lines]
         self.assertEqual(tuple(copy.value for copy in copies), values)
         self.assertEqual(
-            (copies[0].key, copies[0].headers, copies[0].timestamp_ms), (b"k", [("h", b"\xff")], 1766223594500)
+            (copies[0].key, copies[0].headers, copies[0].timestamp_ms), (b"k", (("h", b"\xff"),), 1766223594500)
         )
 
     def test_a_column_for_each_field(self) -> None:

@@ -36,7 +36,7 @@ class PostedTests(SynchronousTestCase):
     def test_bytes_in_the_url(self) -> None:
         """If this failed, different keys would be stored as one, and compaction would merge them."""
         (record,) = posted(b"v", "key=M%FCller;42&header=ct=text/plain;charset=%FF&header=b=base64:/w==")
-        self.assertEqual(record[:3], (b"M\xfcller;42", b"v", [("ct", b"text/plain;charset=\xff"), ("b", b"\xff")]))
+        self.assertEqual(record[:3], (b"M\xfcller;42", b"v", (("ct", b"text/plain;charset=\xff"), ("b", b"\xff"))))
         self.assertEqual([self.status(b"", query) for query in ("key=base64:+w==", "header=%FF=1")], [400, 400])
 
     def test_parameters_are_defaults(self) -> None:
@@ -44,7 +44,7 @@ class PostedTests(SynchronousTestCase):
         body = '{"value": 1}\n{"value": 2, "key": null, "headers": [], "partition": 0}'.encode("utf-16")
         self.assertEqual(
             posted(body, "key=k&header=h=1&partition=2", LINES),
-            [(b"k", b"1", [("h", b"1")], 5, 2), (None, b"2", [], 5, 0)],
+            [(b"k", b"1", (("h", b"1"),), 5, 2), (None, b"2", (), 5, 0)],
         )
 
     def test_lines_that_are_no_records(self) -> None:
@@ -70,25 +70,6 @@ class PostedTests(SynchronousTestCase):
         ]
         self.assertEqual([self.status(*case) for case in refused], [400] * 4)
 
-    def test_normalized_json(self) -> None:
-        """If this failed, a tombstone would miss the key that 0.2.0 stored silently,
-        or normalizing would round a number."""
-        body = '{"key":{"id":1e3,"in":"é"},"value":[0.12345678901234567890123],"headers":{"h":[1,2]}}'.encode()
-        (record,), _, notices = posted_body(body, "normalize_json=true", NDJSON)
-        self.assertEqual(
-            record[:3], (b'{"id": 1000.0, "in": "\\u00e9"}', b"[0.12345678901234567890123]", [("h", b"[1, 2]")])
-        )
-        self.assertEqual(notices, [])
-        (record,), _, (notice,) = posted_body(body, "", NDJSON)
-        self.assertEqual(record.key, '{"id":1e3,"in":"é"}'.encode())
-        self.assertIn("normalize_json=true", notice)
-        for quiet, query in (
-            (body, "normalize_json=false"),
-            (b'{"key":7,"value":{"a":1}}', ""),
-            (b'{"key":"{\\"a\\":1}","value":1}', ""),
-        ):
-            self.assertEqual(posted_body(quiet, query, NDJSON).notices, [])
-
     def test_copied_headers(self) -> None:
         """If this failed, a webhook's event type would be lost, or its password be stored in the topic."""
         sent = [("ce-id", b"\xfc"), ("ce-id", b"2"), ("x-event", b"push"), ("authorization", b"a"), ("cookie", b"c")]
@@ -100,7 +81,7 @@ class PostedTests(SynchronousTestCase):
             ("copy_header=ce-*&copy_header=X-Event", 3),
             ("copy_header=*", 3),
         ):
-            self.assertEqual(posted(b"", query, *sent)[0].headers, sent[:count])
+            self.assertEqual(posted(b"", query, *sent)[0].headers, tuple(sent[:count]))
         self.assertEqual(self.status(b"", "copy_header=Authorization"), 400)
 
     def test_gzip(self) -> None:
@@ -133,5 +114,5 @@ class PostedTests(SynchronousTestCase):
         body = b'{"value": null, "headers": {"h": "1"}}\n\n{"value": ""}'
         self.assertEqual(
             [row[1:3] for row in posted(body, "copy_header=id&header=u=2", NDJSON, ("id", b"7"))],
-            [(None, [("h", b"1"), ("id", b"7")]), (b"", [("u", b"2"), ("id", b"7")])],
+            [(None, (("h", b"1"), ("id", b"7"))), (b"", (("u", b"2"), ("id", b"7")))],
         )

@@ -16,7 +16,7 @@ from nebula.broker.settings import WORDS
 from nebula.cluster.configs import effective_config
 from nebula.cluster.topics import INTERNAL, Topic
 from nebula.records.batch import HEADER_SIZE
-from nebula.records.lines import BASE64, FIELDS, MAX_HEADERS, RecordLine, parse_line, unknown_fields
+from nebula.records.lines import BASE64, MAX_HEADERS, RecordLine, parse_line, unknown_fields
 from nebula.records.partitioner import partition_of
 from nebula.records.record import HeaderPair, build_batch
 from nebula.text_files import UnclearText, lines_as_utf8
@@ -34,9 +34,6 @@ NDJSON = "application/x-ndjson"
 With the others, a body that has no record line is still one value."""
 STORED_WHOLE = "No line of the body is a record, so the body was stored as one value. lines=true refuses such a body"
 STORED_AS_LINES = "Each line was stored as a record. lines=false stores the body as one value"
-KEYS_AS_WRITTEN = (
-    "JSON keys were stored as written. To replace or delete keys that Nebula 0.2.0 stored, add normalize_json=true"
-)
 CREDENTIALS = ("authorization", "proxy-authorization", "cookie")
 """Request headers that are never copied into records."""
 
@@ -128,12 +125,11 @@ def posted_records(call: HttpCall, now_ms: int) -> PostedBody:
     key = _parameter_bytes("key", call.query["key"][-1]) if "key" in call.query else None
     partition = whole_number("partition", call.query["partition"][-1]) if "partition" in call.query else None
     headers = [_header_parameter(each) for each in call.query.get("header", ())]
-    copied = _copied_headers(call)
-    default_headers = headers + copied
+    copied = tuple(_copied_headers(call))
+    default_headers = (*headers, *copied)
     if len(default_headers) > MAX_HEADERS:
         raise RecordRequestRefused(400, f"A record may have at most {MAX_HEADERS:,} headers.")
     whole = [PostedRecord(key, body, default_headers, now_ms, partition)]
-    normalize = flag(call, "normalize_json")
     if not may_have_lines(call):
         return PostedBody(whole, False)
     notices = []
@@ -142,9 +138,7 @@ def posted_records(call: HttpCall, now_ms: int) -> PostedBody:
             return PostedBody(whole, False, reasons)
         notices.append(STORED_AS_LINES)
     records: list[PostedRecord] = []
-    for line in _lines(body, bool(normalize)):
-        if normalize is None and KEYS_AS_WRITTEN not in notices and line.key_depends_on_spelling():
-            notices.append(KEYS_AS_WRITTEN)
+    for line in _lines(body):
         if len(records) >= MAX_RECORDS:
             raise RecordRequestRefused(413, f"One request may have at most {MAX_RECORDS:,} records.")
         record = PostedRecord(
@@ -158,17 +152,13 @@ def posted_records(call: HttpCall, now_ms: int) -> PostedBody:
     return PostedBody(records, True, notices)
 
 
-def _lines(body: bytes, normalize: bool) -> Iterator[RecordLine]:
+def _lines(body: bytes) -> Iterator[RecordLine]:
     number = 0
     try:
         for text in lines_as_utf8(io.BytesIO(body)):
             number += 1
-            line = parse_line(text, normalize)
-            if line is None:
-                continue
-            if unknown := line.fields - FIELDS:  # the CLI prints a warning, for which a response has no place
-                raise ValueError(f"a record has no field {min(unknown)[:50]!r}")
-            yield line
+            if (line := parse_line(text)) is not None:
+                yield line
     except UnclearText as error:
         raise RecordRequestRefused(400, f"The body cannot be decoded: {error}.") from None
     except ValueError as error:
