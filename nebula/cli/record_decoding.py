@@ -9,6 +9,7 @@ import click
 
 from nebula.cli.cluster import credentials
 from nebula.cli.output import printable
+from nebula.cli.record_format import DecodedBytes
 from nebula.schemas import RegistryRefusal, UndecodableValue
 from nebula.schemas.store import SCHEMAS_TOPIC
 from nebula.schemas.values import (
@@ -60,7 +61,9 @@ def decoded_records(
                     warned.add("reshaped")
                     click.echo(RESHAPED.format(option="--as-declared"), err=True)
                 schema = declared_form(schema) if as_declared else schema
-                return decoded_json(schema, framed[1]).encode("utf-8", "backslashreplace")
+                text = DecodedBytes(decoded_json(schema, framed[1]).encode("utf-8", "backslashreplace"))
+                text.stored_size = len(data or b"")
+                return text
             if framed is not None and part == "value" and (why := decoder.why_foreign(framed[0], subject)):
                 raise UndecodableValue(why)
             if framed is not None and part == "value" and "unseen" in warned and user:

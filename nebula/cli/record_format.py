@@ -70,6 +70,8 @@ def parse_format(text: str, escape_controls: bool = False) -> RecordFormatter:
             raise click.UsageError(f"-f: %{letter} is unknown; the valid fields are {valid} and %%")
     if escape_controls:
         return lambda record: template % tuple(_escape_controls(field(record)) for field in fields)
+    if len(fields) == 1:  # as the default has
+        return lambda record: template % fields[0](record)
     return lambda record: template % tuple([field(record) for field in fields])
 
 

@@ -8,7 +8,7 @@ import re
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack
-from itertools import chain, islice, tee
+from itertools import chain, islice
 from typing import TYPE_CHECKING
 
 import click
@@ -17,7 +17,7 @@ from nebula.cli import names
 from nebula.cli.arguments import as_declared_option, parse_start
 from nebula.cli.cluster import BrokerList, brokers_option, check_utf8, connect, parse_partition
 from nebula.cli.output import progress
-from nebula.cli.record_format import DecodedBytes, RecordFormatter, format_json, parse_format
+from nebula.cli.record_format import RecordFormatter, format_json, parse_format
 from nebula.cli.record_lines import argument_bytes
 
 if TYPE_CHECKING:
@@ -169,33 +169,15 @@ def consume(
                     records.seek(tp.topic, tp.partition, offset)
                 selected = chain(tail, records)
             if decode or (decode is None and not as_json and not raw):
-                selected = _decoded(client, selected, not decode and not is_terminal, as_declared)
+                from nebula.cli.record_decoding import decoded_records
+
+                selected = decoded_records(client, selected, not decode and not is_terminal, as_declared)
             on_progress = stack.enter_context(progress("consuming", min(total, count or total)))
             for matches in filters:
                 selected = filter(matches, selected)
             _print(islice(selected, count), formatter, on_progress, is_buffered=bool(end) and not is_terminal)
             if group:
                 records.commit()  # closing does not commit the last record
-
-
-def _decoded(
-    client: NebulaClient, records: Iterator[Message], own_schemas_only: bool, as_declared: bool | None
-) -> Iterator[Message]:
-    """Records whose keys and values are decoded by their schemas, and remember their stored sizes."""
-    from nebula.cli.record_decoding import decoded_records
-
-    def sized(data: bytes | None, stored: bytes | None) -> bytes | None:
-        if data is None or stored is None:
-            return data
-        result = DecodedBytes(data)
-        result.stored_size = len(stored)
-        return result
-
-    originals, copies = tee(records)
-    for stored, record in zip(originals, decoded_records(client, copies, own_schemas_only, as_declared), strict=True):
-        if record is not stored:
-            record = record._replace(key=sized(record.key, stored.key), value=sized(record.value, stored.value))
-        yield record
 
 
 def _count_offsets(client: NebulaClient, topics: Iterable[str], partitions: list[int] | None) -> int:
