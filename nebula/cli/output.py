@@ -14,6 +14,7 @@ import click
 from nebula.errors.words import format_count as format_count
 from nebula.errors.words import printable as printable
 from nebula.platforms import restrict_to_owner
+from nebula.records.lines import as_text
 
 F = TypeVar("F", bound=Callable[..., Any])
 OutputRow = Mapping[str, Any]
@@ -95,7 +96,7 @@ def cell(value: Any) -> str:
 def _as_json_value(value: Any) -> Any:
     """Turn a value that JSON cannot express into one that it can."""
     if isinstance(value, bytes | bytearray | memoryview):
-        return bytes(value).decode("utf-8", "backslashreplace")
+        return as_text(value)
     if isinstance(value, set | frozenset):
         return sorted(value)
     return str(value)

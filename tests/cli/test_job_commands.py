@@ -63,6 +63,7 @@ class JobCommandTests(SynchronousTestCase):
         self.assertEqual([each.id for each in self.client.list_jobs(GROUP, cursor=page["cursor"]).jobs], ["mails-0@5"])
         self.assertIn("3  retrying  OSError: HTTP 503", self.job("list"))
         self.assertRegex(self.job("describe", "mails-0@4"), r"(?s)attempts +1\n.*GiveUp: a.*Traceback")
+        self.assertEqual(json.loads(self.job("describe", "mails-0@4 -o json"))["value"], "base64:/zQ=")
         for original in self.client.consume("mails", until_end=True):
             self.assertEqual(self.client.describe_job(GROUP, f"mails-0@{original.offset}").record, original)
 

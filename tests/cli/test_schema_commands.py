@@ -43,8 +43,16 @@ class SchemaCommandTests(CommandCase):
         self.assertEqual(
             self.sent(0, "delete a/b", [[1, 2]], "version 1, 2"), ["DELETE subjects/a%2Fb?permanent=false"]
         )
-        self.assertEqual(self.sent(0, "delete a 2 --permanent", [2]), ["DELETE subjects/a/versions/2?permanent=true"])
         self.assertEqual(self.sent(2, "delete ''", []) + self.sent(2, "delete a 0", []), [])
+
+    def test_a_permanent_deletion_needs_yes(self):
+        """If this failed, records would become undecodable without a confirmation."""
+        for options, response, phrase, request in (
+            ("", [1, 2], "would delete from a: version 1, 2", "GET subjects/a/versions?deleted=true"),
+            ("2", {}, "would delete from a: version 2", "GET subjects/a/versions/2?deleted=true"),
+            ("2 --yes", 2, "deleted from a: version 2", "DELETE subjects/a/versions/2?permanent=true"),
+        ):
+            self.assertEqual(self.sent(0, f"delete a --permanent {options}", [response], phrase), [request])
 
     def test_a_deletion_that_may_have_arrived_is_not_repeated(self):
         """If this failed, a deletion would be sent twice, or one stopped node would fail every command."""
@@ -69,6 +77,8 @@ class SchemaCommandTests(CommandCase):
             body = {"schema": "text", "schemaType": kind, "references": references}
             self.assertEqual(json.loads(self.requests[0].data), body)
         self.sent(2, "register a - -r m", [])
+        avro = self.file("b.json", '{"type": "record", "name": "R", "fields": []}')
+        self.sent(2, f"register a {avro}", [], "add -t avro")
         self.status = 409
         self.sent(1, "register a -", [{"message": "it is incompatible"}], "it is incompatible")
 

@@ -4,13 +4,16 @@ import json
 from dataclasses import dataclass
 from datetime import date
 from typing import Annotated, Any
+from urllib.request import urlopen
 
 from pydantic import BaseModel, Field, PlainSerializer, RootModel, Secret, SecretBytes, SecretStr, SerializeAsAny
 from pydantic import create_model as model
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula import NebulaClient
 from nebula.client.core.records.building import encoded
-from nebula.errors import InvalidRecord
+from nebula.errors import InvalidRecord, SchemaRefused
+from nebula.testing import Broker
 from tests.client.test_serialization import Codec
 
 TIER = "quick"
@@ -99,6 +102,21 @@ class DumpTests(SynchronousTestCase):
             self.assertEqual(codec.round_trip(holding(Pet, Pet())), {"it": {"Name": "Rex"}})
             self.assertRaisesRegex(InvalidRecord, "without its field 'tricks'", codec.encode, holding(Pet, Dog()))
             self.assertRaises(InvalidRecord, codec.encode, holding(SecretStr, "4711"))
+
+    def test_a_schema_that_encrypts(self):
+        """If this failed, a field that its schema says is encrypted would be stored in the clear."""
+        broker = self.enterContext(Broker())
+        rule = {"name": "pii", "kind": "TRANSFORM", "type": "ENCRYPT", "mode": "WRITEREAD", "tags": ["PII"]}
+        first = {"type": "record", "name": "R", "fields": []}
+        second = first | {"fields": [{"name": "card", "type": "string", "default": ""}]}
+        with NebulaClient(broker.bootstrap, registry_url=broker.registry_url) as client:
+            for subject, is_disabled in ("on", False), ("off", True):
+                body = {"schema": json.dumps(first), "ruleSet": {"domainRules": [rule | {"disabled": is_disabled}]}}
+                urlopen(f"{broker.registry_url}/subjects/{subject}/versions", json.dumps(body).encode()).close()
+            for schema, register in (None, True), (first, True), (first, False), (second, True), (second, True):
+                refused = self.assertRaises(SchemaRefused, client.serializer, "on", schema, register=register)
+                self.assertIn("encryption rule 'pii'", str(refused))
+            self.assertEqual(len(client.serializer("off")({})), 5)
 
     def test_keys(self):
         """If this failed, one of two entries would be lost, or numbers could not be keys."""

@@ -239,7 +239,9 @@ class RoundTripTests(SynchronousTestCase):
             "consume -J": from_lines(map(json.loads, self.command("consume", self.topic, "-eJ").encode().splitlines())),
             "HTTP lines": from_lines(map(json.loads, self.get("").splitlines())),
             "console download": [
-                Sent(*parsed[:2], list(parsed.headers), parsed.timestamp_ms or 0) for parsed in map(parse_line, download) if parsed
+                Sent(*parsed[:2], list(parsed.headers), parsed.timestamp_ms or 0)
+                for parsed in map(parse_line, download)
+                if parsed
             ],
             "HTTP events": from_lines(streamed),
             "HTTP arrow": from_table(pa.ipc.open_stream(self.get("format=arrow&values=bytes")).read_all()),

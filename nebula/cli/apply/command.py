@@ -167,5 +167,7 @@ def _export(file: str, brokers: BrokerList) -> int:
             new.write(data)
         click.echo(f"wrote {file}", err=True)
     if is_partial:
-        click.echo("left out: any topics that this user may not describe", err=True)
+        raise click.ClickException(
+            "the export lacks any topics that this user may not describe. For a complete one, use an administrator"
+        )
     return 0

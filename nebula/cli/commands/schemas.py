@@ -10,7 +10,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import wraps
 from http.client import HTTPException
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from urllib.error import HTTPError
 from urllib.parse import quote
 from urllib.request import HTTPRedirectHandler, HTTPSHandler, ProxyHandler, Request, build_opener
@@ -27,9 +27,6 @@ from nebula.schemas import RegistryRefusal
 from nebula.schemas.api import MAX_REQUEST_BYTES
 from nebula.schemas.subject_configs import LEVELS
 from nebula.text_files import UnclearText, lines_as_utf8
-
-if TYPE_CHECKING:
-    pass
 
 AT = "nebula.cli.commands.schemas:"
 COMMANDS = {
@@ -118,10 +115,7 @@ def _request(urls: list[str], context: ssl.SSLContext | None, method: str, path:
                 text = json.loads(text)["message"]
             except (ValueError, KeyError, TypeError):
                 if text.startswith("<"):
-                    text = (
-                        f"{url} returned status {refused.code} with a web page, so it is not a schema registry. "
-                        "Nodes serve a registry since Nebula 0.2.0."
-                    )
+                    text = f"{url} returned status {refused.code} with a web page, so it is not a schema registry."
             raise click.ClickException(f"{RegistryRefusal.code} {printable(text)}") from None
         except (OSError, ValueError, HTTPException) as error:
             failures.append(f"{url}: {getattr(error, 'reason', error)}")
@@ -177,9 +171,9 @@ def takes_schema(command: Callable[..., None]) -> Callable[..., None]:
                 raise click.UsageError(f"-r {each}: a reference must be NAME=SUBJECT or NAME=SUBJECT:VERSION")
             rows.append({"name": match[1], "subject": match[2], "version": int(match[3] or -1)})
         suffix = file.rpartition(".")[2].lower()
+        if not kind and suffix == "json" and re.search(r'"type"\s*:\s*"record"', text) and '"fields"' in text:
+            raise click.UsageError("the file looks like an Avro schema: add -t avro, or -t json if it is not")
         kind = kind or {"proto": "protobuf", "json": "json"}.get(suffix, "avro")
-        if kind == "json" and re.search(r'"type"\s*:\s*"record"', text) and '"fields"' in text:
-            click.echo("the file looks like an Avro schema; if it is, add -t avro", err=True)
         command(call_registry, subject, {"schema": text, "schemaType": kind.upper(), "references": rows})
 
     return with_body
@@ -272,9 +266,17 @@ def compatibility(call_registry: CallRegistry, level: str | None, subject: str |
     is_flag=True,
     help="Permanently delete a soft-deleted schema. Records that use it can no longer be decoded.",
 )
+@click.option("--yes", is_flag=True, help="With --permanent: delete. Without --yes, only show what would be deleted.")
 @registry_options
-def delete(call_registry: CallRegistry, subject: str, version: int | None, permanent: bool) -> None:
+def delete(call_registry: CallRegistry, subject: str, version: int | None, permanent: bool, yes: bool) -> None:
     """Soft-delete SUBJECT, or one VERSION of it. Records that use a soft-deleted schema can still be decoded."""
     path = f"subjects/{_path_segment(subject)}{f'/versions/{version}' if version else ''}"
+    if permanent and not yes:
+        found = call_registry("GET", f"{path}{'' if version else '/versions'}?deleted=true")
+        return click.echo(
+            f"would delete from {subject}: version {version or ', '.join(map(str, found))}. "
+            "Records that use it could no longer be decoded; add --yes to do it",
+            err=True,
+        )
     deleted = call_registry("DELETE", f"{path}?permanent={str(permanent).lower()}")
     click.echo(f"deleted from {subject}: version {', '.join(map(str, [deleted] if version else deleted))}", err=True)

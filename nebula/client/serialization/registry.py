@@ -65,13 +65,14 @@ class RegistryClient:
 
     def register(self, subject: str, schema: Mapping[str, Any], deadline: float) -> int:
         """Add a schema to a subject unless it is there already, and return its id."""
-        return _required_field(
-            self.request("POST", f"subjects/{quote(subject, safe='')}/versions", schema, deadline), "id", int
-        )
+        found = self.request("POST", f"subjects/{quote(subject, safe='')}/versions", schema, deadline)
+        refuse_encryption(subject, found)
+        return _required_field(found, "id", int)
 
     def look_up(self, subject: str, schema: Mapping[str, Any], deadline: float) -> tuple[int, int]:
         """The id and version that a schema has in a subject."""
         found = self.request("POST", f"subjects/{quote(subject, safe='')}", schema, deadline)
+        refuse_encryption(subject, found)
         return _required_field(found, "id", int), _required_field(found, "version", int)
 
     def text_of(self, schema: Mapping[str, Any], deadline: float) -> SchemaText:
@@ -185,6 +186,17 @@ def _parse_response(request: str, status: int, content: bytes) -> Mapping[str, A
     raise SchemaRefused(
         f"{request}: HTTP {status} without a registry's response. Check registry_url", registry_code=status
     )
+
+
+def refuse_encryption(subject: str, version: Mapping[str, Any]) -> None:
+    """:raises SchemaRefused: the version's rules encrypt values, which a serializer would store in the clear."""
+    rules = version.get("ruleSet") or {}
+    for rule in (*(rules.get("domainRules") or ()), *(rules.get("encodingRules") or ())):
+        if str(rule.get("type")).startswith("ENCRYPT") and not rule.get("disabled"):
+            raise SchemaRefused(
+                f"{subject!r} has the encryption rule {rule.get('name')!r}, which this client cannot apply. "
+                "Encode its values with Confluent's serializer"
+            )
 
 
 def _required_field(response: Any, name: str, kind: type) -> Any:

@@ -67,7 +67,10 @@ def registered_serializer(
     registry: RegistryClient, subject: str, version: int | None, message: str | None, deadline: float
 ) -> Serializer:
     """A serializer for a version that a subject has already; None is the latest."""
+    from nebula.client.serialization.registry import refuse_encryption
+
     found = registry.version(subject, version or "latest", deadline)
+    refuse_encryption(subject, found)
     if not isinstance(found.get("id"), int):
         raise SchemaRefused("the registry's response has no id. Check registry_url")
     return Serializer(subject, found["id"], writer_of(registry, found, message, deadline))
