@@ -29,6 +29,8 @@ NANOSECONDS = {"s": 10**9, "ms": 10**6, "us": 1000, "ns": 1}
 CALENDAR_S = range(-62_135_596_800, 253_402_300_800)
 """The years 1 to 9999 in seconds since 1970. Python, and Arrow's CSV writer, can format no others."""
 DAYS_IN_400_YEARS = 146_097
+_encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
+"""Writes a result of `plain_cells` as JSON."""
 
 
 def plain(value: Any) -> Any:
@@ -190,8 +192,8 @@ class TableWriter:
         """Add a table, and return the file's next bytes. Some of the table may be buffered for a later call."""
         if self._form == "ndjson":
             rows = zip(*map(plain_cells, table.columns), strict=True)
-            encode, names = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode, table.column_names
-            return "".join(encode(dict(zip(names, row, strict=True))) + "\n" for row in rows).encode()
+            names = table.column_names
+            return "".join(_encode(dict(zip(names, row, strict=True))) + "\n" for row in rows).encode()
         if self._form == "csv":
             self._write_csv(pa.table(list(map(self._csv_column, table.columns)), table.column_names), header=False)
             return self._take_output()
@@ -222,7 +224,7 @@ class TableWriter:
         if pa.types.is_list(column.type) and not column.null_count and not len(pc.list_flatten(column)):
             return pa.repeat("[]", len(column))  # most records have no headers
         if not pa.types.is_string(column.type):
-            cells = [each if each is None or isinstance(each, str) else json_text(each) for each in plain_cells(column)]
+            cells = [each if each is None or isinstance(each, str) else _encode(each) for each in plain_cells(column)]
             is_number = pa.types.is_temporal(column.type) or pa.types.is_decimal(column.type)
             column = pa.array(cells, pa.string())
             if is_number:
