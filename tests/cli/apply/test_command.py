@@ -166,3 +166,11 @@ class CommandTests(FakeClusterCase):
         self.assertLess(growth(prepare, 6), 10)
         prepare(ROWS_PER_REQUEST + 1)()
         self.assertEqual(len(self.requests), 5)  # two to read the topics, two to validate them, one for the defaults
+
+    def test_a_partial_export_fails(self):
+        """If this failed, a file that lacks topics would be kept as the cluster's whole configuration."""
+        self.patch(command, "read_all", lambda _cluster: SimpleNamespace(acls=None))
+        self.patch(command, "export_state", lambda _state: "[topics.t]")
+        for hides, status in (False, 0), (True, 1):
+            self.patch(ScriptedAccess, "hides_topics", lambda _cluster, _denied, hides=hides: hides)
+            self.assertEqual(self.expect(status, "apply --export").out, "[topics.t]")
