@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 import pyarrow as pa
 
 from nebula.client.checked_calls import at_once
-from nebula.client.core.consuming.offsets import COMMITTED, Fetched, fetch_batches, offsets_at
+from nebula.client.core.consuming.offsets import COMMITTED, Fetched, fetch_batches, offsets_at, unblock_ends
 from nebula.client.core.consuming.starts import Start, starts_by_partition
 from nebula.client.core.records.building import AbortedBatches
 from nebula.errors.client import ClientError, CorruptRecords, InvalidArgument, NotAuthorised, OffsetOutOfRange
@@ -73,7 +73,7 @@ class TableBatches:
     async def _open(self, since: Start, until: Start, partitions: Sequence[int] | None) -> None:
         """Fix the range, and find the types in a sample.
         An empty range has the columns of the topic's newest records."""
-        self._spans = sample_spans = await self._range(self._topic, since, until, partitions)
+        self._spans = sample_spans = await self._range(self._topic, since, until, partitions, waits=True)
         if not sample_spans:
             sample_spans = await self._range(self._topic, "earliest", "latest", partitions)
         sample = self._sample
@@ -86,7 +86,10 @@ class TableBatches:
             self._shape.registered = await self._registry(sample)
         await self._host.work(partial(self._shape.find, sample))
 
-    async def _range(self, topic: str, since: Start, until: Start, partitions: Sequence[int] | None = None) -> Spans:
+    async def _range(
+        self, topic: str, since: Start, until: Start, partitions: Sequence[int] | None = None, waits: bool = False
+    ) -> Spans:
+        """:param waits: wait for open transactions that hide committed records of the range."""
         cluster = self._host.core.cluster
 
         async def ask(deadline: float) -> Spans:
@@ -98,6 +101,8 @@ class TableBatches:
                     f"partitions is {list(partitions)}, but {topic} has {format_count(count, 'partition')}"
                 )
             numbers = sorted(set(partitions or range(count)))
+            if waits:
+                await unblock_ends(cluster, starts_by_partition(until, topic, count, numbers, "latest"), deadline)
             first, last, stable = [
                 await offsets_at(cluster, starts_by_partition(at, topic, count, numbers, default), deadline, COMMITTED)
                 for at, default in ((since, "earliest"), (until, "latest"), ("latest", "latest"))

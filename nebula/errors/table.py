@@ -394,6 +394,9 @@ NEB-3303 CommitFailed
 NEB-3304 MaxPollIntervalExceeded
   what: The application did not poll within max_poll_interval, so its consumer left the group.
   do: Poll more often, process fewer records per poll, or raise max_poll_interval.
+NEB-3305 BlockedByTransaction again
+  what: A range cannot be read completely, because an open transaction hides committed records that follow it.
+  do: Retry when the transaction has ended; `nebula txn list` shows it. Or end the range at its offset.
 NEB-3401 BackupFailed
   what: A backup could not be created, read or restored.
   do: Read the reason in the message. To resume an interrupted backup, rerun the command. To verify one, run `nebula backup check`.
@@ -411,7 +414,7 @@ NEB-3602 RegistryUnavailable again
   do: Check `registry_url`. A Nebula node serves the registry on its HTTP port, P+3000, and only locally unless `listen_http` is set.
 NEB-3603 UndecodableRecord
   what: A key or value refers to an unknown schema, does not match its schema, or cannot be converted to the requested class.
-  do: Check that its producer uses the same registry. To move such records to a dead-letter topic, use `dead_letters`.
+  do: Correct the class or the record that the message names. If its schema is unknown, check that the producer uses the same registry. `dead_letters` sets such records aside.
 NEB-9001 ClusterFailed
   what: A cluster started by a test or the demo did not become ready or respond in time.
   do: Read the node's log, which the message quotes.

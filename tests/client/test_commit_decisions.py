@@ -227,7 +227,7 @@ class CompletenessTests(ScriptedCase):
             self.begin(**settings)
             self.append(b"0")
             self.result(self.read(until_end=True))
-            requests = self.sent(apis.FETCH) + self.sent(apis.LIST_OFFSETS)
+            requests = self.sent(apis.FETCH) + self.sent(apis.LIST_OFFSETS)[1:]  # the first looks past transactions
             self.assertEqual({body["isolation_level"] for body in requests}, {level})
             self.assertEqual({body["allow_auto_topic_creation"] for body in self.sent(apis.METADATA)}, {False})
 

@@ -40,14 +40,13 @@ class TableRangeTests(ScriptedCase):
 
     def test_only_committed_records(self):
         """If this failed, a table would have records of open or aborted transactions."""
-        self.respond(apis.LIST_OFFSETS, USUAL, USUAL, one_partition(offset=2))
+        self.respond(apis.LIST_OFFSETS, *[USUAL] * 4, one_partition(offset=2))
         aborted = [{"producer_id": 7, "first_offset": 0}]
         records = batch(0, 7) + batch(1, 8) + batch(2, 9)
         self.always(apis.FETCH, one_partition(records=records, aborted_transactions=aborted))
         self.assertEqual(self.offsets(partitions=0, values="bytes"), [1])
-        self.assertEqual(
-            {body["isolation_level"] for body in self.sent(apis.FETCH) + self.sent(apis.LIST_OFFSETS)}, {1}
-        )
+        requests = self.sent(apis.FETCH) + self.sent(apis.LIST_OFFSETS)[1:]  # the first looks for open transactions
+        self.assertEqual({body["isolation_level"] for body in requests}, {1})
 
     def test_retention_while_reading(self):
         """If this failed, the records behind the deleted ones would be missing too."""

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from nebula.client.core.connections.apis import FETCH, LIST_OFFSETS, by_topic, by_topic_id, fetched_records
 from nebula.client.core.connections.cluster import Cluster, NotRetried
 from nebula.client.core.connections.connection import Connection
+from nebula.client.core.consuming.blocked_ends import wait_for_transactions
 from nebula.client.core.consuming.positions import measure_whole_batches
 from nebula.client.core.consuming.start_offsets import EARLIEST as EARLIEST
 from nebula.client.core.consuming.start_offsets import LATEST as LATEST
@@ -102,6 +103,16 @@ async def offsets_at(
         `list_offsets` does.
     """
     return await resolve_starts(ClusterLookup(cluster, deadline, isolation), wanted, found)
+
+
+async def unblock_ends(cluster: Cluster, ends: Mapping[TopicPartition, Start], deadline: float) -> None:
+    """Wait until no open transaction hides committed records before these ends.
+
+    :raises BlockedByTransaction: one still does shortly before the deadline.
+    """
+    loop = cluster.loop
+    committed, uncommitted = (ClusterLookup(cluster, deadline, isolation) for isolation in (COMMITTED, 0))
+    await wait_for_transactions(committed, uncommitted, ends, loop.sleep, lambda: loop.now, 0.9 * (deadline - loop.now))
 
 
 class ClusterLookup:
