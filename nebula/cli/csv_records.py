@@ -24,12 +24,11 @@ TITLE_LINES = 10
 """The maximum number of title lines above the header row."""
 MAX_CELL_LENGTH = 64 << 20
 """In characters. No record can have more bytes."""
-Notify = Callable[[str], object]
 _to_json = json.JSONEncoder(ensure_ascii=False).encode
 
 
 def csv_records(
-    lines: Iterable[bytes], notify: Notify, null: bool = False, whole_rows: bool = False
+    lines: Iterable[bytes], notify: Callable[[str], object], null: bool = False, whole_rows: bool = False
 ) -> NumberedRecords:
     """If the columns are the fields of a JSON line, they have those meanings. Otherwise a row becomes a JSON object.
 
@@ -52,7 +51,7 @@ def csv_records(
         raise UnclearText(f"line {line:,} is not a valid CSV row: {error}") from error
 
 
-def _find_header(texts: Iterator[str], notify: Notify) -> tuple[int, list[str], str]:
+def _find_header(texts: Iterator[str], notify: Callable[[str], object]) -> tuple[int, list[str], str]:
     """Return the number of lines above the header row, the lines read from that row on, and the separator.
 
     A line with too few cells counts as a title only if a later row names the fields of a record.
@@ -113,7 +112,7 @@ def _are_record_fields(names: list[str]) -> bool:
 class Columns:
     """The header row of a table."""
 
-    def __init__(self, cells: list[str], notify: Notify, whole_rows: bool) -> None:
+    def __init__(self, cells: list[str], notify: Callable[[str], object], whole_rows: bool) -> None:
         self._header = _stripped(cells)
         self._are_fields = not whole_rows and _are_record_fields(self._header)
         self._names = [name.lower() for name in self._header] if self._are_fields else self._header

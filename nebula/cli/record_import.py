@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 MAX_BATCH_RECORDS, MAX_BATCH_BYTES = 5000, 4 << 20
 """The maximum records and bytes that are published together. Each batch waits for its acknowledgement."""
-Batch = list[tuple[int, RecordLine]]
+ImportBatch = list[tuple[int, RecordLine]]
 
 
 class TopicRules:
@@ -116,13 +116,13 @@ class RecordImport:
         self.count = 0
         """The number of published records."""
 
-    def batches(self, records: NumberedRecords, would_wait: Callable[[], bool] | None = None) -> Iterator[Batch]:
+    def batches(self, records: NumberedRecords, would_wait: Callable[[], bool] | None = None) -> Iterator[ImportBatch]:
         """Check records, and yield those to publish together.
 
         :param would_wait: whether the input has no next line ready, so that the records should not wait for it.
         :raises click.ClickException: a line is invalid. The earlier records have been yielded.
         """
-        batch: Batch = []
+        batch: ImportBatch = []
         size, check = 0, self._rules.check
         try:
             for each in records:
@@ -161,7 +161,7 @@ class RecordImport:
             )
         self._needed_partitions = partition + 1
 
-    def publish(self, batch: Batch) -> None:
+    def publish(self, batch: ImportBatch) -> None:
         """Publish records, and wait for all. :raises nebula.errors.ClientError: one was not acknowledged."""
         if self.is_new_topic and self._needed_partitions > max(self._partition_count, 1):
             self._create_partitions()
@@ -186,7 +186,7 @@ class RecordImport:
             self._client.add_partitions(self._topic, self._needed_partitions)
             self._partition_count = self._needed_partitions
 
-    def _report(self, batch: Batch, outcomes: list[Any]) -> None:
+    def _report(self, batch: ImportBatch, outcomes: list[Any]) -> None:
         failed = [index for index, each in enumerate(outcomes) if isinstance(each, ClientError)]
         self.count += len(batch) - len(failed)
         unknown = sum(isinstance(outcomes[index], DeliveryUnknown) for index in failed)

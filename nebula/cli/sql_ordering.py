@@ -17,7 +17,7 @@ import pyarrow as pa
 from nebula.cli.output import printable
 from nebula.tables.conversion import NUMBER
 
-Node = dict[str, Any]
+SyntaxNode = dict[str, Any]
 """A node of DuckDB's syntax tree."""
 BY_ALL_ARGUMENTS = frozenset({"min", "max", "least", "greatest", "median", "quantile", "quantile_disc"})
 BY_SECOND_ARGUMENT = frozenset({"arg_min", "arg_max", "argmin", "argmax", "min_by", "max_by"})
@@ -61,23 +61,23 @@ def check_order(sample: pa.Table, names: set[str], literals: Iterable[str]) -> N
                 )
 
 
-def _ordered_in(tree: Node) -> set[str]:
+def _ordered_in(tree: SyntaxNode) -> set[str]:
     return {_name(operand) for node in _nodes(tree) for operand in _ordered_operands(node)}
 
 
-def _nodes(tree: Any) -> Iterator[Node]:
+def _nodes(tree: Any) -> Iterator[SyntaxNode]:
     if isinstance(tree, dict):
         yield tree
     for each in tree.values() if isinstance(tree, dict) else tree if isinstance(tree, list) else ():
         yield from _nodes(each)
 
 
-def _name(expression: Node) -> str:
+def _name(expression: SyntaxNode) -> str:
     """The name of the column that an expression is. Empty for any other expression."""
     return str(expression.get("column_names", [""])[-1].lower())
 
 
-def _ordered_operands(node: Node) -> Iterator[Node]:
+def _ordered_operands(node: SyntaxNode) -> Iterator[SyntaxNode]:
     function = node.get("function_name")
     if function in BY_ALL_ARGUMENTS or function in BY_SECOND_ARGUMENT:
         arguments = node.get("children") or [each["expression"] for each in node.get("arguments", ())]

@@ -146,11 +146,12 @@ class ShapeTests(SynchronousTestCase):
         ]
         table = table_of(values)
         nested = pa.struct({"a": pa.list_(pa.int64()), "b": pa.string()})
-        kinds = [pa.int64(), pa.float64(), pa.string(), nested, pa.string(), pa.string(), pa.string(), pa.bool_()]
+        huge = pa.decimal128(38, 0)
+        kinds = [pa.int64(), pa.float64(), pa.string(), nested, huge, pa.string(), pa.string(), pa.bool_()]
         self.assertEqual((table.column_names[-1], table.schema.types), ("_key_", kinds))
         self.assertEqual(
             table.select(["x", "mixed", "huge"]).to_pydict(),
-            {"x": [1.0, None, 1.5], "mixed": ["1", None, '{"a":"ü"}'], "huge": [str(1 << 70), None, None]},
+            {"x": [1.0, None, 1.5], "mixed": ["1", None, '{"a":"ü"}'], "huge": [1 << 70, None, None]},
         )
         self.assertEqual(table_of([b"plain", None, b"{"]).to_pydict(), {"_value": ["plain", None, "{"]})
         self.assertEqual(table_of([b"plain", b"\xff"]).to_pydict(), {"_value": [b"plain", b"\xff"]})
