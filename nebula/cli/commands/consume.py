@@ -127,15 +127,8 @@ def consume(
     """
     if from_beginning and start != "earliest":
         raise click.UsageError(f"--from-beginning contradicts --from {start}: omit one of them")
-    if group and (partitions or exit_at_end or until):
-        raise click.UsageError(
-            "-g cannot be combined with -p, -u or -e: a group assigns its own partitions and has no end offset"
-        )
-    if group and (key is not None or grep is not None):
-        raise click.UsageError(
-            "-g cannot be combined with --key or --grep: the group would also finish the records that are not printed. "
-            "Omit -g to search the topic"
-        )
+    if group:
+        _check_group_options(bool(partitions or exit_at_end or until), key is not None or grep is not None)
     if protocol != "classic" and not group:
         raise click.UsageError(f"--protocol {protocol} applies only to groups: add -g")
     if until and exit_at_end:
@@ -178,6 +171,18 @@ def consume(
             _print(islice(selected, count), formatter, on_progress, is_buffered=bool(end) and not is_terminal)
             if group:
                 records.commit()  # closing does not commit the last record
+
+
+def _check_group_options(has_range: bool, has_filter: bool) -> None:
+    if has_range:
+        raise click.UsageError(
+            "-g cannot be combined with -p, -u or -e: a group assigns its own partitions and has no end offset"
+        )
+    if has_filter:
+        raise click.UsageError(
+            "-g cannot be combined with --key or --grep: the group would also finish the records that are not printed. "
+            "Omit -g to search the topic"
+        )
 
 
 def _count_offsets(client: NebulaClient, topics: Iterable[str], partitions: list[int] | None) -> int:
