@@ -123,7 +123,7 @@ class ConsumedResponse(TypedDict):
     arrivals: NotRequired[list[Arrival]]
     """The knowledge of the node's replicas about the age of their records."""
     queues: NotRequired[list[QueueRow]]
-    """Releases up to 0.5.0 do not send them."""
+    """The positions of the share groups whose states the node has."""
 
 
 @peer_call("lags", READ_ONLY)

@@ -61,7 +61,7 @@ print(json.dumps(told, sort_keys=True))
 ACCESS = """
 import ssl, sys
 from nebula.client import NebulaClient
-from nebula.client.core.acls import Acl
+from nebula.client.core.administration.acls import Acl
 
 brokers, user, password, trusted = sys.argv[1:]
 context = ssl.create_default_context(cafile=trusted)
@@ -77,8 +77,7 @@ with NebulaClient.at(brokers, user=user, password=password, ssl_context=context,
     client.alter_quota({"user": "alice"}, {"producer_byte_rate": 1e6, "consumer_byte_rate": 5e6})
     client.alter_quota({"user": None}, {"request_percentage": 80})
 """
-"""Users, rights and quotas, made by the administrator in the words of the second release's client,
-which brought them."""
+"""Users, rights and quotas, made by the administrator."""
 
 SCHEDULE = """
 import sys

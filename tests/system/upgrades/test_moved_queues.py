@@ -141,7 +141,7 @@ class MovedQueueTests(UpgradeCase):
                 cluster.stop(name)
                 cluster.releases[name] = None
             if release.level >= TIER_METADATA:
-                self.assert_records(self.restored(bucket, "--s3-keys-file", server.keys_file), "clicks")
+                self.assert_records(self.restored(bucket, "--tier-only", "--s3-keys-file", server.keys_file), "clicks")
             cluster.start()
             self.finish()
             self.check_upgraded(release)

@@ -82,7 +82,7 @@ class TierUpgradeTests(SynchronousTestCase):
                 "-c",
                 "remote.storage.enable=false",
             )
-            run(release, SCRIPT, "backup", "restore", self.url, *options)
+            run(release, SCRIPT, "backup", "restore", self.url, *options, *(() if release else ["--tier-only"]))
             self.assertEqual(records(new.client(), "clicks"), records(self.client, "clicks"))
 
     def test_the_bucket_is_adopted(self) -> None:
