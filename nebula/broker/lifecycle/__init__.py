@@ -9,6 +9,7 @@ The interface, which every layer may import:
 The assembly, which imports every layer:
 
 - `start_checks`: the checks of the settings, before there is a node.
+- `older_peers`: the check that no peer runs an older release, before a data directory is migrated.
 - `components`: the services that every node needs for its log.
 - `features`: creates the others: mirrors, schedules, tiers, the registry, the HTTP API and the console.
 """
