@@ -19,6 +19,8 @@ MAX_TOPIC_NAME = 249
 TOPIC_NAME = re.compile(rf"[A-Za-z0-9._-]{{1,{MAX_TOPIC_NAME}}}")
 """The characters and length of a topic's name, or of a prefix of one."""
 RESERVED_TOPIC_NAMES = ".", ".."
+TIME_UNITS_MS = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
+"""The units with which users write durations, as in 90m, in milliseconds."""
 
 
 class Position(NamedTuple):

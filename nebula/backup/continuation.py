@@ -65,23 +65,10 @@ def note_last_batch(topic: CatalogTopic, partition: int, header: Header) -> None
     topic.checksums[str(partition)] = batch_fingerprint(header) if header.leader_epoch >= 0 else 0
 
 
-def has_last_batch(
-    cluster: ClusterAccess, tp: TopicPartition, previous: CatalogTopic, topic: CatalogTopic, end: Offset
-) -> bool | None:
-    """Whether the partition has the batch with which its previous copy ends; None if that is unknown.
-
-    If the partition ends there too, the identity of the batch is stored in `topic`.
-    """
-    key, copied = str(tp.partition), previous.partitions[tp.partition][1]
-    header = cluster.header_at(tp, copied - 1)
-    if header is None:
-        return None
-    is_same = header.leader_epoch == previous.epochs[key] and is_same_batch(
-        header, copied, previous.checksums.get(key, 0)
-    )
-    if copied == end and is_same is not False:
-        note_last_batch(topic, tp.partition, header)
-    return is_same
+def is_last_batch(header: Header, previous: CatalogTopic, partition: int) -> bool | None:
+    """Whether this is the batch with which the previous copy of a partition ends; None if that is unknown."""
+    key, copied = str(partition), previous.partitions[partition][1]
+    return header.leader_epoch == previous.epochs[key] and is_same_batch(header, copied, previous.checksums.get(key, 0))
 
 
 def has_last_records(

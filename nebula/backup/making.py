@@ -31,9 +31,9 @@ from nebula.backup.cluster_access import (
 )
 from nebula.backup.continuation import (
     has_gaps,
-    has_last_batch,
     has_last_records,
     is_compacted_at,
+    is_last_batch,
     max_copy_age_ms,
     note_last_batch,
 )
@@ -368,7 +368,10 @@ class BackupWriter:
         # A tier checks its own objects.
         needs_check = is_same is None and first < copied <= end and bool(stored or copied < end)
         if needs_check and previous is not None and str(tp.partition) in previous.epochs:
-            is_same = has_last_batch(self._cluster, tp, previous, topic, end)
+            header = self._cluster.header_at(tp, copied - 1)
+            is_same = None if header is None else is_last_batch(header, previous, tp.partition)
+            if header is not None and copied == end and is_same is not False:
+                note_last_batch(topic, tp.partition, header)
         # An interrupted backup leaves chunks beyond those of the previous catalog.
         if first < chunks_end and (is_same is None or (is_same and chunks_end > copied)):
             may_lack = tp.topic in self._compacted or tp in self._tier_status

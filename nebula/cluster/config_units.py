@@ -7,13 +7,18 @@ from collections.abc import Mapping
 
 from nebula.cluster.configs import BadConfig
 from nebula.errors.words import format_count
+from nebula.model import TIME_UNITS_MS
 
-TIMES = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
 SIZES = {"k": 1 << 10, "m": 1 << 20, "g": 1 << 30, "t": 1 << 40, "kib": 1 << 10, "mib": 1 << 20, "gib": 1 << 30}
 TIME_UNITS_HELP = "ms, s, m (minutes), h, d or w, as in 90m or 3d. The default unit is milliseconds"
 SIZE_UNITS_HELP = "k, m, g or t, as in 10m (1k is 1024 bytes). The default unit is bytes"
 WORDS = {
-    ".ms": {"day": TIMES["d"], "hour": TIMES["h"], "minute": TIMES["m"], "second": TIMES["s"]},
+    ".ms": {
+        "day": TIME_UNITS_MS["d"],
+        "hour": TIME_UNITS_MS["h"],
+        "minute": TIME_UNITS_MS["m"],
+        "second": TIME_UNITS_MS["s"],
+    },
     ".bytes": {"GiB": SIZES["g"], "MiB": SIZES["m"], "KiB": SIZES["k"]},
 }
 NO_LIMIT = str((1 << 63) - 1)
@@ -27,7 +32,7 @@ def plain_number(name: str, value: str) -> str:
     :raises BadConfig: the value is no number, or has a unit that is unknown or may mean two things.
     """
     if name.endswith(".ms"):
-        return str(_parse_with_unit(name, value, TIMES, TIME_UNITS_HELP))
+        return str(_parse_with_unit(name, value, TIME_UNITS_MS, TIME_UNITS_HELP))
     return str(_parse_with_unit(name, value, SIZES, SIZE_UNITS_HELP)) if name.endswith(".bytes") else value
 
 
@@ -54,7 +59,7 @@ def _parse_with_unit(name: str, value: str, units: Mapping[str, int], units_help
     """Parse an integer with an optional unit. Case is ignored, except for M, which in a time might mean months."""
     found = re.fullmatch(r"([+-]?\d[\d_]*)\s*([A-Za-z]*)", value.strip())
     unit = found[2] if found else ""
-    if found is None or (unit and unit.lower() not in units) or (unit == "M" and units is TIMES):
+    if found is None or (unit and unit.lower() not in units) or (unit == "M" and units is TIME_UNITS_MS):
         raise BadConfig(f"{name}={value}: write a whole number, or one with a unit: {units_help}")
     return int(found[1]) * units.get(unit.lower(), 1)
 

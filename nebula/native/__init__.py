@@ -66,13 +66,13 @@ if EXTENSION is None:
 follow = _FUNCTIONS.follow
 verify = _FUNCTIONS.verify
 remember = _FUNCTIONS.remember
+json_lines = _FUNCTIONS.json_lines
 crc32c: Callable[[Buffer], int] = _FUNCTIONS.crc32c
 """The checksum for the modules that the client imports. The package of that name loads 60 more modules."""
 encode_records: Callable[[tuple[Any, ...]], tuple[bytes, int] | None] | None
 encode_records = getattr(EXTENSION, "encode_records", None)
 """`nebula.records.record.encode_records_in_python`, for tuples and bytes. The result is None for other types."""
 columns = getattr(EXTENSION, "columns", None)
-json_lines = getattr(EXTENSION, "json_lines", None)
-"""The functions that fill Arrow's buffers. Without the extension they are None, and their callers do their work."""
+"""Fills Arrow's buffers. Without the extension it is None, and `nebula/tables/batches.py` reads the records."""
 murmur2: Callable[[bytes, int], int] | None = getattr(EXTENSION, "murmur2", None)
 """The hash of keys. Without the extension it is None, and `nebula/records/partitioner.py` hashes in Python."""

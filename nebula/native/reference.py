@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import struct
+from itertools import pairwise
 
 from crc32c import crc32c
 
@@ -155,3 +156,23 @@ def note_batch(
         )
     )
     return len(row) - len(known) if known is not None else len(row) + OVERHEAD
+
+
+# ── values of tables ────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def json_lines(ends: Buffer, data: Buffer) -> tuple[bytes, int, int]:
+    """Join an Arrow column into JSON lines. Return them, the number of non-objects, and the longest line's size.
+
+    A value that is not enclosed in braces is replaced by `{}`. A closing and an opening brace can be adjacent only
+    outside of all objects. So no object can span two lines, and a parser that finds as many objects as lines has found
+    one in each. Line breaks within a value become tabs, which JSON allows in the same places.
+
+    :param ends: the int32 positions in `data` at which the first value begins, and at which each value ends.
+    """
+    bare = [bytes(data[start:end]).strip(b" \t\r\n") for start, end in pairwise(memoryview(ends).cast("i"))]
+    objects = [
+        each.replace(b"\n", b"\t").replace(b"\r", b"\t") if each[:1] + each[-1:] == b"{}" else None for each in bare
+    ]
+    lines = [each or b"{}" for each in objects]
+    return b"\n".join([*lines, b""]), objects.count(None), max(map(len, lines), default=0)

@@ -95,18 +95,6 @@ def _from_buffers(partition: int, buffers: list[bytes]) -> pa.RecordBatch:
 
 
 def json_lines(values: pa.Array) -> tuple[bytes, int, int]:
-    """Join values into JSON lines. Return the lines, the number of non-objects, and the longest line's size.
-
-    A value that is not enclosed in braces is replaced by `{}`. A closing and an opening brace can be adjacent only
-    outside of all objects. So no object can span two lines, and a parser that finds as many objects as lines has found
-    one in each. Line breaks within a value become tabs, which JSON allows in the same places.
-    """
-    if native.json_lines:
-        _bits, ends, data = values.buffers()
-        return native.json_lines(ends.slice(4 * values.offset, 4 * (len(values) + 1)), data or b"")
-    bare = [(value or b"").strip(b" \t\r\n") for value in values.to_pylist()]
-    objects = [
-        each.replace(b"\n", b"\t").replace(b"\r", b"\t") if each[:1] + each[-1:] == b"{}" else None for each in bare
-    ]
-    lines = [each or b"{}" for each in objects]
-    return b"\n".join([*lines, b""]), objects.count(None), max(map(len, lines), default=0)
+    """Join values into JSON lines, as `nebula.native.reference.json_lines` describes."""
+    _bits, ends, data = values.buffers()
+    return native.json_lines(ends.slice(4 * values.offset, 4 * (len(values) + 1)), data or b"")

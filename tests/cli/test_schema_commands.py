@@ -4,11 +4,10 @@ import json
 import os
 import ssl
 from base64 import b64encode
-from email import message_from_string
+from http.client import HTTPConnection, HTTPSConnection
 from io import BytesIO
-from urllib.error import URLError
-from urllib.request import AbstractHTTPHandler
-from urllib.response import addinfourl
+from types import SimpleNamespace
+from urllib.request import Request
 
 from nebula.cli.commands import schemas
 from tests.cli.fake_cluster import CommandCase, respond
@@ -22,15 +21,19 @@ class SchemaCommandTests(CommandCase):
     def setUp(self):
         super().setUp()
         self.status, self.bodies, self.requests = 200, [], []
-        self.patch(AbstractHTTPHandler, "do_open", self.open)
+        self.patch(HTTPConnection, "request", lambda *arguments: self.request(*arguments))
+        self.patch(HTTPConnection, "getresponse", lambda _connection: self.response())
         self.patch(ssl.SSLContext, "load_default_certs", lambda *_arguments: None)  # slow, and not needed
 
-    def open(self, _connection_class, request, **_options):
-        self.requests.append(request)
-        body = BytesIO(json.dumps(respond(self.bodies.pop(0))).encode())
-        response = addinfourl(body, message_from_string(f"location: {REGISTRY}moved"), request.full_url, self.status)
-        response.msg = ""
-        return response
+    def request(self, connection, method, path, data, headers):
+        scheme = "https" if isinstance(connection, HTTPSConnection) else "http"
+        self.requests.append(
+            Request(f"{scheme}://{connection.host}:{connection.port}{path}", data, headers, method=method)
+        )
+
+    def response(self):
+        body = json.dumps(respond(self.bodies.pop(0))).encode()
+        return SimpleNamespace(status=self.status, read=BytesIO(body).read)
 
     def sent(self, status, command, bodies, *phrases):
         """Run a command that gets these responses, and return its requests."""
@@ -58,7 +61,7 @@ class SchemaCommandTests(CommandCase):
         """If this failed, a deletion would be sent twice, or one stopped node would fail every command."""
         self.address += ",127.0.0.1:11551"
         self.assertEqual(len(self.sent(1, "delete a", [TimeoutError(), [1]], "no schema registry responds")), 1)
-        self.assertEqual(len(self.sent(0, "delete a", [URLError(ConnectionRefusedError()), [1]])), 2)
+        self.assertEqual(len(self.sent(0, "delete a", [ConnectionRefusedError(), [1]])), 2)
         self.assertEqual(len(self.sent(0, "show a", [TimeoutError(), {"schema": "text"}], "text")), 2)
 
     def test_check_exits_by_the_verdict(self):
@@ -106,7 +109,7 @@ class SchemaCommandTests(CommandCase):
     def test_a_timeout_or_a_refusal_does_not_go_to_the_next_node(self):
         """If this failed, a deletion could be carried out twice, or its refusal be hidden."""
         self.address += ",127.0.0.1:11551"
-        self.assertEqual(len(self.sent(1, "delete a", [URLError(TimeoutError()), [1]])), 1)
+        self.assertEqual(len(self.sent(1, "delete a", [TimeoutError(), [1]])), 1)
         self.status = 403
         self.assertEqual(len(self.sent(1, "compatibility none", [{}, {}])), 1)
 
@@ -114,4 +117,4 @@ class SchemaCommandTests(CommandCase):
         """If this failed, a proxy from the environment would get the user's password."""
         os.environ.update(http_proxy="http://127.0.0.1:11599", no_proxy="")
         self.sent(0, "list", [[]])
-        self.assertFalse(self.requests[0].has_proxy())
+        self.assertEqual(self.requests[0].host, "127.0.0.1:12550")

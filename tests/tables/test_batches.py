@@ -20,6 +20,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula import native
 from nebula.errors import CorruptRecords, InvalidArgument, RecordSchemaMismatch
 from nebula.model import TopicPartition
+from nebula.native import reference
 from nebula.records.batch import CONTROL, CRC_FROM, HEADER_SIZE, LOG_APPEND_TIME, stamp
 from nebula.records.record import build_batch
 from nebula.tables import batches, writing
@@ -64,7 +65,7 @@ def some_batches(rng: random.Random) -> bytearray:
 def rows_by(compiled: Any, data: Any) -> Any:
     """Return the rows of the offsets 2 to 30, their end, and their values as lines,
     from the C extension or from Python."""
-    functions = {name: getattr(compiled, name, None) for name in ("columns", "json_lines")}
+    functions = {name: getattr(compiled or reference, name, None) for name in ("columns", "json_lines")}
     with mock.patch.multiple(native, **functions):
         try:
             result_rows = list(raw_rows(data, PLACE, 2, 30))

@@ -9,6 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import native
 from nebula.errors import CorruptRecords, TablesMissing
+from nebula.native import reference
 from nebula.records.batch import CONTROL, stamp
 from nebula.records.record import build_batch
 from nebula.tables import need
@@ -66,7 +67,7 @@ class RowTests(SynchronousTestCase):
 class PurePythonRowTests(RowTests):
     def setUp(self):
         self.patch(native, "columns", None)
-        self.patch(native, "json_lines", None)
+        self.patch(native, "json_lines", reference.json_lines)
 
 
 class ExtraTests(SynchronousTestCase):

@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 
 from nebula.broker.disk.commit import FileThread, GroupCommit
 from nebula.broker.disk.deleted_files import DeletedFiles
-from nebula.broker.disk.descriptors import Descriptors, chosen, duplicates
+from nebula.broker.disk.descriptors import Descriptors, max_open_files, max_sync_duplicates
 from nebula.broker.disk.files import RealDisk, lock_directory
 from nebula.broker.disk.probe import DiskProbe
 from nebula.broker.disk.slow_syncs import SlowSyncs
@@ -87,7 +87,7 @@ class DataDirectory:
             ) from error
         self.path = path
         self._lock = lock_directory(path, system)
-        descriptors = Descriptors(chosen(open_files, system.allowed()), system)
+        descriptors = Descriptors(max_open_files(open_files, system.allowed()), system)
         self.disk = RealDisk(descriptors, system, system.syncfs_from_now(path))
         self.disk.descriptors.fill_reserve()
         self.is_in_memory = system.is_in_memory(path)
@@ -103,7 +103,7 @@ class DataDirectory:
         self.log_syncs = GroupCommit(
             reactor,
             sync_system=system.syncfs_from_now(path),
-            duplicates=duplicates(system.allowed()),
+            duplicates=max_sync_duplicates(system.allowed()),
             system=system,
             is_disk_stalled=self.is_stalled,
             slow_syncs=self.slow_syncs,

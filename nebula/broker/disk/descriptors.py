@@ -1,10 +1,9 @@
-"""Descriptors: of all the files that logs keep open, only so many have one;
-the others get theirs back when they are used.
+"""Limits the file descriptors of logs. An idle file is closed when the limit is reached, and reopened when it is used.
 
 Five thousand partitions on three nodes are five thousand active segments on each, most of them idle. Rules:
 
-1. A file is closed only by name and by force of need: at the cap, when another is to be opened.
-   The one that was not used for longest goes, nearly: one that was used since the last scan is passed over once.
+1. A file is closed only at the limit, when another is to be opened. It is about the least recently used one:
+   a file that was used since the last scan is passed over once.
 2. A file with unsynced writes, even journaled ones, is passed over too. If all candidates have such writes,
    one is synced in place and then closed: Linux may forget a failed write-back of a file that nobody has open.
 3. A sync round has a duplicate of its own of each descriptor (`commit.py`), so closing takes nothing away from it.
@@ -26,12 +25,12 @@ from nebula.model import StartRefused
 from nebula.storage.disk import NONE_LEFT
 
 MAX_EVICTION_SCAN = 32
-"""Files passed over before one goes all the same: closing one must not cost a walk over all."""
+"""The most files that are passed over, so that closing one does not scan them all."""
 MIN_OPEN_FILES = 16
 """Files open at once, however few descriptors there are: a log reads from one while it writes to another."""
 RESERVE = 8
 """Descriptors in reserve: each of the node's threads may need two at a time, to remove a directory."""
-KEPT_BACK = 4
+RESERVE_FOR_REACTOR = 4
 """The reserved descriptors that only the reactor thread may use, because it cannot wait for others to close theirs."""
 
 
@@ -49,22 +48,22 @@ class ClosableFile(Protocol):
     def sync(self) -> None: ...
 
 
-def derived(limit: int) -> int:
+def default_open_files(limit: int) -> int:
     """How many descriptors logs may have where a process may have `limit`: half of them.
 
-    The other half is for connections, for the duplicates of sync rounds (`duplicates`),
+    The other half is for connections, for the duplicates of sync rounds (`max_sync_duplicates`),
     and for files open for a moment.
     """
     return max(MIN_OPEN_FILES, limit // 2)
 
 
-def chosen(asked: int, limit: int) -> int:
-    """`derived`, or the number that the user asked for.
+def max_open_files(asked: int, limit: int) -> int:
+    """`default_open_files`, or the number that the user asked for.
 
     :raises StartRefused: this number is too small, or leaves less than a quarter for everything else.
     """
     if not asked:
-        return derived(limit)
+        return default_open_files(limit)
     if not MIN_OPEN_FILES <= asked <= limit * 3 // 4:
         raise StartRefused(
             f"NEB-1206 open_files: must be between {MIN_OPEN_FILES} and {limit * 3 // 4} (three quarters of this "
@@ -74,7 +73,7 @@ def chosen(asked: int, limit: int) -> int:
     return asked
 
 
-def duplicates(limit: int) -> int:
+def max_sync_duplicates(limit: int) -> int:
     """How many descriptors one sync round may duplicate: two rounds, one running and one waiting, take a quarter."""
     return max(MIN_OPEN_FILES, limit // 8)
 
@@ -85,6 +84,8 @@ def max_client_connections(limit: int) -> int:
 
 
 class Descriptors:
+    """The open files of logs, and the reserve."""
+
     def __init__(self, cap: int, system: System = SYSTEM) -> None:
         self.cap = max(MIN_OPEN_FILES, cap)
         self._files = system.files
@@ -105,17 +106,17 @@ class Descriptors:
             try:
                 return self._files.open(path, flags, 0o640)
             except OSError as error:  # others took more than was left to them
-                if error.errno not in NONE_LEFT or not (self.spare() or self.spare_reserved()):
+                if error.errno not in NONE_LEFT or not (self.free_from_log() or self.free_reserved()):
                     raise
 
-    def spare(self) -> bool:
+    def free_from_log(self) -> bool:
         """Take a descriptor from a log, for a file that is open for a moment. False if no log has one."""
         if not self._open:
             return False
         self._park_one()
         return True
 
-    def spare_reserved(self, keep: int = 0) -> bool:
+    def free_reserved(self, keep: int = 0) -> bool:
         """Take a descriptor from the reserve. False if it has no more than `keep`. Any thread may call this."""
         if len(self._reserve) <= keep:
             return False
@@ -131,12 +132,12 @@ class Descriptors:
             try:
                 self._reserve.append(self._files.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC))
             except OSError:
-                if not self.spare():
+                if not self.free_from_log():
                     return
 
     def release_reserve(self) -> None:
-        """The node ends."""
-        while self.spare_reserved():
+        """Close the reserve, when the node stops."""
+        while self.free_reserved():
             pass
 
     def add(self, file: ClosableFile) -> None:

@@ -13,7 +13,7 @@ from contextlib import contextmanager, nullcontext, suppress
 from typing import NamedTuple, ParamSpec, TypeVar
 
 from nebula.broker.disk.deleted_files import DeletedFiles
-from nebula.broker.disk.descriptors import KEPT_BACK, Descriptors, derived
+from nebula.broker.disk.descriptors import RESERVE_FOR_REACTOR, Descriptors, default_open_files
 from nebula.broker.disk.system import (
     MAX_PARALLEL_SYNCS,
     SYNCFS_FROM_FILES,
@@ -214,7 +214,9 @@ class RealDisk:
         """The error of a failed sync of a log's file.
         Another sync of that file could succeed and would prove nothing."""
         self.system = system
-        self.descriptors = descriptors if descriptors is not None else Descriptors(derived(system.allowed()), system)
+        self.descriptors = (
+            descriptors if descriptors is not None else Descriptors(default_open_files(system.allowed()), system)
+        )
         self.deleted_files: DeletedFiles | None = None
         """Set by a node. Without it, the space of a deleted file is freed in place."""
         self._home = self.system.get_ident()
@@ -240,7 +242,8 @@ class RealDisk:
             except OSError as error:
                 if error.errno not in NONE_LEFT:
                     raise
-            if (at_home and self.descriptors.spare()) or self.descriptors.spare_reserved(0 if at_home else KEPT_BACK):
+            keep = 0 if at_home else RESERVE_FOR_REACTOR
+            if (at_home and self.descriptors.free_from_log()) or self.descriptors.free_reserved(keep):
                 continue
             if at_home:
                 break

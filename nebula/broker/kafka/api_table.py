@@ -1,8 +1,9 @@
 """The table of Kafka APIs, and request dispatch.
 
-A row holds everything that is specific to one API, except its key and versions: these come from the codec
-(`nebula.wire`), which clients share. When authorization is enabled, ACLs are checked before the handler sees the
-request.
+A row names an API's handler, its ACLs, its entry in the audit log, and how its response is built in slices. The key and
+the versions come from the codec (`nebula.wire`), which clients share. When authorization is enabled, a row's ACLs are
+checked before the handler sees the request. The handler itself checks those that depend on what it finds, such as the
+topics of a pattern.
 """
 
 from __future__ import annotations

@@ -8,8 +8,8 @@ from typing import get_args
 from nebula.broker.health.problem_kinds import ProblemKind
 from nebula.broker.health.problems import HealthProblem, HoldReason, RetentionHold, health_problem
 from nebula.broker.process.counters import Sample
-from nebula.cluster.config_units import TIMES
 from nebula.errors.words import format_duration, format_size, printable
+from nebula.model import TIME_UNITS_MS
 
 REASONS: tuple[HoldReason, ...] = get_args(HoldReason)
 TopicHold = tuple[str, RetentionHold]
@@ -38,7 +38,7 @@ def hold_samples(holds: Iterable[TopicHold]) -> Iterator[Sample]:
 def hold_problem(topic: str, hold: RetentionHold) -> HealthProblem:
     """Describe a hold, with the one command that ends it."""
     group = f"the group {printable(hold['group'])}" if hold["group"] else "a group"
-    days, rest = divmod(hold["age_ms"], TIMES["d"])
+    days, rest = divmod(hold["age_ms"], TIME_UNITS_MS["d"])
     config = f"retention.ms={hold['age_ms'] if rest else f'{days}d'}"
     match hold["reason"]:
         case "active_group":

@@ -34,12 +34,11 @@ from nebula.cluster.cleaning import (
     new_start,
     wants_roll,
 )
-from nebula.cluster.config_units import TIMES
 from nebula.cluster.mirrors import MIRROR
 from nebula.cluster.state import ClusterState
 from nebula.cluster.tiering import local_retention
 from nebula.cluster.topics import COORDINATED, Topic
-from nebula.model import GroupID, Offset, TopicPartition
+from nebula.model import TIME_UNITS_MS, GroupID, Offset, TopicPartition
 from nebula.records.letters import has_letters, is_letter_topic
 from nebula.storage.segment import Segment
 
@@ -229,7 +228,7 @@ class RetentionRounds:
             group=groups.slowest(policy.idle_ms, tp, reason == "active_group") if reason in GROUP_REASONS else "",
             age_ms=policy.ms,
             bytes=sum(segments.sizes[segments.count_before(start) : expired]),
-            bytes_per_day=sum(segments.sizes[expired:]) * TIMES["d"] // max(1, policy.ms),
+            bytes_per_day=sum(segments.sizes[expired:]) * TIME_UNITS_MS["d"] // max(1, policy.ms),
         )
         found.holds[replica.group] = tp.topic, hold
 

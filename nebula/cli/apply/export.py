@@ -14,12 +14,13 @@ from nebula.cli.apply.parsing import parse_declaration, parse_toml
 from nebula.cli.commands.acl import bare_user
 from nebula.client import Acl
 from nebula.cluster.access.acls import ANYWHERE
-from nebula.cluster.config_units import SIZES, TIMES
+from nebula.cluster.config_units import SIZES
 from nebula.cluster.configs import SET_BY_NEBULA
+from nebula.model import TIME_UNITS_MS
 from nebula.wire.queue_restrictions import PAUSE_CONFIGS
 
 UNITS = {
-    ".ms": {unit: TIMES[unit] for unit in "dhms"},
+    ".ms": {unit: TIME_UNITS_MS[unit] for unit in "dhms"},
     ".bytes": {unit: SIZES[unit] for unit in "tgmk"},
     "byte_rate": {unit: SIZES[unit] for unit in "tgmk"},
 }

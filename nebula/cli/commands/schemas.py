@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import json
 import re
 import ssl
@@ -11,9 +10,7 @@ from contextlib import suppress
 from functools import wraps
 from http.client import HTTPException
 from typing import Any
-from urllib.error import HTTPError
-from urllib.parse import quote
-from urllib.request import HTTPRedirectHandler, HTTPSHandler, ProxyHandler, Request, build_opener
+from urllib.parse import quote, urlsplit
 
 import click
 
@@ -22,6 +19,7 @@ from nebula.cli import context_files
 from nebula.cli.cluster import LOCAL_NODES, BrokerList, brokers_option, check_utf8, connect, credentials, tls_context
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import output_option, printable, show
+from nebula.client.serialization.registry import basic_authorization, exchange
 from nebula.ports import Ports
 from nebula.schemas import RegistryRefusal
 from nebula.schemas.api import MAX_REQUEST_BYTES
@@ -47,13 +45,6 @@ CallRegistry = Callable[..., Any]
 def schema() -> None:
     """Manage the schema registry.
     The schemas for the values of the topic `orders` are in the subject `orders-value`."""
-
-
-class NoRedirects(HTTPRedirectHandler):
-    """Refuses redirects, which would send the password to another address."""
-
-    def redirect_request(self, *_request: Any, **_more: Any) -> None:
-        return None
 
 
 def registry_options(command: Callable[..., None]) -> Callable[..., None]:
@@ -98,29 +89,25 @@ def _request(urls: list[str], context: ssl.SSLContext | None, method: str, path:
     """Return the response of the first URL that responds. :raises click.ClickException: it is an error, or none
     responds.
     """
-    headers, user = {"content-type": "application/vnd.schemaregistry.v1+json"}, credentials()
-    if user:
-        headers["authorization"] = "Basic " + base64.b64encode(f"{user['user']}:{user['password']}".encode()).decode()
-    opener, failures = build_opener(ProxyHandler({}), NoRedirects, HTTPSHandler(context=context)), []
+    user, failures = credentials(), []
+    authorization = basic_authorization(user["user"], user["password"]) if user else ""
     for url in urls:
-        request = Request(
-            f"{url.rstrip('/')}/{path}", None if body is None else json.dumps(body).encode(), headers, method=method
-        )
         try:
-            with opener.open(request, timeout=TIMEOUT_S) as response:
-                return json.load(response)
-        except HTTPError as refused:
-            text = refused.read(1 << 16).decode("utf-8", "replace").strip()
+            status, content = exchange(urlsplit(url), method, path, body, authorization, TIMEOUT_S, context)
+            if status < 300:
+                return json.loads(content)
+        except (OSError, ValueError, HTTPException) as error:
+            failures.append(f"{url}: {error}")
+            if method == "DELETE" and not isinstance(error, ConnectionRefusedError):
+                break
+        else:
+            text = content[: 1 << 16].decode("utf-8", "replace").strip()
             try:
                 text = json.loads(text)["message"]
             except (ValueError, KeyError, TypeError):
                 if text.startswith("<"):
-                    text = f"{url} returned status {refused.code} with a web page, so it is not a schema registry."
-            raise click.ClickException(f"{RegistryRefusal.code} {printable(text)}") from None
-        except (OSError, ValueError, HTTPException) as error:
-            failures.append(f"{url}: {getattr(error, 'reason', error)}")
-            if method == "DELETE" and not isinstance(getattr(error, "reason", None), ConnectionRefusedError):
-                break
+                    text = f"{url} returned status {status} with a web page, so it is not a schema registry."
+            raise click.ClickException(f"{RegistryRefusal.code} {printable(text)}")
     hint = "A node serves HTTP only on loopback unless listen_http is set. Use --registry to specify another address."
     raise click.ClickException(f"no schema registry responds ({'; '.join(failures)}). {hint}")
 

@@ -7,6 +7,7 @@ import json
 import ssl
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from itertools import count
 from typing import Any
@@ -134,29 +135,50 @@ class RegistryClient:
         raise RegistryUnavailable("; ".join(f"{address}: {reason}" for address, reason in failures.items()))
 
     def _exchange(self, url: SplitResult, method: str, path: str, body: object, deadline: float) -> tuple[int, bytes]:
-        """Send one request to one URL. Redirects are not followed, so credentials go only to the configured host."""
         settings = self._settings
         time_per_url = (deadline - time.monotonic()) / len(self._urls)  # a silent URL must leave time for the others
         timeout = min(settings.request_timeout, max(settings.retry_first, time_per_url))
-        connection = (
-            HTTPSConnection(url.hostname or "", url.port or 443, timeout=timeout, context=settings.registry_ssl_context)
-            if url.scheme == "https"
-            else HTTPConnection(url.hostname or "", url.port or 80, timeout=timeout)
+        token = settings.registry_token
+        authorization = f"Bearer {_current_token(token)}" if token else ""
+        return exchange(url, method, path, body, authorization, timeout, settings.registry_ssl_context)
+
+
+def basic_authorization(user: str, password: str) -> str:
+    """The value of the header Authorization for a user's password."""
+    return f"Basic {base64.b64encode(f'{user}:{password}'.encode()).decode()}"
+
+
+def exchange(
+    url: SplitResult,
+    method: str,
+    path: str,
+    body: object,
+    authorization: str,
+    timeout: float,
+    tls: ssl.SSLContext | None,
+) -> tuple[int, bytes]:
+    """Send one request to one registry, and return the response's status and body.
+    Redirects are not followed, so credentials go only to that host.
+
+    :param authorization: the header's value. If it is empty, the credentials in the URL are used.
+    :raises OSError, HTTPException: there is no response.
+    """
+    connection = (
+        HTTPSConnection(url.hostname or "", url.port or 443, timeout=timeout, context=tls)
+        if url.scheme == "https"
+        else HTTPConnection(url.hostname or "", url.port or 80, timeout=timeout)
+    )
+    if url.username and not authorization:
+        authorization = basic_authorization(unquote(url.username), unquote(url.password or ""))
+    headers = {"Accept": MEDIA_TYPE, "Content-Type": MEDIA_TYPE} | (
+        {"Authorization": authorization} if authorization else {}
+    )
+    with closing(connection):
+        connection.request(
+            method, f"{url.path.rstrip('/')}/{path}", None if body is None else json.dumps(body), headers
         )
-        headers = {"Accept": MEDIA_TYPE, "Content-Type": MEDIA_TYPE}
-        if token := settings.registry_token:
-            headers["Authorization"] = f"Bearer {_current_token(token)}"
-        elif url.username:
-            credentials = f"{unquote(url.username)}:{unquote(url.password or '')}"
-            headers["Authorization"] = f"Basic {base64.b64encode(credentials.encode()).decode()}"
-        try:
-            connection.request(
-                method, f"{url.path.rstrip('/')}/{path}", None if body is None else json.dumps(body), headers
-            )
-            response = connection.getresponse()
-            return response.status, response.read(MAX_RESPONSE_BYTES)
-        finally:
-            connection.close()
+        response = connection.getresponse()
+        return response.status, response.read(MAX_RESPONSE_BYTES)
 
 
 def _current_token(source: str | Callable[[], str]) -> str:

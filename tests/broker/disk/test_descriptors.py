@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.disk import files as disk
 from nebula.broker.disk.commit import GroupCommit
-from nebula.broker.disk.descriptors import MIN_OPEN_FILES, Descriptors, chosen, derived
+from nebula.broker.disk.descriptors import MIN_OPEN_FILES, Descriptors, default_open_files, max_open_files
 from nebula.broker.disk.files import RealDisk, RealFile
 from nebula.model import StartRefused
 from nebula.storage.disk import PARKED, Directory
@@ -288,6 +288,8 @@ class DescriptorTests(SynchronousTestCase):
 
     def test_what_may_be_asked_for(self) -> None:
         """Broken: a node starts with more files than it may open, and ends at some moment under load."""
-        self.assertEqual((chosen(0, 512), chosen(300, 512), derived(8)), (256, 300, MIN_OPEN_FILES))
+        self.assertEqual(
+            (max_open_files(0, 512), max_open_files(300, 512), default_open_files(8)), (256, 300, MIN_OPEN_FILES)
+        )
         for asked in (MIN_OPEN_FILES - 1, 400):
-            self.assertIn("ulimit", str(self.assertRaises(StartRefused, chosen, asked, 512)))
+            self.assertIn("ulimit", str(self.assertRaises(StartRefused, max_open_files, asked, 512)))

@@ -9,6 +9,7 @@ may report the same problem with these.
 
 from __future__ import annotations
 
+import math
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
@@ -322,14 +323,11 @@ class HealthChecks:
             yield health_problem(ProblemKind.DEAD_LETTER, group, text, advice)
 
     def _disk(self) -> Iterator[HealthProblem]:
-        (free, size), now = self._room(), self._clock.seconds()
+        free, size = self._room()
         if not free:
             return iter(())  # the fitness table has the cause: no bytes, or no inodes
-        sampled_at, earlier_free = self._free_space_history[0] if self._free_space_history else (now, free)
-        shrinks = now - sampled_at >= MIN_FILL_RATE_WINDOW_S and free < earlier_free
-        return disk_usage_problems(
-            self._me, free, size, free * (now - sampled_at) / (earlier_free - free) if shrinks else FULL_SOON_S
-        )
+        full_in_s = self.full_in_s(-math.inf, MIN_FILL_RATE_WINDOW_S)
+        return disk_usage_problems(self._me, free, size, FULL_SOON_S if full_in_s is None else full_in_s)
 
     def _corrupt_replicas(self) -> Iterator[HealthProblem]:
         for name, state, cause in self._replicas.damaged():
@@ -340,13 +338,15 @@ class HealthChecks:
                 ProblemKind.REPLICA, name, text, f"Check the disk of {self._me}. {advice.format(name)}", bad=is_bad
             )
 
-    def full_in_s(self, since: float) -> float | None:
-        """Seconds until the disk is full, at its fill rate since the time `since`; None if it is not filling up."""
+    def full_in_s(self, since: float, min_window_s: float = 0.0) -> float | None:
+        """Seconds until the disk is full, at its fill rate since the time `since`.
+        None if it is not filling up, or has been watched for less than `min_window_s`."""
         free, now = self._room()[0], self._clock.seconds()
         sampled_at, earlier_free = next(
             (each for each in self._free_space_history if each[0] >= since - CHECK_INTERVAL_S), (now, free)
         )
-        return free * (now - sampled_at) / (earlier_free - free) if earlier_free > free else None
+        is_filling = earlier_free > free and now - sampled_at >= min_window_s
+        return free * (now - sampled_at) / (earlier_free - free) if is_filling else None
 
     def _inactive_groups(self) -> Iterator[HealthProblem]:
         lags = {name: lag.partitions for name, lag in self._lag.by_group().items() if lag.seconds >= UNREAD_S}
@@ -354,8 +354,6 @@ class HealthChecks:
         for shard in self._groups.shards():
             for name in sorted(lags.keys() & shard.groups.keys()):
                 group = shard.groups[name]
-                if _has_consumers(group, now_ms):
-                    continue
                 if text := describe_inactive_group(group, [row for row in lags[name] if row.records], now_ms):
                     advice = (
                         "Start its consumers. If the group is no longer needed, "

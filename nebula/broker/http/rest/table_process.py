@@ -10,8 +10,9 @@ from __future__ import annotations
 import base64
 import math
 import os
-from collections.abc import Iterator
-from typing import Any
+from collections.abc import Iterable, Iterator
+from functools import cached_property
+from typing import TYPE_CHECKING, Any
 
 from nebula.client.core.records.building import AbortedBatches
 from nebula.errors.client import InvalidArgument, RecordSchemaMismatch, TablesMissing
@@ -21,6 +22,11 @@ from nebula.schemas.__main__ import serve
 from nebula.tables import need
 from nebula.wire import bodies
 
+if TYPE_CHECKING:
+    from pyarrow import RecordBatch
+
+    from nebula.tables.writing import TableWriter
+
 MAX_KEPT_BYTES = 16 << 20
 """The bytes of records that are kept in memory, so that they need not be read twice."""
 SAMPLED_RECORDS = 200
@@ -29,34 +35,48 @@ ESCAPED = "text that a spreadsheet would run as a formula gets a leading '; esca
 STATUS: dict[type, int] = {InvalidArgument: 400, RecordSchemaMismatch: 422, TablesMissing: 501}
 
 
-class TableResponse:
-    """Builds a table response in a worker process. Each public method is a task that the node can send."""
+class TableTasks:
+    """The tasks that the node can send: "begin", and then the public methods of `TableResponse`."""
 
     def __init__(self) -> None:
-        self._kept: list[Any] | None = []
-        """The records that are kept in memory; None once there were too many."""
-        self._samples: list[Any] = []
-        """Records outside an empty range."""
-        self._writer: Any = None
-        self._parsed: dict[str, ParsedSchema] = {}
+        self._response: TableResponse | None = None
 
     def do(self, task: str, *arguments: Any) -> Any:
         try:
-            return getattr(self, task)(*arguments)
+            if task != "begin":
+                return getattr(self._response, task)(*arguments)
+            self._response = TableResponse(*arguments)
+            return None
         except RegistryRefusal:
             raise
         except NebulaError as refused:
             raise RegistryRefusal(STATUS.get(type(refused), 500), str(refused)) from None
 
-    def begin(self, topic: str, form: str, limit: float, shape: dict[str, Any], schemas: dict[str, Any]) -> None:
+
+class TableResponse:
+    """Builds one table from *pieces*, which are the arguments of `_raw_tables`."""
+
+    def __init__(self, topic: str, form: str, limit: float, shape: dict[str, Any], schemas: dict[str, Any]) -> None:
         """:param schemas: as `SchemaRegistry.texts` returns them."""
         need()
         from nebula.tables.shapes import Shape
 
         self._topic, self._form, self._schemas = topic, form, schemas
         self._limit = self._left = limit
-        self._escape_formulas = shape.pop("escape_formulas")
+        self._kept: list[RecordBatch] | None = []
+        """The records that are kept in memory; None once there were too many."""
+        self._samples: list[RecordBatch] = []
+        """Records outside an empty range."""
+        self._parsed: dict[str, ParsedSchema] = {}
+        self._escape_formulas: bool | None = shape.pop("escape_formulas")
         self._shape = Shape(topic, **shape, registered=self._schema if schemas else None, threads=False)
+
+    @cached_property
+    def _writer(self) -> TableWriter:
+        """The writer, which fixes the column types when `settle` first uses it."""
+        from nebula.tables.writing import TableWriter
+
+        return TableWriter(self._form, self._shape.schema, escape_formulas=self._escape_formulas is not False)
 
     def _schema(self, name: int | str | None, subject: str, of_any_topic: bool) -> ParsedSchema | None:
         key = f"{subject.rpartition('-')[2]} {name}" if isinstance(name, int) else name or "latest"
@@ -68,7 +88,7 @@ class TableResponse:
 
     def _raw_tables(
         self, index: int, first: int, end: int, aborted: list[bodies.FetchResponseAbortedTransactions], data: str
-    ) -> Iterator[Any]:
+    ) -> Iterator[RecordBatch]:
         from nebula.tables.batches import raw_rows
 
         hidden = AbortedBatches(aborted).covers if aborted else None
@@ -93,8 +113,8 @@ class TableResponse:
                     self._kept = None
         return "", self._left
 
-    def must_look_again(self) -> bool:
-        """Whether the types need a second pass over a large range. If so, this prepares it."""
+    def begin_second_look(self) -> bool:
+        """Prepare a second pass over a large range if the types need one, and return whether they do."""
         if self._kept is not None or not self._shape.has_inferred_decimals:
             return False
         self._left = self._limit
@@ -110,25 +130,22 @@ class TableResponse:
         self._samples += self._raw_tables(*piece)
         return "", math.inf if sum(each.nbytes for each in self._samples) < MAX_KEPT_BYTES else 0
 
-    def _infer_types(self, raws: list[Any]) -> None:
+    def _infer_types(self, raws: list[RecordBatch]) -> None:
         self._shape.find([raw.slice(0, SAMPLED_RECORDS) for raw in raws or self._samples])
         for raw in raws:
             self._widen(raw)
         for raw in raws if self._shape.has_inferred_decimals else ():
             self._widen(raw)
 
-    def _widen(self, raw: Any) -> None:
+    def _widen(self, raw: RecordBatch) -> None:
         if self._shape.widened(raw) is None:
             self._shape.rows(raw)  # report an invalid record before the response begins
 
     def settle(self) -> tuple[str, bool, list[str]]:
         """End the type inference. Returns the first bytes, whether the pieces must be sent again,
         and notices for the user."""
-        from nebula.tables.writing import TableWriter
-
         if self._kept is not None:
             self._infer_types(self._kept)
-        self._writer = TableWriter(self._form, self._shape.schema, escape_formulas=self._escape_formulas is not False)
         self._left = self._limit
         first, again = self._encode_rows(self._kept or ()), self._kept is None
         # The notices are sent before the records of a large range are written.
@@ -139,7 +156,7 @@ class TableResponse:
         """Encode a piece. Returns its bytes in base64, and the number of records that are still wanted."""
         return self._encode_rows(self._raw_tables(*piece)), self._left
 
-    def _encode_rows(self, raws: Any) -> str:
+    def _encode_rows(self, raws: Iterable[RecordBatch]) -> str:
         return base64.b64encode(b"".join(self._writer.write(self._shape.rows(raw)) for raw in raws)).decode()
 
     def close(self) -> str:
@@ -150,4 +167,4 @@ class TableResponse:
 if __name__ == "__main__":
     # Other memory pools, and further threads, reserve more memory than the limit allows.
     os.environ |= {"ARROW_DEFAULT_MEMORY_POOL": "system", "OPENBLAS_NUM_THREADS": "1"}
-    serve(TableResponse().do, memory=2 << 30, task_s=60.0, idle_s=None)
+    serve(TableTasks().do, memory=2 << 30, task_s=60.0, idle_s=None)

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
+from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes, PublicKeyTypes
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from OpenSSL import SSL
 from OpenSSL.crypto import X509, PKey
@@ -60,7 +61,7 @@ class _CertifiedKey(NamedTuple):
     """A certificate with its private key and its intermediate certificates."""
 
     certificate: x509.Certificate
-    key: Any
+    key: PrivateKeyTypes
     chain: list[x509.Certificate]
 
     @property
@@ -89,9 +90,23 @@ class OwnCertificates:
         self._now = now
         self._presented: dict[str, _CertifiedKey] = {}
         """The certificates in use, by host name; "" is the default one."""
+        self._by_name: dict[str, CertificateOptions] = {}
+        """Their TLS options."""
+        self.ends: dict[x509.Certificate, datetime] = {}
+        """The effective expiry of each certificate, which may be that of an earlier-expiring one in its chain."""
         self._retry_at: datetime | None = None
         """When to read files again that were refused for their dates."""
         self._watched = WatchedFiles(self.location, files.all, self._read, seconds)
+
+    @property
+    def certificates(self) -> list[x509.Certificate]:
+        """The certificates in use."""
+        return list(self.ends)
+
+    @property
+    def end(self) -> datetime:
+        """The earliest expiry."""
+        return min(self.ends.values())
 
     def tick(self) -> None:
         """Reload the files if they have changed."""
@@ -108,7 +123,7 @@ class OwnCertificates:
         """Create the server side of a TLS connection."""
         self.tick()
         local_address = getattr(protocol.transport.getHost(), "host", "")
-        return self._by_name.get(local_address, self._default).serverConnectionForTLS(protocol)
+        return self._by_name.get(local_address, self._by_name[""]).serverConnectionForTLS(protocol)
 
     def _read(self) -> None:
         pairs, problems = self._load_pairs()
@@ -116,18 +131,13 @@ class OwnCertificates:
             raise UnusableFile("; ".join(problems))
         now = self._now()
         pairs.sort(key=lambda each: (each.is_valid(now), each.certificate.not_valid_after_utc))
-        by_name = {name: each for each in pairs for name in names_of(each.certificate)}
-        presented = {**by_name, "": pairs[-1]}
+        presented = {name: each for each in pairs for name in names_of(each.certificate)} | {"": pairs[-1]}
         self._refuse_invalid_replacement(presented, now)
-        used = {id(each): each for each in (*by_name.values(), pairs[-1])}
-        options = {number: self._options_of(each) for number, each in used.items()}
-        self._by_name = {name: options[id(each)] for name, each in by_name.items()}
-        self._default = options[id(pairs[-1])]
+        used = {each.certificate: each for each in presented.values()}
+        options = {certificate: self._options_of(each) for certificate, each in used.items()}
         self._presented = presented
-        self.certificates = [each.certificate for each in used.values()]
-        self.ends = {each.certificate: each.not_after for each in used.values()}
-        """The effective expiry of each certificate, which may be that of an earlier-expiring one in its chain."""
-        self.end = min(self.ends.values())
+        self._by_name = {name: options[each.certificate] for name, each in presented.items()}
+        self.ends = {certificate: each.not_after for certificate, each in used.items()}
         for text in (*problems, *filter(None, (_validity_warning(each, now) for each in self.certificates))):
             self.log.warn("certificates of {files}: {text}", files=self.location, text=text)
 
@@ -165,7 +175,7 @@ class OwnCertificates:
         if self.files.dh_parameters:
             extra_options["dhParameters"] = DiffieHellmanParameters.fromFile(FilePath(self.files.dh_parameters))
         options = CertificateOptions(
-            privateKey=PKey.from_cryptography_key(presented.key),
+            privateKey=PKey.from_cryptography_key(presented.key),  # type: ignore[arg-type]  # it checks the type
             certificate=X509.from_cryptography(presented.certificate),
             extraCertChain=[X509.from_cryptography(each) for each in presented.chain],
             contextForServerName=self._context_for,
@@ -181,7 +191,7 @@ class OwnCertificates:
 
     def _options_for_name(self, name: str) -> CertificateOptions | None:
         name = name.lower()
-        return self._by_name.get(name) or self._by_name.get("*." + name.partition(".")[2])
+        return (self._by_name.get(name) or self._by_name.get("*." + name.partition(".")[2])) if name else None
 
     def is_for(self, host: str) -> bool:
         """Whether there is a certificate for this host name or address."""
@@ -203,7 +213,7 @@ def name_of(certificate: x509.Certificate) -> str:
     return ", ".join(names_of(certificate)[:3]) or certificate.subject.rfc4514_string()
 
 
-def _pairs(contents: Contents) -> Iterator[tuple[Any, x509.Certificate]]:
+def _pairs(contents: Contents) -> Iterator[tuple[PrivateKeyTypes, x509.Certificate]]:
     """Pair each certificate with its key. Duplicates, which are common in an authority's files, are skipped."""
     keys = {_fingerprint(key.public_key()): key for key in contents.keys}
     for certificate in dict.fromkeys(contents.certificates):
@@ -212,7 +222,7 @@ def _pairs(contents: Contents) -> Iterator[tuple[Any, x509.Certificate]]:
             yield key, certificate
 
 
-def _fingerprint(public_key: Any) -> bytes:
+def _fingerprint(public_key: PublicKeyTypes) -> bytes:
     return public_key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
 
 

@@ -10,7 +10,7 @@ from typing import Any
 from nebula.client.core.values import LONG, MILLISECOND, RECENT_SECONDS, check_integer, invalid_argument, of_datetime
 from nebula.errors.client import InvalidArgument
 from nebula.errors.words import format_count
-from nebula.model import TopicPartition
+from nebula.model import TIME_UNITS_MS, TopicPartition
 
 Start = int | str
 """A normalized position: an offset; "earliest" or "latest"; "@MILLISECONDS" for the first record at or after that time;
@@ -29,7 +29,6 @@ NAMES = {
     "earliest": "earliest", "beginning": "earliest", "start": "earliest", "latest": "latest", "end": "latest",
     "now": "latest",
 }  # fmt: skip
-UNITS_MS = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
 AGE = re.compile(r"(\d{1,40}(?:\.\d+)?)\s*(ms|[smhdw])")
 SECONDS = range(10**8, 10**11)
 """An @number in this range is a time in seconds, as `date +%s` prints it:
@@ -107,7 +106,7 @@ def timestamp_ms(text: str) -> int | None:
 def duration_ms(text: str) -> float | None:
     """The length of a duration such as "10m"; None for any other form."""
     found = AGE.fullmatch(text)
-    return float(found[1]) * UNITS_MS[found[2]] if found else None
+    return float(found[1]) * TIME_UNITS_MS[found[2]] if found else None
 
 
 def _time_start(milliseconds: int) -> str:

@@ -35,10 +35,10 @@ class FigureTests(SynchronousTestCase):
         self.assertEqual([percentile_ms([0] * 10 + counts) for counts in ([], [99, 1], [98, 2])], [None, 1.02, 1.54])
 
     def test_settings(self):
-        """If this failed, nodes would seem to differ in their own addresses, or in the names of their settings."""
-        values = {"advertise": "a:1 b:2", "peers": "n2:c:3", "lanes": "false"}
+        """If this failed, nodes would seem to differ in their own addresses."""
+        values = {"advertise": "a:1 b:2", "peers": "n2:c:3", "fast_path": "false"}
         facts = constant_facts(load_settings({"node": "n1", **values}, {}), [])
-        self.assertEqual((facts["settings"], facts["all"].keys() & values), (values, {"lanes"}))
+        self.assertEqual((facts["settings"], facts["all"].keys() & values), (values, {"fast_path"}))
 
     def test_a_join_token_is_hidden(self):
         """If this failed, every user of the console could join a node to the cluster."""

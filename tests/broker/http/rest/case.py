@@ -13,7 +13,7 @@ from nebula.broker.admin.relay import KafkaRelay
 from nebula.broker.admin.source import HttpCall, parse_query
 from nebula.broker.http.rest import records, registry
 from nebula.broker.http.rest.service import RestService, run_in_thread
-from nebula.broker.http.rest.table_process import TableResponse
+from nebula.broker.http.rest.table_process import TableTasks
 from nebula.broker.schedules.service import Schedules
 from nebula.broker.schedules.transactions import TransactionCalls
 from nebula.schemas.__main__ import do
@@ -26,7 +26,7 @@ class LocalTasks:
     """A `TaskProcess` whose tasks run in this process."""
 
     def __init__(self, started, module="nebula.schemas", remembers=False):
-        self.run = do if module == "nebula.schemas" else TableResponse().do
+        self.run = do if module == "nebula.schemas" else TableTasks().do
         self.stopped = False
         started.append(self)
 
