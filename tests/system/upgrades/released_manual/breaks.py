@@ -15,4 +15,12 @@ class Break(NamedTuple):
     """Words of the line in `changes/` or in the changelog that tells users about the step."""
 
 
-BREAKS: list[Break] = []
+BREAKS: list[Break] = [
+    Break(
+        "docs/tests.md",
+        "def test_old_orders_expire(nebula):\n",
+        "def test_old_orders_expire(nebula):\n"
+        '    nebula.client().create_topic("orders", configs={"retention.ms": 7 * 86_400_000})\n',
+        "Topics without a `retention.ms` keep their records until every group has finished them",
+    ),
+]
