@@ -106,6 +106,7 @@ class AsyncioSession(ClientSession):
     """A client core on its own thread, which asyncio tasks await."""
 
     blocks = False
+    has_tasks = True
     publish_one = ClientHost.publish_one  # type: ignore[assignment]
     published = ClientHost.published  # type: ignore[assignment]
 
@@ -188,17 +189,6 @@ class AsyncioSession(ClientSession):
 
     async def result_of(self, future: Future[T]) -> T:
         return await asyncio.wrap_future(future)
-
-    def is_foreign_cancellation(self, error: BaseException) -> bool:
-        task = asyncio.current_task() if isinstance(error, asyncio.CancelledError) else None
-        return task is not None and not task.cancelling()
-
-    def is_task_cancelled(self) -> bool:
-        try:
-            task = asyncio.current_task()
-        except RuntimeError:  # its event loop is gone
-            return True
-        return task is None or task.cancelling() > 0
 
     async def shut(self, timeout: float | None) -> None:
         await asyncio.get_running_loop().run_in_executor(None, self.live.close, timeout)

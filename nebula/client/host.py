@@ -68,6 +68,8 @@ class ClientHost(ABC):
     core: Core
     blocks = False
     """Whether waiting blocks the caller's thread, so that no coroutine of `BaseClient` is ever suspended."""
+    has_tasks = False
+    """Whether a handler can see the task that runs it, and so cancel it or leave state in it."""
     holds_back = True
     """Whether a caller that publishes faster than the cluster stores can be made to wait."""
 
@@ -238,14 +240,6 @@ class ClientHost(ABC):
     async def result_of(self, future: Future[T]) -> T:
         """Wait for a future that another thread settles. A host that must not block overrides this."""
         return future.result()
-
-    def is_foreign_cancellation(self, error: BaseException) -> bool:
-        """Whether `error` says that something which the current task awaited was cancelled, and not the task itself."""
-        return False
-
-    def is_task_cancelled(self) -> bool:
-        """Whether the current task is being cancelled, as all are when asyncio's event loop ends."""
-        return False
 
     def ends_loop(self, consumer: Consumer) -> bool:
         """Whether a loop over this closed consumer ends normally, instead of raising an error."""

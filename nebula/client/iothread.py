@@ -11,7 +11,6 @@ A caller may borrow a socket instead (`nebula.client.lent_socket`).
 from __future__ import annotations
 
 import logging
-import random
 import selectors
 import socket
 import threading
@@ -19,6 +18,7 @@ import time
 import weakref
 from collections import deque
 from collections.abc import Callable
+from random import SystemRandom
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from nebula.client.causes import cause
@@ -43,6 +43,8 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 log = logging.getLogger("nebula.client")
+RANDOM = SystemRandom()
+"""The source of member IDs and jitter. A program may seed the shared generator, and a fork copies any other."""
 MAX_SLEEP_S = 60.0
 """The maximum duration of one wait in the selector."""
 OUTCOME_GRACE_S = 1.0
@@ -107,7 +109,7 @@ class IOThread:
         return int(time.time() * 1000)
 
     def random(self) -> float:
-        return random.random()
+        return RANDOM.random()
 
     def warn(self, text: str) -> None:
         log.warning("%s", text)

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+import inspect
 import time
-from collections.abc import Sequence
+from collections.abc import Awaitable, Sequence
 from contextlib import suppress
 from contextvars import Context
 from functools import partial
-from typing import Any
+from typing import Any, Protocol
 
-from nebula.client import GiveUp, Lag, Message, NebulaClient, Retry
+from nebula.client import GiveUp, Lag, Message, NebulaClient, Retry, aio
 from nebula.client.core.client import Consume
 from nebula.client.core.jobs.job import FetchedJob, JobOutcome, JobState
 from nebula.client.core.jobs.policy import intended_error
@@ -19,6 +20,7 @@ from nebula.client.workers.pool import HandlerPool
 from nebula.errors import InvalidGroup
 from nebula.records.retries import retry_topic
 from nebula.testing.consumed import MIN_POLL_S, NotConsumed, has_unconsumed
+from nebula.testing.faults.kinds import OWN_CLIENT
 from nebula.testing.faults.named import is_number
 from nebula.wire.queue_restrictions import QueueRestrictions
 
@@ -79,13 +81,16 @@ class InlinePool(HandlerPool):
                 self._source.settle(job, JobOutcome.RETURNED)
         await self._ended()
 
+    def _continue_in_new_task(self, slot: HandlerSlot) -> bool:
+        return False
+
     async def _wait_for_job(self) -> FetchedJob[Any] | None:
         source, deadline = self._source, time.monotonic() + self._timeout
         source.flush()
         while not source.is_stopping:
             if (job := source.take()) is not None:
                 return job
-            time.sleep(MIN_POLL_S)
+            await self._host.sleep(MIN_POLL_S)
             if not source.ready and not self._has_due_jobs():
                 return None
             if time.monotonic() >= deadline and not source.ready:
@@ -111,23 +116,40 @@ class InlinePool(HandlerPool):
         await super()._fail(job, error, hook_context)
 
 
+class ClientFactory(Protocol):
+    """A test broker."""
+
+    def client(self, **settings: Any) -> NebulaClient: ...
+    def aio_client(self, **settings: Any) -> aio.Client: ...
+
+
 def run_due_jobs(
-    worker: NebulaClient,
-    observer: NebulaClient,
+    broker: ClientFactory,
     handler: Any,
     topic: str | Sequence[str],
     raise_errors: bool,
     timeout: float,
     options: dict[str, Any],
-) -> list[Message]:
-    """See `Broker.run_due_jobs`. This closes both clients."""
+) -> list[Message] | Awaitable[list[Message]]:
+    """See `Broker.run_due_jobs`."""
     __tracebackhide__ = True
+    if not is_number(timeout) or not timeout > 0:
+        raise ValueError(f"run_due_jobs: timeout must be a positive number of seconds, not {timeout!r}")
     attempted: list[Message] = []
-    with worker, observer:
-        if not is_number(timeout) or not timeout > 0:
-            raise ValueError(f"run_due_jobs: timeout must be a positive number of seconds, not {timeout!r}")
-        worker._new_pool = partial(
-            InlinePool, observer=observer, attempted=attempted, raises=raise_errors, timeout=timeout
-        )
+    observer = broker.client(client_id=OWN_CLIENT)
+    new_pool = partial(InlinePool, observer=observer, attempted=attempted, raises=raise_errors, timeout=timeout)
+
+    async def run_in_task() -> list[Message]:
+        __tracebackhide__ = True
+        with observer:
+            async with broker.aio_client() as worker:
+                worker._new_pool = new_pool
+                await worker.run_jobs(handler, topic, **options)
+        return attempted
+
+    if inspect.iscoroutinefunction(handler):
+        return run_in_task()
+    with observer, broker.client() as worker:
+        worker._new_pool = new_pool
         worker.run_jobs(handler, topic, **options)
     return attempted

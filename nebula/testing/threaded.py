@@ -6,13 +6,12 @@ import os
 import threading
 from contextlib import suppress
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from twisted.internet.defer import Deferred, DeferredLock
 from twisted.python.failure import Failure
 
 from nebula.broker.process.reactor import close_reactor, new_reactor
-from nebula.errors.client import ClientError
 from nebula.testing.clock import deliver_schedules, total_seconds
 from nebula.testing.embedded import EmbeddedCluster
 from nebula.testing.faults.application import Application
@@ -20,14 +19,15 @@ from nebula.testing.faults.injector import SHORT_FETCHES_S, FaultInjector
 from nebula.testing.faults.kinds import OWN_CLIENT, FaultEvent, FaultNotInjected, RequestFault
 from nebula.testing.faults.named import NamedFaults
 from nebula.testing.faults.runs import RUNNING_BROKERS, FaultRun
-from nebula.testing.processes import ClusterFailed
+from nebula.testing.processes import ClusterFailed, close_test_client
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
     from datetime import timedelta
 
-    from nebula.client import Message, NebulaClient
+    from nebula.client import NebulaClient, aio
 
+TestClientT = TypeVar("TestClientT", "NebulaClient", "aio.Client")
 MAX_ADVANCE_S = 3600.0
 """The timeout of `advance`, which may deliver millions of schedules. A step without progress fails much sooner."""
 CALL_TIMEOUT_S = 120.0
@@ -55,7 +55,7 @@ class Broker(NamedFaults):
         self._reactor = new_reactor()
         self.cluster = EmbeddedCluster(self._reactor, nodes, **settings)
         """The nodes. Use them in the reactor's thread only."""
-        self._clients: list[NebulaClient] = []
+        self._clients: list[NebulaClient | aio.Client] = []
         self._lock = DeferredLock()
         """Held during each `_call`, and while a fault restarts the nodes."""
         self._injector: FaultInjector | None = None
@@ -85,9 +85,17 @@ class Broker(NamedFaults):
         """A new client of this broker and its schema registry. `stop` closes it."""
         from nebula.client import NebulaClient
 
-        client = NebulaClient(self.bootstrap, **settings)
+        return self._adopt(NebulaClient(self.bootstrap, **settings))
+
+    def aio_client(self, **settings: Any) -> aio.Client:
+        """Like `client`, for asyncio."""
+        from nebula.client import aio
+
+        return self._adopt(aio.Client(self.bootstrap, **settings))
+
+    def _adopt(self, client: TestClientT) -> TestClientT:
         client._find_registry = lambda: self.registry_url
-        self._clients.append(client)
+        self._clients = [*(each for each in self._clients if not each._host.core.cluster.closed), client]
         self._set_client_clocks(self.cluster.system.ahead_s)
         return client
 
@@ -159,8 +167,9 @@ class Broker(NamedFaults):
         raise_errors: bool = True,
         timeout: float = 30.0,
         **options: Any,
-    ) -> list[Message]:
+    ) -> Any:
         """Run a queue's due jobs in this thread, one after the other, and return the record of each attempt.
+        With an ``async def`` handler, await the call; the jobs then run in the caller's task.
 
         That includes the jobs that the handler publishes. Scheduled jobs and retries wait until `advance` makes them
         due. `options` are those of `run_jobs`; `concurrency` and `time_limit` have no effect.
@@ -172,11 +181,7 @@ class Broker(NamedFaults):
 
         __tracebackhide__ = True
         self._call(lambda: deliver_schedules(list(self.cluster.nodes.values()), int(self.cluster.system.time() * 1000)))
-        clients = self.client(), self.client(client_id=OWN_CLIENT)
-        try:
-            return run_due_jobs(*clients, handler, topic, raise_errors, timeout, options | {"group": group})
-        finally:
-            self._clients = [each for each in self._clients if each not in clients]
+        return run_due_jobs(self, handler, topic, raise_errors, timeout, options | {"group": group})
 
     def check_faults(self) -> None:
         """:raises AssertionError: a fault that was requested has not happened. It is then withdrawn."""
@@ -284,8 +289,7 @@ class Broker(NamedFaults):
             for application in self._injector.applications:
                 application.stop(timeout=1.0)
         while self._clients:
-            with suppress(ClientError):  # the test is over, and may have lost records on purpose
-                self._clients.pop().close(timeout=1.0)
+            close_test_client(self._clients.pop())
         if self._thread.is_alive():
             try:
                 self._call(self.cluster.stop)

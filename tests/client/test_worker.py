@@ -345,23 +345,6 @@ class AsyncioTests(Cancellable, SynchronousTestCase):
     make = aio.Client
     spawn = staticmethod(asyncio.create_task)
 
-    @in_tier("quick")
-    @program
-    async def test_a_cancelled_task_uses_no_attempt(self):
-        """If this failed, the end of the event loop, which cancels all tasks, would count against the running jobs."""
-        self.other.publish("in", "k", "healthy")
-        attempts = []
-
-        async def handle(job):
-            attempts.append(counted_deliveries(job))
-            asyncio.current_task().cancel()
-            await asyncio.Future()
-
-        for _ in range(2):
-            with self.assertRaises(asyncio.CancelledError):
-                await self.work(handle, protocol="share")
-        self.assertEqual(attempts, [1, 1])
-
 
 class TwistedTests(Cancellable, TestCase):
     """`nebula.client.deferred.Client`."""

@@ -172,12 +172,7 @@ class Handler:
                 result.addBoth(outcome.append)
             await result
             return outcome[0]
-        try:
-            return await (self._host.result_of(result) if isinstance(result, Future) else result)
-        except BaseException as error:
-            if self._host.is_foreign_cancellation(error):
-                raise RuntimeError("the handler awaited something that was cancelled") from error
-            raise
+        return await (self._host.result_of(result) if isinstance(result, Future) else result)
 
 
 def _value_class(function: Callable[..., Any]) -> str:
@@ -201,9 +196,12 @@ def _accepts(function: Callable[..., Any], arguments: int) -> bool:
 
 
 @coroutine
-def in_new_context(steps: Coroutine[Any, Any, None]) -> Generator[Any, Any, None]:
+def in_new_context(steps: Coroutine[Any, Any, None]) -> Generator[Any, Any, bool]:
     """Await a coroutine in a copy of the current context, so that the context variables that it sets end with it.
-    A task of its own would do that too, but takes an iteration of the event loop for each record."""
+    A task of its own would do that too, but takes an iteration of the event loop for each record.
+
+    Returns whether the coroutine was suspended.
+    """
     run = copy_context().run
     awaited = run(next, steps.__await__(), steps)  # most end without waiting, and this raises no StopIteration
     resume: Callable[[Any], Any]
@@ -218,7 +216,13 @@ def in_new_context(steps: Coroutine[Any, Any, None]) -> Generator[Any, Any, None
         try:
             awaited = run(resume, value)
         except StopIteration:
-            return
+            return True
+    return False
+
+
+def is_cancellation(error: BaseException) -> bool:
+    """Whether an error is asyncio's `CancelledError`, which is no `Exception`. The other clients do not import it."""
+    return (asyncio := sys.modules.get("asyncio")) is not None and isinstance(error, asyncio.CancelledError)
 
 
 def traceback_of(call: Any, thread: int | None) -> TracebackType | None:

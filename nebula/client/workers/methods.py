@@ -162,8 +162,8 @@ class WorkerMethods(LetterMethods):
         :param on_dead_letter: takes a record that has become a dead letter, and its last error.
         :param stop: a `threading.Event`, `asyncio.Event` or Deferred that stops the worker when it is set or fires.
         :param timeout: stop after this many seconds without a job; None: never.
-        :param more: as for `run`: tries, give_up_on, pause, max_pause, dead_letter_topic, prefetch, topic_order,
-            offset, skip_superseded and stop_timeout.
+        :param more: as for `run`: tries, give_up_on, retry_undecodable, pause, max_pause, dead_letter_topic,
+            prefetch, topic_order, offset, skip_superseded and stop_timeout.
         """
         _check_names(more, WorkerMethods.run_jobs, JobArguments.__annotations__, OF_RUN)
         await _checked_run(
@@ -198,6 +198,7 @@ class WorkerMethods(LetterMethods):
         offset: Where = "earliest",
         errors: type[Exception] | tuple[type[Exception], ...] = Exception,
         give_up_on: ErrorTypes | None = (),
+        retry_undecodable: bool = False,
         tries: AtLeastOne | None = None,
         retry_for: Duration | None = RETRY_FOR_S,
         pause: NonNegativeSpan = PAUSE_S,
@@ -227,6 +228,8 @@ class WorkerMethods(LetterMethods):
         :param topic_order: with "strict", a topic's records start only while the topics before it have none.
         :param errors: the exceptions that are retried and dead-lettered. Others stop the worker, and are raised.
         :param give_up_on: the exceptions that get no second attempt, besides `GiveUp` and those of decoding.
+        :param retry_undecodable: retry a record that cannot be decoded like any failure, since a newer worker may know
+            its class. By default it becomes a dead letter at once.
         :param tries: the maximum number of attempts.
         :param retry_for: retry until this time has passed since the record's first failure, or `tries` is reached.
             None: without a time limit.
@@ -243,7 +246,8 @@ class WorkerMethods(LetterMethods):
         _check_names(more, WorkerMethods.run, ConsumeArguments.__annotations__, OF_CLIENT)
         host, consume_options = self._host.live, reading(topic, None, offset, None, False, group, dict(more))
         retried = check_error_types("errors", errors)
-        rules = RetryRules(retried, tries, *as_converted((pause, retry_for or math.inf, max_pause, give_up_on or ())))
+        limits = as_converted((pause, retry_for or math.inf, max_pause, give_up_on or (), retry_undecodable))
+        rules = RetryRules(retried, tries, *limits)
         options = SourceOptions(
             concurrency, order, buffer, as_converted(stop_timeout), as_converted(timeout), prefetch=prefetch
         )

@@ -11,7 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from nebula.client.core.client import Consume
-from nebula.client.core.jobs.dead_letters import LetterRoute
+from nebula.client.core.jobs.dead_letters import LetterRoute, leaf_errors
 from nebula.client.core.jobs.job import FINISHED, RUNNING, TAKEN, FetchedJob, JobOutcome, NextAttempt, RetryReason
 from nebula.client.core.jobs.policy import FailedAttempt, NoRetry, RetryRules, decide, is_transient
 from nebula.client.core.jobs.source import JobSource, SourceOptions
@@ -20,7 +20,14 @@ from nebula.client.core.records.building import Message, is_decoding_error
 from nebula.client.core.values import MAX_TIMEOUT_S, invalid_argument
 from nebula.client.host import ClientHost
 from nebula.client.workers.direct import DirectFetcher
-from nebula.client.workers.handler import Handler, HandlerSlot, WorkerFault, in_new_context, traceback_of
+from nebula.client.workers.handler import (
+    Handler,
+    HandlerSlot,
+    WorkerFault,
+    in_new_context,
+    is_cancellation,
+    traceback_of,
+)
 from nebula.client.workers.superseded import SupersededOccurrences
 from nebula.errors.client import ClientClosed, ClientError, DeliveryUnknown, InvalidArgument, TransactionMisuse
 
@@ -188,7 +195,10 @@ class HandlerPool:
                         return
                     overdue = None
                 elif source.start(job, self._host.now()):
-                    await (attempt(slot, job) if keeps_context else in_new_context(attempt(slot, job)))
+                    if keeps_context:
+                        await attempt(slot, job)
+                    elif await in_new_context(attempt(slot, job)) and self._continue_in_new_task(slot):
+                        return
                 else:
                     source.settle(job, JobOutcome.RETURNED)
             except HandlerReplaced:
@@ -206,6 +216,14 @@ class HandlerPool:
             count += 1
             if not count % YIELD_EVERY and not self._host.blocks:
                 await self._host.sleep(0)
+
+    def _continue_in_new_task(self, slot: HandlerSlot) -> bool:
+        """End a task whose attempt has waited, so that cancelling it, or state in it, concerns no later job."""
+        if not self._host.has_tasks or self._source.is_stopping:
+            return False
+        self._cancels.pop(slot, None)
+        self._add_handler()
+        return True
 
     async def _wait_for_job(self) -> FetchedJob[Any] | None:
         """Wait for a job and take it. None: the worker stops."""
@@ -253,16 +271,29 @@ class HandlerPool:
                 self._tracer.handler_failed(error)
             await self._fail(job, error, slot.hook_context)
         except BaseException as error:
-            if not (isinstance(error, WorkerFault) or source.is_stopping or self._host.is_task_cancelled()):
+            if is_cancellation(error):
+                return await self._end_cancelled(slot, job, error)
+            if not (isinstance(error, WorkerFault) or source.is_stopping):
                 self._abort(job, JobOutcome.RELEASED, error)  # it is the job's own failure, such as a call of sys.exit
             raise
         else:
             source.settle(job, FINISHED)
 
+    async def _end_cancelled(self, slot: HandlerSlot, job: FetchedJob[Any], cancellation: BaseException) -> None:
+        """Fail an attempt that was cancelled, or has awaited something that was. During a stop, return its job."""
+        await self._host.sleep(0)  # an event loop that ends cancels `run` too, which then stops the source
+        if self._source.is_stopping:
+            self._source.settle(job, JobOutcome.RETURNED)
+            return
+        error = RuntimeError("the attempt was cancelled, or has awaited something that was")
+        error.__cause__ = cancellation
+        await self._fail(job, error, slot.hook_context)
+
     async def _fail(self, job: FetchedJob[Any], error: Exception, hook_context: Context | None) -> None:
         """End a failed attempt as `decide` says, and log it with the context variables of its hook."""
         host, source, route, record = self._host, self._source, self._options.route, job.message
-        causes = host.is_own_outage(error), is_decoding_error(error, record)
+        leaves = leaf_errors(error)
+        causes = all(map(host.is_own_outage, leaves)), all(is_decoding_error(each, record) for each in leaves)
         failed = FailedAttempt(error, *causes, host.now(), self._environment.random())
         decision = decide(self._options.rules, job.history, failed)
         in_context = (hook_context or copy_context()).run
@@ -272,7 +303,7 @@ class HandlerPool:
         if self._finished_late.pop(record[:4], False):
             source.settle(job, FINISHED)
         elif isinstance(decision, NextAttempt):
-            if decision.reason is not RetryReason.POSTPONED:
+            if decision.reason is not RetryReason.POSTPONED or decision.pauses_queue:
                 in_context(self._environment.warn, route.notice(record, error, decision.pause))
             source.settle(job, decision)
         else:
@@ -288,7 +319,9 @@ class HandlerPool:
             return
         try:
             await self._handler.report_dead_letter(record, error)
-        except Exception as raised:
+        except BaseException as raised:
+            if not isinstance(raised, Exception) and (source.is_stopping or not is_cancellation(raised)):
+                raise
             where = f"{record.topic}-{record.partition}, offset {record.offset}"
             self._host.log_failure(f"on_dead_letter has failed for {where}; the dead letter is stored", raised)
         source.settle(job, FINISHED)

@@ -83,10 +83,28 @@ def _traceback(error: Exception) -> str:
     return "".join(part[:MAX_ERROR_LENGTH] for part in format_exception(error))[-MAX_TRACEBACK_LENGTH:]
 
 
+class HandlerVerdict(Exception):
+    """An exception that only says what to do with a record. The reason is its `__cause__`, if it has one."""
+
+
+def leaf_errors(error: Exception) -> list[Exception]:
+    """The exceptions within a group, as a task group raises it, or else the error itself."""
+    if not isinstance(error, ExceptionGroup):
+        return [error]
+    return [leaf for each in error.exceptions for leaf in leaf_errors(each)]
+
+
 def error_text(error: Exception) -> str:
-    """An error's type and message, for a log line or a header."""
+    """An error's type and message, for a log line or a header. For a group, those of its different exceptions."""
+    return "; ".join(dict.fromkeys(map(_text_of_one, leaf_errors(error))))[:MAX_ERROR_LENGTH]
+
+
+def _text_of_one(error: Exception) -> str:
     try:
-        text = str(error)
+        text = f"{type(error).__name__}: {error!s}"
     except Exception:  # the program's own `__str__` can raise anything
-        text = "<exception str() failed>"
-    return f"{type(error).__name__}: {text}"[:MAX_ERROR_LENGTH]
+        text = f"{type(error).__name__}: <exception str() failed>"
+    cause = error.__cause__
+    if isinstance(error, HandlerVerdict) and isinstance(cause, Exception) and not isinstance(cause, HandlerVerdict):
+        return f"{text.removesuffix(': ')}, because of {error_text(cause)}"
+    return text

@@ -86,7 +86,7 @@ class GroupSource(BufferedSource[HandledOffsets]):
     def _continue_retry(self, job: GroupJob, retry: CommittedRetry) -> None:
         """Give a record the attempts and the pause that the partition's previous worker has committed."""
         pause = (retry.due_ms - self._cluster.environment.wall_ms()) / 1000
-        if retry.attempts > 0:
+        if retry.attempts > 0 or retry.elapsed_ms > 0:
             job.set_history(AttemptHistory(retry.attempts, self._loop.now + pause - retry.elapsed_ms / 1000))
         self._resume_after(job, max(0.0, pause))
 

@@ -11,7 +11,7 @@ from datetime import timedelta
 from enum import Enum, auto
 from typing import NamedTuple
 
-from nebula.client.core.jobs.dead_letters import error_text
+from nebula.client.core.jobs.dead_letters import HandlerVerdict, error_text, leaf_errors
 from nebula.client.core.jobs.job import AttemptHistory, NextAttempt, RetryReason
 from nebula.client.core.values import check_flag, invalid_argument
 from nebula.errors.client import ClientError, DeliveryError
@@ -27,11 +27,13 @@ LONG_MAX_PAUSE_S = 300.0
 """A worker's default for the longest pause, and so the longest wait of a job after an outage has ended."""
 DETERMINISTIC_ERRORS = ValueError, TypeError, LookupError, ArithmeticError, AttributeError
 """Errors that usually recur on each attempt, because the record itself is wrong. A block does not retry them."""
+MIN_ELAPSED_S = 0.001
+"""A stored retry without attempts and without elapsed time has not begun to use its `retry_for`."""
 MAX_DELAY_S = 86_400
 """The longest time for which a broker withholds a job."""
 
 
-class Retry(Exception):
+class Retry(HandlerVerdict):
     """Raise this in a worker's handler, or in a `dead_letters` block, to have the record tried again after `delay`
     seconds.
 
@@ -54,15 +56,15 @@ class PauseQueue(Retry):
     """Raise this in the handler of a queue's worker to pause the whole queue for `delay` seconds, as when a service
     responds with Retry-After. It never shortens a pause.
 
-    The job runs again afterwards, and has used neither an attempt nor the time of `retry_for`. In a consumer group or
-    a `dead_letters` block, it postpones only its own record.
+    The job runs again afterwards, and has used no attempt. Its own pauses count against its `retry_for`, so one job
+    cannot keep the queue paused. In a consumer group or a `dead_letters` block, it postpones only its own record.
     """
 
     def __init__(self, delay: float | timedelta) -> None:
         super().__init__(delay, count=False)
 
 
-class GiveUp(Exception):
+class GiveUp(HandlerVerdict):
     """Raise this in a worker's handler, or in a `dead_letters` block, if no further attempt can succeed.
 
     The record becomes a dead letter at once, with this exception's text, even if `errors` names only other exceptions.
@@ -83,6 +85,7 @@ class RetryRules(NamedTuple):
     give_up_on: tuple[type[Exception], ...] | None = None
     """The errors that get no second attempt, besides those of decoding. None: `DETERMINISTIC_ERRORS`, unless `tries`
     is set."""
+    retries_undecodable: bool = False
 
 
 class FailedAttempt(NamedTuple):
@@ -114,19 +117,23 @@ def decide(rules: RetryRules, history: AttemptHistory, failed: FailedAttempt) ->
         history = history._replace(outages=history.outages + 1)
         pause = _backoff(rules.pause, history.outages, MAX_PAUSE_S)
         return NextAttempt(RetryReason.OUTAGE, pause, history, elapsed + pause, error_text(error))
-    is_handled = isinstance(error, rules.errors) or (isinstance(error, Retry | GiveUp) and bool(rules.errors))
+    is_handled = _is_one_of(error, rules.errors) or (isinstance(error, HandlerVerdict) and bool(rules.errors))
     if not (is_handled or is_transient(error)):
         return NoRetry.RAISE
+    time_left = math.inf if rules.retry_for is None else rules.retry_for - elapsed
+    if isinstance(error, PauseQueue):
+        if time_left <= 0:
+            return NoRetry.DEAD_LETTER
+        history = history._replace(failing_since=failed.now if since is None else since)
+        elapsed += max(error.delay, MIN_ELAPSED_S)
+        return NextAttempt(RetryReason.POSTPONED, error.delay, history, elapsed, error_text(error), True)
     if isinstance(error, Retry) and not error.count:
         history = history._replace(failing_since=None if since is None else since + error.delay)
-        return NextAttempt(
-            RetryReason.POSTPONED, error.delay, history, elapsed, error_text(error), isinstance(error, PauseQueue)
-        )
+        return NextAttempt(RetryReason.POSTPONED, error.delay, history, elapsed, error_text(error))
     history = history._replace(attempts=history.attempts + 1, failing_since=failed.now if since is None else since)
     if not is_handled:  # the program allows no dead letter for this error, which may be temporary
         pause = _retry_pause(rules, history.attempts, failed.random)
         return NextAttempt(RetryReason.FAILURE, pause, history, elapsed + pause, error_text(error))
-    time_left = math.inf if rules.retry_for is None else rules.retry_for - elapsed
     if time_left <= 0 or history.attempts >= _max_attempts(rules) or _is_final(rules, error, failed):
         return NoRetry.DEAD_LETTER
     pause = (
@@ -139,12 +146,14 @@ def decide(rules: RetryRules, history: AttemptHistory, failed: FailedAttempt) ->
 
 def intended_error(error: Exception) -> Exception:
     """The `GiveUp`, or else the longest `Retry`, if a task group has raised nothing else. Otherwise the error."""
-    if not isinstance(error, ExceptionGroup):
+    if not _is_one_of(error, (HandlerVerdict,)):
         return error
-    inner = [intended_error(each) for each in error.exceptions]
-    if not all(isinstance(each, Retry | GiveUp) for each in inner):
-        return error
-    return max(inner, key=lambda each: each.delay if isinstance(each, Retry) else math.inf)
+    return max(leaf_errors(error), key=lambda each: each.delay if isinstance(each, Retry) else math.inf)
+
+
+def _is_one_of(error: Exception, kinds: tuple[type[Exception], ...]) -> bool:
+    """Whether an error is of these kinds, or is a group that has no others."""
+    return isinstance(error, kinds) or all(isinstance(each, kinds) for each in leaf_errors(error))
 
 
 def _is_final(rules: RetryRules, error: Exception, failed: FailedAttempt) -> bool:
@@ -152,7 +161,7 @@ def _is_final(rules: RetryRules, error: Exception, failed: FailedAttempt) -> boo
     if isinstance(error, Retry | GiveUp):
         return isinstance(error, GiveUp)
     if rules.give_up_on is not None:
-        return failed.is_undecodable or isinstance(error, rules.give_up_on)
+        return not rules.retries_undecodable if failed.is_undecodable else _is_one_of(error, rules.give_up_on)
     # Errors of I/O can be ValueErrors too, as those of ssl for a certificate and of requests for an error page are.
     return rules.tries is None and isinstance(error, DETERMINISTIC_ERRORS) and not isinstance(error, OSError)
 

@@ -251,7 +251,7 @@ class RetryTopic:
         """Return the origin, history and due time to store with a job's retry."""
         message, due_ms = job.message, self.now_ms(job) + math.ceil(attempt.pause * 1000)
         added_ms = _rounding_ms(due_ms, attempt.pause)
-        elapsed_ms = math.ceil(attempt.elapsed * 1000) + added_ms
+        elapsed_ms = math.ceil(attempt.elapsed * 1000) + added_ms if attempt.elapsed or attempt.history.attempts else 0
         history = attempt.history.attempts, message.deliveries or 1, elapsed_ms, due_ms + added_ms
         return RetryState(
             message.topic,
@@ -281,7 +281,7 @@ class RetryTopic:
         job.message = delivered(original, counted, state.deliveries + (record.deliveries or 1) - counted, True)
         could_start_ms = max(state.due_ms, pause_end_ms)
         failing_since = self._loop.now - (state.elapsed_ms + max(0, self.now_ms(job) - could_start_ms)) / 1000
-        job.set_history(AttemptHistory(counted - 1, failing_since if state.attempts else None))
+        job.set_history(AttemptHistory(counted - 1, failing_since if state.attempts or state.elapsed_ms else None))
         return state
 
     async def pass_on(self, job: QueueJob, state: RetryState) -> tuple[NextAttempt, int]:
