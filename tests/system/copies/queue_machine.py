@@ -54,7 +54,7 @@ class QueueCopies(CopyMachine):
         world, live, waiting = self.world, self.world.live, self.postpone()
         if before == "reset":
             result = live.run("group", "reset", QUEUE, "--to", "latest", "--yes")
-            self.require("discards 2 jobs" in result.err, "a reset does not name the retries", result)
+            self.require("gives up 2 jobs" in result.err, "a reset does not name the retries", result)
             waiting = self.postpone()
         elif before == "due":
             self.advance(live)

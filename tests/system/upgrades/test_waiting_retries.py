@@ -66,11 +66,13 @@ class WaitingRetryTests(SynchronousTestCase):
         self.assertEqual(run(None, POSTPONE, address), "6 6 True\n")
         eventually("the group owns the topic", lambda: client.topic_configs("retry.mailers")[GROUP_CONFIG].value)
         self.assertEqual(run(RELEASE, POSTPONE, address), "9 9 True\n")
-        self.assertIn("would discard 9 jobs", nebula("group", "delete", "mailers", "-b", address).err)
+        self.assertIn("would give up 9 jobs", nebula("group", "delete", "mailers", "-b", address).err)
         self.assertEqual(run(RELEASE, REPLAY, address), "")
         self.assertEqual([row.lag for row in client.group_lag("mailers")], [1, 8])
-        skip = nebula("group", "reset", "mailers", "--to", "latest", "--yes", "-b", address)
-        self.assertIn("discards 8 jobs", skip.err)
+        skip = "group", "reset", "mailers", "--to", "latest", "--yes", "-b", address
+        self.assertIn("needs `nebula upgrade", nebula(*skip).err)
+        self.assertEqual(nebula("upgrade", "--yes", "-b", address).code, 0)
+        self.assertIn("gives up 8 jobs", nebula(*skip).err)
         self.assertEqual([row.lag for row in client.group_lag("mailers")], [0, 0])
 
 
