@@ -252,6 +252,7 @@ class TailingTests(Live):
 
     async def test_dead_letters_go_back(self) -> None:
         """Broken: what a worker has set aside during an outage would have to be copied by hand."""
+        await self.good("topic", "create", "orders")
         await self.good("produce", "orders-dead", "-m", "x", "-H", "kind=a", "-H", "dead.topic=orders")
         planned = await self.good("topic", "resend", "orders-dead")
         self.assertIn("1 record would be sent back to orders\nnothing was changed; add --yes", planned.err)

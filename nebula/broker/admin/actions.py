@@ -203,7 +203,7 @@ class Actions:
             return ""
         until_ms = max(0, int(time.time() * 1000 - age_ms))
         spans = [await self._span(topic.name, index, 0, until_ms) for index in range(len(health))]
-        return f": {format_count(sum(end - start for start, end, _size in spans), 'record')} right now"
+        return f": at most {format_count(sum(end - start for start, end, _size in spans), 'record')} right now"
 
     async def _delete(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
         name = text(body, "topic")
@@ -268,8 +268,8 @@ class Actions:
     async def _queue_name(self, body: ActionBody, reader: Caller) -> str:
         """:raises BadRequest: the parameter `group` names no queue whose configs the user may change."""
         group = text(body, "group")
-        self._check(reader, Operation.ALTER_CONFIGS, Resource.GROUP, group)
         await self._clients.run(reader, lambda core, deadline: core.groups.require_pausable(group, deadline))
+        self._check(reader, Operation.ALTER_CONFIGS, Resource.GROUP, group)
         return group
 
     async def _delete_group(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:

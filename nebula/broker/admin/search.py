@@ -33,8 +33,8 @@ PIECE_BYTES = PART_BYTES // 2
 """The target size of a piece. It is half of one read, because the sizes of records vary."""
 PARTITIONS_PER_TURN = 100
 """The number of partitions whose ends are requested per reactor turn."""
-MAX_DOWNLOAD_RECORDS = 1_000_000
-"""Records in one download."""
+MAX_DOWNLOAD_RECORDS = 1 << 62
+"""A download is streamed, so it has all matches unless `limit` says otherwise."""
 FindReplica = Callable[[int], NodeName]
 """Returns a node that has the partition with this number. :raises BadRequest: the reader may no longer read it."""
 

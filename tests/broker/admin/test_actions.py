@@ -103,7 +103,7 @@ class EffectTests(ConsoleCase):
         self.node.step_on(2)
         self.assertIn("its 2 records would", self.act("topic-delete", topic="orders", preview=True)["text"])
         self.assertIn(
-            ": 1 record right now",
+            ": at most 1 record right now",
             self.act("topic-configure", topic="orders", configs={"retention.ms": "1d"}, preview=True)["warning"],
         )
         for to, offset in ({"0": 0}, 2), (1, 2), (1 << 39, 4), ("earliest", 2):
@@ -270,7 +270,7 @@ class EffectTests(ConsoleCase):
             unset = self.act("topic-configure", topic="orders", configs={"retention.ms": None}, preview=True)
             return unset["warning"] + self.act("topic-delete", topic="orders", preview=True)["text"]
 
-        self.assertRegex(previews(), "1 second: 4 records right now.* its 4 records")
+        self.assertRegex(previews(), "1 second: at most 4 records right now.* its 4 records")
         of_topic, leaderless = ClusterSnapshot.of_topic, SimpleNamespace(leader=None, commit=None, start=None)
         self.patch(ClusterSnapshot, "of_topic", lambda *arguments: [*of_topic(*arguments)[:2], leaderless])
         self.assertRegex(previews(), "1 second[^:]")

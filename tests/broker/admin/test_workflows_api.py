@@ -52,7 +52,7 @@ class ConsoleBroker(Broker):
             with refused:
                 return json.load(refused)
 
-    def act(self, name: str, **body: Any) -> Any:
+    def act(self, name: str, /, **body: Any) -> Any:
         return self.request(f"/api/actions/{name}", body)
 
     def stuck_queue(self, name: str) -> Any:

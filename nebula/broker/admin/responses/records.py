@@ -79,7 +79,7 @@ SEARCH = {
     "order": "`newest` or `oldest` first",
     "live": "`1` continues with newly produced records",
     "uncommitted": "`1` includes the records of aborted and open transactions, except in downloads",
-    "download": "download up to 1,000,000 records as a file. `json`: lines for jq and `nebula produce -J`; `csv`: "
+    "download": "download the records as a file. `json`: lines for jq and `nebula produce -J`; `csv`: "
     "a table with a column "
     "for each field of JSON values; `1`: lines as in a search",
 }

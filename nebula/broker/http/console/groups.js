@@ -3,7 +3,7 @@
 
 import { html, useState } from "./vendor/preact.js";
 import { Configs } from "./configs.js";
-import { clock, count, local, plural, quoted, short, span } from "./format.js";
+import { clock, count, local, plural, printable, quoted, short, span } from "./format.js";
 import { Plot } from "./plot.js";
 import { DeadLetters, Queue, Resend } from "./queues.js";
 import { to, useRoute } from "./route.js";
@@ -141,8 +141,8 @@ function Group({ name, tab, writes }) {
   const [open, setOpen] = useState("");
   const [start, setStart] = useState(null);
   const [resending, setResending] = useState("");
-  if (error) return html`<div class="title"><h1>${name}</h1></div><${Wrong} error=${error} /><p style="margin-top:12px"><a href="#/groups">All groups</a></p>`;
-  if (!group) return html`<div class="title"><h1>${name}</h1></div><p class="empty">Loading…</p>`;
+  if (error) return html`<div class="title"><h1>${printable(name)}</h1></div><${Wrong} error=${error} /><p style="margin-top:12px"><a href="#/groups">All groups</a></p>`;
+  if (!group) return html`<div class="title"><h1>${printable(name)}</h1></div><p class="empty">Loading…</p>`;
   const { queue, configs = [] } = group;
   const { paused, paused_until_ms: until } = group.restrictions || {};
   const reset = (row) => (setStart(row), setOpen("reset"));
@@ -150,7 +150,7 @@ function Group({ name, tab, writes }) {
   const resend = writes ? setResending : undefined;
   const onlyDelayed = queue && !queue.ready && !queue.uncounted && !group.members.length; // they count as lag, but no worker could take them
   const problem = onlyDelayed ? "" : problemOf(group, group.members.length);
-  return html`<div class="title"><h1>${name}</h1><small>${summary(group)}</small>
+  return html`<div class="title"><h1>${printable(name)}</h1><small>${summary(group)}</small>
       <${GroupState} group=${group} problem=${problem} />${writes && html`<span class="row" style="margin-left:auto">${queue && html`<button type="button" onClick=${() => setOpen("pause")}>${paused ? "Resume" : "Pause"}…</button>`}<button type="button" disabled=${!group.partitions.length} onClick=${() => reset(null)}>Reset…</button><button type="button" class="grave" onClick=${() => setOpen("delete")}>Delete…</button></span>`}</div>
     ${problem && html`<p class="note warn" role="status" style="margin-bottom:20px"><${Sign} is="warn" word="" /> ${problem}</p>`}
     ${paused && html`<p class="note warn" role="status" style="margin-bottom:20px"><${Sign} is="off" word="" /> The queue is paused until ${until ? clock(until / 1000) : "it is resumed"}. No job starts.</p>`}

@@ -80,7 +80,7 @@ function Job({ group, path, id, state, buttons }) {
     : !job ? html`<p class="soft">${value ? value.incomplete || "It was not found among the unfinished jobs." : "Searching…"}</p>`
     : html`<div class="form job"><dl class="pairs">${pair("State", job.state)}${pair("Failed attempts", job.attempts)}${pair("Worker", job.worker)}
         ${pair("Next attempt", job.next_attempt_ms && `${clock(job.next_attempt_ms / 1000)}, ${due(job.next_attempt_ms, value.at)}`)}
-        ${pair("Published", job.record && clock(job.record.ts))}${pair("Key", job.record?.key?.text)}${job.record?.headers.map((one) => pair("Header", `${one.name}=${one.value?.text ?? "null"}`))}</dl>
+        ${pair("Published", job.record && clock(job.record.ts))}${pair("Key", printable(job.record?.key?.text))}${job.record?.headers.map((one) => pair("Header", printable(`${one.name}=${one.value?.text ?? "null"}`)))}</dl>
       ${job.error && html`<p class="note bad">${printable(job.error)}</p>`}${job.traceback && html`<pre class="schema" tabindex="0">${printable(job.traceback)}</pre>`}
       <div>${job.record ? html`<${Opened} content=${job.record.value} topic=${job.record.topic} />` : html`<p class="soft">You may not read its record and its error here.</p>`}</div>
       ${buttons(verbs(), { jobs: [id] })}</div>`}</${Window}>`;
@@ -112,7 +112,7 @@ export function Jobs({ group, writes }) {
           { key: "id", name: "Job", show: (row) => html`<button type="button" class="linked" onClick=${() => ask({ job: row.id, as: row.state })}><span class="nowrap">${row.id}</span></button>` },
           { key: "state", name: "State", show: (row) => row.state }, { key: "attempts", name: "Failed attempts", num: count, wide: true },
           { key: "next", name: "Next attempt", wide: true, show: (row) => html`<span class="nowrap">${due(row.next_attempt_ms, value.at)}</span>` },
-          { key: "preview", name: "Value", wide: true, show: (row) => html`<span class="mono text">${row.hidden ? "(hidden)" : row.preview}</span>` },
+          { key: "preview", name: "Value", wide: true, show: (row) => html`<span class="mono text">${row.hidden ? "(hidden)" : printable(row.preview)}</span>` },
           { key: "error", name: "Last error", show: (row) => html`<span class="text">${printable(row.error)}</span>` }]} />` : html`<p class="empty">No job was found.</p>`}
         ${(cursor || value.next) && html`<nav class="row" aria-label="Pages of the list"><button type="button" disabled=${!cursor} onClick=${() => show({})}>First</button>
           <button type="button" disabled=${!value.next} onClick=${() => show({ cursor: value.next })}>Next</button></nav>`}`}</${Sheet}></div>

@@ -38,6 +38,7 @@ def response(query: dict[str, str]) -> dict[str, Any]:
         "at": time.time(),
         "counts": {"running": 4, "retrying": 1321, "dead": 3, "ready": 12},
         "errors": [{"state": state, "error": text, "filter": f"={text}", "jobs": jobs} for state, text, jobs in ERRORS],
+        "ready_is_exact": True,
         "letter_topics": [{"topic": "mails-dead", "letters": 3}],
         "rows": [row for row in rows if query.get("job", row["id"]) == row["id"]],
         "next": None,

@@ -254,6 +254,7 @@ class WorkflowTests(BrowserTestCase):
         self.confirm("Discard", "1 job of senders would be discarded")
 
         is_up.set()
+        self.page.get_by_label("Error contains").fill("")
         self.press("retrying 37")
         eventually("all retries", lambda: rows.count() == 30)
         self.press("Run now…")
@@ -347,6 +348,41 @@ class WorkflowTests(BrowserTestCase):
         self.press("Reset")
         self.dialog.wait_for(state="detached")
         self.assertEqual([row["committed"] for row in broker().request("/api/groups/billing")["partitions"]], [0, 1])
+
+    def test_controls_of_a_topic(self) -> None:
+        """If this failed, a double click would publish twice, a refusal would lack its cause, an outdated preview
+        would be confirmed, or partitions and schedules could be changed only with commands."""
+        self.client.create_topic("rooms", 1, configs={"cleanup.policy": "compact"})
+        self.addCleanup(self.client.delete_topic, "__schedules.rooms")
+        self.tab.go("#/topics/rooms")
+        self.press("Publish")
+        self.dialog.get_by_label("Value", exact=True).fill("booked")
+        self.press("Publish")
+        self.wait_for_text("NEB-1003")
+        self.dialog.get_by_label("Key", exact=True).fill("r1")
+        self.dialog.get_by_role("button", name="Publish", exact=True).dblclick()
+        self.wait_for_text("Searched all 1 record,")
+        self.press("Close")
+        self.assertEqual(len(list(self.client.consume("rooms", until_end=True))), 1)
+        self.tab.go("#/topics/rooms/partitions")
+        self.press("Add partitions…")
+        self.dialog.get_by_label("Partitions in all").fill("3")
+        self.wait_for_text("rooms would have 3 partitions")
+        self.client.add_partitions("rooms", 2)
+        self.press("Add partitions")
+        self.wait_for_text("Nothing was changed")
+        self.wait_for_text("rooms would have 3 partitions")
+        self.tab.check_view("partitions-outdated")
+        self.press("Add partitions")
+        eventually("the partitions", lambda: len(self.client.describe_topic("rooms").partitions) == 3)
+        for name in "clean", "inspect":
+            self.client.publish("rooms", "r1", name, at=timedelta(days=1), schedule_id=name)
+        self.tab.go("#/schedules/rooms?q=insp")
+        self.wait_for_text("These are 1 of 2 schedules")
+        self.tab.check_view("schedules-found")
+        self.press("Cancel inspect")
+        self.press("Cancel the schedule")
+        self.wait_for_text("No schedule matches")
 
     def test_configs(self) -> None:
         """If this fails, retention is hard to find among the configs,
