@@ -61,6 +61,8 @@ def _other_deletions(before: Configs, after: Configs) -> Iterator[str]:
     old_idle, new_idle = (int(effective_config(each, "nebula.retention.group.idle.ms")) for each in (before, after))
     if _protected_bytes(after) < _protected_bytes(before) or new_idle < old_idle:
         yield "This deletes expired records that are kept only because a group has not consumed them."
+    if _limit(after, "min.compaction.lag.ms") < _limit(before, "min.compaction.lag.ms") == math.inf:
+        yield "It also deletes all records without a key."
     if _is_on(after, "nebula.retention.consumed") and not _is_on(before, "nebula.retention.consumed"):
         yield "This deletes records as soon as all consumer groups of the topic have consumed them."
     if _is_on(before, "remote.storage.enable") and not _is_on(after, "remote.storage.enable"):

@@ -13,7 +13,7 @@ from unittest import mock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cli import cluster, health
-from nebula.cli.commands import groups, transactions
+from nebula.cli.commands import groups, topic_admin, transactions
 from nebula.cli.doctor import cluster_checks, diagnosis, kafka
 from nebula.client import Config, Node, PartitionInfo, TopicInfo, TopicSchedules
 from nebula.errors.client import ConnectionRefused, InvalidGroup, NoSuchTopic
@@ -151,6 +151,8 @@ class FakeClusterCase(CommandCase):
     def setUp(self):
         super().setUp()
         self.nodes, self.topics, self.configs = {}, {}, {}
+        self.record_count = 25, True
+        self.patch(topic_admin, "count_topic_records", lambda *_: self.record_count)
         self.moves_finish = True
         """Whether the metadata shows the reassignments that the running command has requested."""
         self.unreachable = {}

@@ -60,9 +60,8 @@ class DeletionTests(TopicCase):
 
     def test_delete_counts_only_known_records(self):
         """If this failed, a topic without a leader would seem smaller than it is."""
-        for unknown in ({"low": -1}, {"high": -1}):
-            self.topics["orders"][1] = partition(1, **unknown)
-            self.expect(0, "topic delete orders", "some records")
+        for self.record_count, phrase in ((None, False), "some records"), ((9, False), "at most 9 records"):
+            self.expect(0, "topic delete orders", phrase)
 
     def test_delete_names_pending_schedules(self):
         """If this failed, scheduled records would be deleted without a mention."""

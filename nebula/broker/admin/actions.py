@@ -207,8 +207,9 @@ class Actions:
 
     async def _delete(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
         name = text(body, "topic")
-        self._check(reader, Operation.DELETE, Resource.TOPIC, name)
+        self._check(reader, Operation.DESCRIBE, Resource.TOPIC, name)
         topic = existing_topic(name, self._snapshot)
+        self._check(reader, Operation.DELETE, Resource.TOPIC, name)
         if body.get("id", topic.topic_id) != topic.topic_id:
             raise BadRequest(f"{name} has another ID: it was deleted and created again.", "Reload the page.", 409)
         if topic.configs.get(DELETION_PROTECTION) == "true":

@@ -29,7 +29,13 @@ from nebula.operations import report_paths
 from nebula.operations.nodes import list_nodes
 from nebula.operations.reports import fetch_report_rows
 from nebula.operations.topic_changes import has_records, plan_config_change, split_warning
-from nebula.operations.topics import cancel_moves, find_lost_partitions, move_topic, recreate_partitions
+from nebula.operations.topics import (
+    cancel_moves,
+    count_topic_records,
+    find_lost_partitions,
+    move_topic,
+    recreate_partitions,
+)
 
 if TYPE_CHECKING:
     from nebula.broker.admin.responses.topics import TopicRow
@@ -296,11 +302,12 @@ def delete(name: str, yes: bool, brokers: BrokerList) -> None:
             pending_counts(client, name),
             _count_not_uploaded(client, info),
         )
+        found, is_exact = count_topic_records(client, name)
         if yes:
             client.delete_topic(name)
         elif _is_protected(client, name):
             raise TopicProtected(f"{name} is protected from deletion by the config {DELETION_PROTECTION}")
-    records = format_count(row["records"], "record") if row["records"] is not None else "some records"
+    records = "some records" if found is None else f"{'' if is_exact else 'at most '}{format_count(found, 'record')}"
     what = f"{name}: {format_count(row['partitions'], 'partition')}, {records}"
     for count in pending.values():
         what += f", {'its pending schedules' if count is None else format_count(count, 'pending schedule')}"

@@ -122,7 +122,7 @@ class DeadLetterTests(FailureCase):
         for text in ("3 records went back to orders", "no dead letters"):
             self.assertIn(text, self.act("topic-resend", topic="orders-dead", group="billing")["text"])
         self.assertEqual(self.samples(), {("nebula_group_dead_letters", ("audit", "orders-dead")): 10})
-        self.assertIn("10 records went back", self.act("topic-resend", topic="orders-dead")["text"])
+        self.assertIn("10 records went back", self.act("topic-resend", all_groups=True, topic="orders-dead")["text"])
         self.assertEqual(self.samples(), {})
 
     def test_only_new_letters_are_read(self):
