@@ -7,6 +7,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from concurrent.futures import Future
+from contextlib import suppress
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
@@ -31,12 +32,26 @@ READ_GRACE_S = 0.01
 """Seconds that the program's callbacks get to read a failure, before an attempt or a loop fails with it."""
 
 
+def printable_traceback(text: str, error: BaseException | None) -> str:
+    """Escape the control characters of an error's traceback, and mark the further lines of its messages.
+    A job's error may quote its record, which must not forge a line of the log."""
+    pending, seen = [error], set[int]()
+    while pending:
+        if (each := pending.pop()) is not None and id(each) not in seen:
+            seen.add(id(each))
+            pending += each.__cause__, each.__context__
+            with suppress(Exception):  # the program's own `__str__` can raise anything
+                for message in filter(None, (str(each), *getattr(each, "__notes__", ()))):
+                    text = text.replace(message, message.replace("\n", "\n    | "))
+    return printable_lines(text)
+
+
 def _escape_traceback(record: logging.LogRecord) -> bool:
-    """Escape the control characters of a logged traceback, because a job's error may quote its record.
+    """Make a logged traceback printable.
     Formatters use `exc_text` if it is set, and error trackers still get the exception."""
     if record.exc_info and not record.exc_text:
         text = logging.Formatter().formatException(record.exc_info)
-        if (escaped := printable_lines(text)) != text.expandtabs():
+        if (escaped := printable_traceback(text, record.exc_info[1])) != text.expandtabs():
             record.exc_text = escaped
     return True
 

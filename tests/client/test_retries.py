@@ -156,7 +156,7 @@ class AttemptTests(QueueCase):
 
     def test_a_traceback_has_no_control_characters(self):
         """If this failed, a record that an error quotes could steer the terminal which shows the worker's log."""
-        error = OSError("no file \x1b[2J\u202e")
+        error = OSError("a\nno file \x1b[2J\u202e")
 
         def fail(_job):
             raise error
@@ -165,7 +165,7 @@ class AttemptTests(QueueCase):
             self.work(fail, tries=1)
             self.world.run(1.0)
         event = next(event for event in events if event["log_level"] is LogLevel.error)
-        self.assertEqual(eventAsText(event).splitlines()[-1], r"builtins.OSError: no file \x1b[2J\u202e")
+        self.assertEqual(eventAsText(event).splitlines()[-1], r"    | no file \x1b[2J\u202e")
         self.assertIs(event["log_failure"].value, error)
 
     def test_a_time_limit_in_an_outage(self):

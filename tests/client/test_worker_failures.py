@@ -69,11 +69,11 @@ class ThreadTests(WorkerCase):
 
     def test_a_traceback_has_no_control_characters(self):
         """If this failed, a record that an error quotes could steer the terminal which shows the worker's log."""
-        error = OSError("no file \x1b[2J\u202e")
+        error = OSError("a\nno file \x1b[2J\u202e")
         with self.assertLogs("nebula.client", "ERROR") as logs:
             self.start(self.client, Mock(side_effect=error), tries=1)
             eventually("the failure is logged", lambda: logs.output)
-        self.assertEqual(logs.output[0].splitlines()[-1], r"OSError: no file \x1b[2J\u202e")
+        self.assertEqual(logs.output[0].splitlines()[-1], r"    | no file \x1b[2J\u202e")
         self.assertIs(logs.records[0].exc_info[1], error)
 
     def test_each_thread_of_run_jobs_keeps_a_context_of_its_own(self):
