@@ -51,8 +51,6 @@ COUNTED_JOINS: Level = TENTH
 
 DRAIN_ORDER: Level = 5
 """The controller carries out the draining of a node."""
-TAGGED_EVENT_IDS: Level = 5
-"""The ID of a server-sent event identifies its topic."""
 SCHEDULES: Level = 6
 """Schedule topics."""
 TIER_GRACE: Level = 7
