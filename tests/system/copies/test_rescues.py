@@ -156,8 +156,8 @@ class RescueTests(test_examples.MachineCase):
     def test_one_topic_without_its_schemas_and_schedules(self) -> None:
         """If this failed, -t would leave them out without a warning."""
         result = self.begin(Rescues, [("schedule",)], "usual", False, None).run_command("-t", LOG)
-        for name in (SCHEMAS, schedule_topic(LOG)):
-            self.assertIn(f"not rescued without -t {name}", result.err)
+        self.assertIn(f"not rescued without -t {SCHEMAS}", result.err)
+        self.assertIn(f"will not be rescued: the pending schedules of {LOG} (add -t {schedule_topic(LOG)})", result.err)
 
     def older_copy(self, drawn, schedule, in_copy=()) -> None:
         machine = OlderCopies()
