@@ -83,7 +83,10 @@ class FilesWithoutLinuxCalls:
         return getattr(os, name)
 
     def fdatasync(self, fd: int) -> None:
-        os.fsync(fd)
+        if hasattr(_fcntl, "F_FULLFSYNC"):  # on macOS, `fsync` leaves the data in the drive's cache
+            _fcntl.fcntl(fd, _fcntl.F_FULLFSYNC)
+        else:
+            os.fsync(fd)
 
     def posix_fallocate(self, fd: int, offset: int, length: int) -> None:
         if os.fstat(fd).st_size < offset + length:

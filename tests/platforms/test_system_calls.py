@@ -58,6 +58,12 @@ class FileTests(SynchronousTestCase):
         del self.os.pread
         self.assertEqual(platforms.pread(fd, 2, 3), b"de")
 
+    def test_macos_flushes_the_drive(self):
+        """If this failed, a power failure on macOS would lose acknowledged records."""
+        self.patch(platforms, "_fcntl", calls := Mock(F_FULLFSYNC=51))
+        platforms.FilesWithoutLinuxCalls().fdatasync(7)
+        calls.fcntl.assert_called_once_with(7, 51)
+
     def test_only_regular_files_are_restricted(self):
         """If this failed, a password would stay readable, or a shared device would lose its permissions."""
         for path, mode in ((self.path, 0o700), (self.folder, 0o775)):
