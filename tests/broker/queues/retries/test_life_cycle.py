@@ -6,6 +6,8 @@ from unittest.mock import patch
 
 from nebula.client import Retry
 from nebula.client.core.connections.apis import HIGHEST
+from nebula.client.core.jobs.policy import WaitingPlace
+from nebula.client.core.jobs.queue import source as queue_source
 from nebula.client.core.jobs.queue.retry_topic import RetryTopic
 from nebula.records.letters import LETTERS_ALLOWED
 from nebula.records.resends import job_of_letter
@@ -108,8 +110,12 @@ class ResetTests(RetryCase):
 
         def handle(job):
             self.note(job)
-            raise Retry(4, count=job.offset in (0, 2))  # these two wait in their partition
+            raise Retry(4, count=job.offset in (0, 2))
 
+        def choose_wait(attempt, _queue):
+            return WaitingPlace.PARTITION if attempt.history.attempts else WaitingPlace.RETRY_TOPIC
+
+        self.patch(queue_source, "choose_wait", choose_wait)  # as if only some workers could use the retry topic
         self.cluster.send(MAILS, ["healthy"] * 4)
         worker = Program(self.cluster, handle)
         self.wait_for(4)
