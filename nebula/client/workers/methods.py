@@ -217,22 +217,19 @@ class WorkerMethods(LetterMethods):
         **more: Unpack[ConsumeArguments],
     ) -> None:
         """Call a handler for each record of a consumer group, in the order of each key, until it is stopped.
-        For background jobs, use `run_jobs`.
 
         A record is committed when its handler has returned. If the handler raises, the record is retried for a day, and
-        the later records of its key wait. It is retried and stopped as with `run_jobs`, which also explains the
-        arguments that are not listed here.
+        the later records of its key wait. For background jobs, use `run_jobs`, which has the same rules for retries and
+        stops, and explains the arguments that are not listed here.
 
         :param order: which records run one after the other: those with the same "key", those of a "partition", or None.
             "auto" is "key" in a consumer group, and None in a queue.
         :param topic_order: with "strict", a topic's records start only while the topics before it have none.
         :param errors: the exceptions that are retried and dead-lettered. Others stop the worker, and are raised.
         :param give_up_on: the exceptions that get no second attempt, besides `GiveUp` and those of decoding.
-        :param retry_undecodable: retry a record that cannot be decoded like any failure, since a newer worker may know
-            its class. By default it becomes a dead letter at once.
+        :param retry_undecodable: retry a record that cannot be decoded too, since a newer worker may know its class.
         :param tries: the maximum number of attempts.
-        :param retry_for: retry until this time has passed since the record's first failure, or `tries` is reached.
-            None: without a time limit.
+        :param retry_for: the time from a record's first failure to its last attempt; None: no limit.
         :param pause: seconds before the second attempt; doubled before each further one.
         :param max_pause: the longest pause; by default five minutes. Each is shortened by a random part of up to half.
         :param dead_letter_topic: by default the record's topic plus "-dead".
