@@ -188,6 +188,7 @@ class SimulatedCluster:
                     patched.enter_context(mock.patch.object(module, "perf_counter", lambda: self.clock.now))
                 wall_ms = lambda _client: int((EPOCH_S + self.clock.now) * 1000)  # noqa: E731
                 patched.enter_context(mock.patch.object(ReactorHost, "wall_ms", wall_ms))
+                patched.enter_context(mock.patch.object(ReactorHost, "random", lambda _client: random.random()))
                 if threading.current_thread() is threading.main_thread() and sys.gettrace() is None:
                     interrupt(self._interrupted)
                     patched.callback(interrupt, None)
