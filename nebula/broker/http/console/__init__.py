@@ -48,9 +48,9 @@ HEADERS = {
     "x-content-type-options": "nosniff",
 }
 """Sent with every file."""
-ABOUT = re.compile(rb"^ */\*\*.*?\*/", re.MULTILINE | re.DOTALL)
-"""Comments for readers and the type checker, a sixth of the scripts.
-Browsers get empty lines, so that errors name the right ones."""
+FOR_READERS = re.compile(rb"^ */\*.*?\*/|/\*\* @type .*?\*/ |(?:^ *|(?<=;) )// [^\n]*|^ +", re.MULTILINE | re.DOTALL)
+"""The comments and the indentation of scripts and styles, which browsers do not get.
+Line breaks stay, so that errors name the right lines."""
 
 
 def names() -> list[str]:
@@ -70,8 +70,8 @@ class EncodedFile(NamedTuple):
 @cache
 def _sent(path: Path, _changed_ns: int) -> EncodedFile:
     body = path.read_bytes()
-    if path.parent == FOLDER and path.suffix == ".js":
-        body = ABOUT.sub(lambda found: b"\n" * found[0].count(b"\n"), body)
+    if path.parent == FOLDER and path.suffix in (".js", ".css"):
+        body = FOR_READERS.sub(lambda found: b"\n" * found[0].count(b"\n"), body)
     return EncodedFile(f'"{sha256(body).hexdigest()[:16]}"'.encode(), body, compress(body))
 
 
