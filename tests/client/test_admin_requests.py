@@ -8,6 +8,7 @@ from nebula import errors as raised
 from nebula.client import Acl, AclFilter
 from nebula.client.core.administration import admin
 from nebula.client.core.administration.acls import ACLS_PER_REQUEST
+from nebula.client.core.administration.users import MECHANISMS
 from nebula.client.core.connections import apis
 from nebula.client.reports import UnknownReport, require_report
 from nebula.model import TopicPartition
@@ -258,7 +259,7 @@ class SecurityTests(ScriptedCase):
         self.result(self.client.set_password("bob", "secret"))
         rows = {row["mechanism"]: row for body in self.sent(apis.ALTER_USERS) for row in body["upsertions"]}
         for bits in (256, 512):
-            row = rows[admin.MECHANISMS[f"SCRAM-SHA-{bits}"]]
+            row = rows[MECHANISMS[f"SCRAM-SHA-{bits}"]]
             expected = pbkdf2_hmac(f"sha{bits}", b"secret", row["salt"], row["iterations"])
             self.assertEqual((row["name"], row["salted_password"]), ("bob", expected))
 
@@ -273,7 +274,7 @@ class SecurityTests(ScriptedCase):
 
     def test_removal_deletes_all_credentials_of_one_user(self):
         """If this failed, a removed user could still authenticate."""
-        both = [{"mechanism": number} for number in admin.MECHANISMS.values()]
+        both = [{"mechanism": number} for number in MECHANISMS.values()]
         self.always(apis.DESCRIBE_USERS, {"results": [{"user": "alice"}, {"user": "bob", "credential_infos": both}]})
         self.always(apis.ALTER_USERS, one_row())
         self.assertEqual([self.result(self.client.remove_user(name)) for name in ("bo", "bob")], [False, True])

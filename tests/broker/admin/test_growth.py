@@ -85,9 +85,8 @@ class GrowthTests(SynchronousTestCase):
 
         def ask(_node: str, call: str, params: tuple[str, int]) -> Deferred[object]:
             index = params[1]
-            return succeed(
-                (0, 1, 100) if call == "span" else ([{"ts": index, "partition": index}], 1, 1, 0, index * 1000)
-            )
+            row = {"ts": index, "partition": index, "transaction": None}
+            return succeed((0, 1, 100) if call == "span" else ([row], 1, 1, 0, index * 1000))
 
         def search(size: int) -> None:
             clock = Clock()

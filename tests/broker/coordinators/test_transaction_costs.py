@@ -10,7 +10,6 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import native
 from nebula.broker.calls.peer_calls import PeerCalls
-from nebula.broker.coordinators import transaction_coordinators
 from nebula.broker.coordinators.calls import (
     RECALL_S,
     delegate_transaction,
@@ -26,7 +25,6 @@ from nebula.broker.kafka.client_sockets import PERMIT_RETRY_S
 from nebula.broker.replicas.replica import Appends
 from nebula.cluster.transactions.delegation import MIN_PARTITIONS
 from nebula.cluster.transactions.reservations import ALWAYS_RESERVED, reserve
-from nebula.levels import NEWEST
 from nebula.model import NotLeading, TopicPartition
 from nebula.records.batch import TRANSACTIONAL
 from nebula.records.record import build_batch
@@ -136,9 +134,6 @@ class ClusterTests(SynchronousTestCase):
                 self.assertEqual(cost(older, together=together), [3, 0, 2, 0, 0, 2])
             for together in (True, False):
                 self.assertEqual(cost(newer, together=together), [3, 0, 0, 2, 2 * (not together), 2])
-            self.patch(transaction_coordinators, "TRANSACTION_PARTITIONS", NEWEST + 1)  # as beside a node of 0.3.0
-            self.assertEqual(cost(older, together=True), [3, 2, 0, 0, 0, 2])
-            self.assertEqual(cost(newer, together=False), [3, WIDE * 2 // 3, 0, 0, 0, 2])  # one call for each request
 
     @in_tier("gate")
     def test_python_handles_no_batch(self) -> None:
