@@ -22,7 +22,7 @@ from nebula.native import verify
 from nebula.records.batch import HEADER_SIZE, Header, newest_ms, read_header
 from nebula.records.compaction import filler_from, is_filler
 from nebula.records.control import TransactionEnd
-from nebula.records.entries import DATA, Entry, Run
+from nebula.records.entries import DATA, TERM_MARKER, VOTERS, Entry, Run
 from nebula.records.record import Record, timed_records
 from nebula.storage.background import Work
 from nebula.storage.disk import Directory, File, Syncable, is_full, keeping_modified_time
@@ -48,6 +48,9 @@ from nebula.storage.segment import (
     walk,
 )
 
+RAFT_KINDS = (TERM_MARKER, VOTERS)
+"""The entries that leave a segment's age as it is, or each election would delay retention. That costs two system calls,
+so transaction markers are not among them: they are frequent, and follow their records within a timeout."""
 MAX_SLACK_BYTES = 1 << 20
 """Reserved space that may stay behind a sealed segment's end.
 Releasing it is a metadata update, which the next sync has to wait for."""
@@ -253,7 +256,7 @@ class Chain:
             raise InvariantBroken(f"a batch that does not continue the log at {segment.end}")
         last = before = segment.size
         try:
-            if entries[0].kind != DATA and before and all(entry.kind != DATA for entry in entries):
+            if entries[0].kind in RAFT_KINDS and before and all(entry.kind in RAFT_KINDS for entry in entries):
                 with self._keeping_arrival(segment):
                     file.pwritev([entry.data for entry in entries], before)
             else:

@@ -9,8 +9,12 @@ from nebula.broker.disk.commit import LATEST, SLOW_FLUSH_S
 from nebula.broker.disk.deleted_files import LARGE_BYTES
 from nebula.broker.disk.system import FileCalls
 from nebula.broker.process.stalls import stack_of
+from nebula.testing.history.transactions import RecordedTransactions
+from tests.broker.coordinators.test_transaction_costs import WIDE, Producer
+from tests.support.simulator.cluster import reactor
 from tests.support.simulator.cluster.files import SimulatedFiles
 from tests.support.simulator.cluster.scene import Scene
+from tests.support.simulator.cluster.transactors import TOPIC
 from tests.support.simulator.disk import Inode
 from tests.support.simulator.kinds import WORLDS
 from tests.support.tiers import in_tier
@@ -64,6 +68,10 @@ DIRECTORY_WORK = {
     "ReplicaFiles.groups": "one listing after a start, a reassignment or a snapshot of the controller",
 }
 """The places beside those above that may list, create or remove directories."""
+FILE_TIMES = {
+    "keeping_modified_time": "an election, new voters or a roll; in a thread it could backdate a later append",
+}
+"""The only place that may set a file's time. It changes one inode, and never for records or transaction markers."""
 CALLS = [name for name in vars(FileCalls) if name[0] != "_" and "sync" not in name] + ["exists", "isdir", "rmtree"]
 
 
@@ -146,6 +154,18 @@ class EventLoopTests(SynchronousTestCase):
             self.assertEqual([stack for stack, _is_whole in self.syncs if allowed.isdisjoint(stack)], [])
             self.assert_bulk_calls_only_in(STARTS_AND_STOPS | DIRECTORY_WORK)
 
+    def test_appends_set_no_file_time(self):
+        """If this failed, each batch or each transaction would cost every replica two more system calls."""
+        self.patch(reactor, "WITH_FAST_PATH", 0.0)
+        with Scene() as scene:
+            scene.do(scene.admin.create_topic(TOPIC, WIDE, 3))
+            scene.heal()
+            producer = Producer(scene, "p", False, RecordedTransactions())
+            scene.do(producer._take_over(), producer.transact(together=False))
+            self.bulk_calls.clear()
+            scene.do(producer.transact(together=False))
+            self.assert_bulk_calls_only_in({})
+
     @in_tier("gate")
     def test_faults_reach_only_the_listed_calls(self):
         """If this failed, some ordinary event would make all partitions of a node wait for the disk."""
@@ -154,5 +174,5 @@ class EventLoopTests(SynchronousTestCase):
         for stack, is_whole in self.syncs:
             allowed = STARTS_AND_STOPS if is_whole else STARTS_AND_STOPS | SYNC_ROUNDS | SMALL_AND_RARE
             self.assertTrue(allowed.keys() & stack, " > ".join(stack))
-        self.assert_bulk_calls_only_in(STARTS_AND_STOPS | SMALL_AND_RARE | DIRECTORY_WORK)
+        self.assert_bulk_calls_only_in(STARTS_AND_STOPS | SMALL_AND_RARE | DIRECTORY_WORK | FILE_TIMES)
         self.assertTrue(any(SYNC_ROUNDS.keys() & stack for stack, _is_whole in self.syncs))
