@@ -464,6 +464,19 @@ class SearchTests(ConsoleCase):
         self.find(key="late", uncommitted="1")
         self.assertEqual([row["transaction"] for row in self.rows], [None, "open", None, "aborted", None])
 
+    def test_records_behind_an_open_transaction(self) -> None:
+        """If this fails, a search or a download ends at an open transaction, and looks complete."""
+        self.append(100, 1)
+        self.append(101)
+        self.append(102, 2)
+        self.end(2, True)
+        self.append(103)
+        for piece_bytes in (search.PIECE_BYTES, 1):
+            self.patch(search, "PIECE_BYTES", piece_bytes)
+            for query in ({}, {"download": "1"}, {"download": "1", "from_": "101", "to": "104"}):
+                found, last = self.find(key="late", **query)
+                self.assertEqual((sorted(found), last["why"]), ([101, 102, 103], "end"), query)
+
     def test_live_with_transactions(self) -> None:
         """If this fails, a live search never shows records whose transaction was open when it passed them."""
         self.append(100, 1)
