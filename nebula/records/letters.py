@@ -175,6 +175,9 @@ class WriterAccess(Enum):
     READ = auto()
     """The writers may only read the topic, so the letter is resent if the topic still has the same record."""
     NONE = auto()
+    UNKNOWN = auto()
+    """The resend's user may not list the ACLs. The letter is resent if the topic still has the same record,
+    and if that record reaches nobody who does not read the topic."""
 
 
 def access_of_writers(of_letters: Sequence[TopicRule], of_target: Sequence[TopicRule]) -> WriterAccess:
@@ -210,9 +213,14 @@ def untrusted_text(topic: str, partition: int, offset: int, target: str, access:
     """The message that explains why a letter is not resent, and how to continue."""
     shown = quote(target) if target.isprintable() else repr(target)
     why = f"write {shown}, which does not have that record" if access is WriterAccess.READ else f"read or write {shown}"
+    reason = (
+        f"This user may not describe the cluster to see whether the writers of {topic} may use {shown}, "
+        f"and no record that it can read there proves that"
+        if access is WriterAccess.UNKNOWN
+        else f"A user who may write {topic} may not {why}"
+    )
     return (
         f"the dead letter at offset {offset} of {topic}-{partition} names the topic {shown}. "
-        f"A user who may write {topic} may not "
-        f"{why}. If the letter is genuine, run: nebula topic resend {topic} --allow {shown} --yes. "
+        f"{reason}. If the letter is genuine, run: nebula topic resend {topic} --allow {shown} --yes. "
         f"To skip it, run: nebula group reset {topic}-resent -t {topic} -p {partition} --to {offset + 1} --yes"
     )

@@ -78,12 +78,32 @@ class TrustTests(ResendCase):
     def test_acls_that_cannot_be_read(self):
         """If this failed, any error would turn the check off, or a cluster without ACLs could not resend."""
         self.letters(b"a")
-        for code in (errors.SECURITY_DISABLED, errors.CLUSTER_AUTHORIZATION_FAILED):
-            self.respond(apis.DESCRIBE_ACLS, {"error_code": code})
-            self.assertEqual(self.result(self.resend(dry_run=True)), ({"stars": 1}, 0))
+        self.respond(apis.DESCRIBE_ACLS, {"error_code": errors.SECURITY_DISABLED})
+        self.assertEqual(self.result(self.resend(dry_run=True)), ({"stars": 1}, 0))
         self.respond(apis.DESCRIBE_ACLS, {"error_code": errors.UNKNOWN_SERVER_ERROR})
         self.fails(ServerError, self.resend())
         self.assertEqual(self.outcome(), ([], 0))
+
+    def test_unknown_writers(self):
+        """If this failed, a user who may not list ACLs would send a forged letter, or could not send a genuine one."""
+        for value, options, expected in (
+            (b"real", {}, b"real"),
+            (None, {}, b"real"),
+            (b"real", {"to": "other"}, b"real"),
+            (b"changed", {}, None),
+            (b"changed", {"allow": ["stars"]}, b"changed"),
+            (None, {"to": "other"}, None),
+            (None, {"to": "other", "allow": ["stars"]}, b"real"),
+        ):
+            self.begin()
+            self.world.topic("other")
+            self.always(apis.DESCRIBE_ACLS, {"error_code": errors.CLUSTER_AUTHORIZATION_FAILED})
+            self.letters(value)
+            if expected is None:
+                self.fails(NotAuthorised, self.resend(**options), "may not describe the cluster")
+            else:
+                self.result(self.resend(**options))
+            self.assertEqual(self.outcome(), ([expected], 1) if expected else ([], 0), (value, options))
 
     def test_job_that_is_gone(self):
         """If this failed, a record of a later topic, or the next one after compaction, would run in its place."""

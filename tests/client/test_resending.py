@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -17,7 +18,7 @@ from nebula.errors import (
     ResendRefused,
     TimedOut,
 )
-from nebula.records.letters import TopicRule, WriterAccess, access_of_writers
+from nebula.records.letters import BROKER_PREFIX, TopicRule, WriterAccess, access_of_writers
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.support.tiers import in_tier
@@ -176,15 +177,44 @@ class PermissionTests(ResendCase):
         self.allow("write topic payments")
         self.assertEqual(self.admin.resend_dead_letters("dead"), Resent({"payments": 1}, 0))
 
+    def bobs_resend(self):
+        """`bob` may resend the topic `dead`, but not list ACLs."""
+        self.admin.set_password("bob", "password of bob")
+        self.allow("read topic dead", "read group dead-resent", "write transactional-id dead-resent")
+        return partial(self.broker.client(user="bob", password="password of bob").resend_dead_letters, "dead")
+
+    def test_a_user_who_may_not_list_acls(self):
+        """If this failed, such a user would send made-up letters, or would not learn how to send real ones."""
+        resend = partial(self.bobs_resend(), all_groups=True)
+        self.allow("write topic orders")
+        self.admin.publish("orders", None, "real")
+        add_letters(self.admin, ("orders", "real", 0), ("orders", "made up", 0))
+        self.assertRaisesRegex(NotAuthorised, "offset 0 of dead-0.*describe the cluster.*--allow orders", resend)
+        self.allow("read topic orders")
+        self.assertRaisesRegex(NotAuthorised, "offset 1 of dead-0", resend)
+        self.assertEqual(values(self.admin, "orders"), ["real", "real"])
+        self.assertEqual(resend(allow=["orders"]), Resent({"orders": 1}, 0))
+
+    def test_unknown_writers_of_a_queues_letters(self):
+        """If this failed, a letter without a copy could bring a queue a record of a topic that it does not read."""
+        resend = self.bobs_resend()
+        self.allow("read topic orders", "read topic payments", "read group mailers")
+        for topic in ("orders", "payments"):
+            self.admin.publish(topic, None, "real")
+            facts = {"topic": topic, "partition": "0", "offset": "0", "group": "mailers"}
+            self.admin.publish("dead", None, None, headers={BROKER_PREFIX + name: facts[name] for name in facts})
+        self.admin.run_jobs(lambda _job: None, "orders", group="mailers", timeout=0.5)
+        self.assertRaisesRegex(NotAuthorised, "offset 1 of dead-0.*--allow payments", resend, group="mailers")
+        self.assertEqual(values(self.admin, "retry.mailers"), ["real"])
+
     def test_groups_that_the_user_cannot_see(self):
         """If this failed, a restricted user's resend would repeat the work of groups that ACLs hide."""
-        self.admin.set_password("bob", "password of bob")
-        self.allow("read topic dead", "read group dead-resent", "write topic orders")
-        self.allow("write transactional-id dead-resent")
+        resend = self.bobs_resend()
+        self.allow("read topic orders", "write topic orders")
+        self.admin.publish("orders", None, "a")
         add_letters(self.admin, ("orders", "a", 0))
-        resend = self.broker.client(user="bob", password="password of bob").resend_dead_letters
-        self.assertRaisesRegex(ResendRefused, "may not describe all groups", resend, "dead")
-        self.assertEqual(resend("dead", all_groups=True), Resent({"orders": 1}, 0))
+        self.assertRaisesRegex(ResendRefused, "may not describe all groups", resend)
+        self.assertEqual(resend(all_groups=True), Resent({"orders": 1}, 0))
 
 
 @in_tier("quick")

@@ -47,6 +47,10 @@ class ResendRoutes:
             self._routes[origin, group] = await self._choose(origin, group)
         return self._routes[origin, group]
 
+    async def reaches_only_readers(self, route: ResendRoute, origin: str) -> bool:
+        """Whether those who get a record by this route read the topic `origin` anyway."""
+        return route.topic == origin or (route.queue is not None and origin in await self._topics_of(route.queue))
+
     async def _choose(self, origin: str, group: str) -> ResendRoute:
         if self._to is not None:
             return ResendRoute(self._to)

@@ -298,12 +298,18 @@ class Resend:
     # The original record of a letter.
 
     async def _routed(self, found: ReturningLetter) -> ReturningLetter:
-        """:raises ResendRefused: other groups would get the record, or its topic is gone."""
+        """:raises ResendRefused: other groups would get the record, or its topic is gone.
+
+        :raises NotAuthorised: a forged letter without a copy could disclose the record that it names.
+        """
         letter = found.letter
         origin, failure = origin_of(letter.key, letter.value, letter.headers), failure_of(letter.headers)
         if found.topic is None or origin is None or failure is None:
             return found
-        topic, queue = await self._routes.route(origin.topic, failure.group)
+        topic, queue = route = await self._routes.route(origin.topic, failure.group)
+        may_disclose = self._access[origin.topic] is WriterAccess.UNKNOWN and not origin.has_copy
+        if may_disclose and not await self._routes.reaches_only_readers(route, origin.topic):
+            raise _untrusted(letter, origin, WriterAccess.UNKNOWN)
         key, value, headers, partition = found.row
         if queue is not None:
             headers = resent_job_headers(origin, queue, letter.timestamp, headers)
@@ -318,7 +324,12 @@ class Resend:
         access = await self._access_to(origin.topic)
         if access is WriterAccess.WRITE and origin.has_copy:
             return ReturningLetter(letter, origin.topic, (origin.key, letter.value, origin.headers, origin.partition))
-        found = None if access is WriterAccess.NONE else await self._original(letter, origin)
+        try:
+            found = None if access is WriterAccess.NONE else await self._original(letter, origin)
+        except NotAuthorised as error:
+            if access is WriterAccess.UNKNOWN and origin.has_copy:  # with `allow`, this user need not read the topic
+                raise _untrusted(letter, origin, access) from error
+            raise
         if access is WriterAccess.NONE and (job_topic := retried_topic(origin.topic, origin.headers)):
             # Workers have no ACL for their retry topic. A stored retry counts as a record of its job's topic.
             if await self._access_to(job_topic) is not WriterAccess.NONE:
@@ -328,14 +339,16 @@ class Resend:
             return ReturningLetter(letter, origin.topic, (found.key, found.value, found.headers, found.partition))
         if access is not WriterAccess.NONE and not origin.has_copy:
             return ReturningLetter(letter)
-        raise NotAuthorised(untrusted_text(letter.topic, letter.partition, letter.offset, origin.topic, access))
+        raise _untrusted(letter, origin, access)
 
     async def _access_to(self, target: str) -> WriterAccess:
         if target not in self._access:
             try:
                 self._access[target] = access_of_writers(await self._rules(self._topic), await self._rules(target))
-            except (NotAuthorised, AuthorizationDisabled):  # then only the ACLs of this user apply
+            except AuthorizationDisabled:
                 self._access[target] = WriterAccess.WRITE
+            except NotAuthorised:
+                self._access[target] = WriterAccess.UNKNOWN
         return self._access[target]
 
     async def _request_rules(self, topic: str) -> list[TopicRule]:
@@ -382,6 +395,10 @@ async def resend_jobs(
         sent.update(done.topics)
         left += done.left
     return Resent(dict(sent), left)
+
+
+def _untrusted(letter: Message, origin: LetterOrigin, access: WriterAccess) -> NotAuthorised:
+    return NotAuthorised(untrusted_text(letter.topic, letter.partition, letter.offset, origin.topic, access))
 
 
 def _offsets_after(letters: list[ReturningLetter]) -> dict[TopicPartition, int]:
