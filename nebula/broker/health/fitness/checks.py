@@ -23,8 +23,9 @@ from nebula.model import NodeName
 MAX_SYNC_AGE_S = 5.0
 """A loaded disk may take a second or two for a sync.
 Clients do not wait meanwhile, because the other replicas commit."""
-MAX_SLOW_SYNCS_S = 4.0
-"""For how long every sync may be slow (`disk/slow_syncs.py`)."""
+MAX_SLOW_SYNCS_S = 3.9
+"""For how long every sync may be slow (`disk/slow_syncs.py`).
+An idle node's probes are whole seconds apart, so with exactly 4 s, jitter would decide whether it needs another one."""
 DEAD_DISK_S = 60.0
 """The age of a sync from which the node fails /healthz too, so that its supervisor restarts it."""
 MAX_REPAIRS = 2
