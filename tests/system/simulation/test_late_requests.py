@@ -12,8 +12,13 @@ TIER = "gate"
 
 
 def pause_the_controller(scene):
-    """Pause the node to which the admin client sends its changes first, and return its process."""
+    """Make the admin client send all changes to the controller first, pause that node, and return its process."""
+    cluster = scene.admin._core.cluster
+    addresses = cluster.addresses
+    cluster.addresses = lambda _first=-1: addresses(cluster.metadata.controller)  # configs go to any node
     scene.do(scene.admin.create_topic("t", 1, 3))
+    # A request reaches the paused node's socket only over a connection that is already open.
+    scene.do(scene.admin.alter_topic_configs("t", {"retention.ms": None}))
     process = scene.members[scene.members["n1"].node.view.leader(CONTROLLER)[0]].machine.process
     process.stand_still()
     return process
