@@ -153,7 +153,6 @@ class Drain:
         A dormant group wakes, unless it is steady."""
         if replica.dormant and not replica.steady:
             replica.wake()
-            replica.raft.call_leader()
         replica.unusual = True
         self.check_later(replica)
 

@@ -327,6 +327,22 @@ class ClientSocketsTests(SocketCase):
         for client in clients[1:]:
             self.assertEqual((client.answers(), client.codes), (client.asked, [errors.NOT_LEADER_OR_FOLLOWER]))
 
+    def test_what_comes_behind_a_lost_batch(self) -> None:
+        """If this failed, a producer whose batch the fast path had accepted would hear of a gap after the
+        next election, and send a second time what may be stored."""
+        (client,) = self.connect(1)
+        batches = [bytes(batch(producer_id=5, producer_epoch=0, base_sequence=sequence)) for sequence in range(3)]
+        self.assertEqual(self.publish(client, records=batches[0])[0], 0)
+        self.leader.generic = 0
+        client.socket.send(client.request(records=batches[1]))
+        self.turn()
+        self.assertEqual(self.leader.generic, 0)
+        self.leader.replica.step(VOTERS[2], Vote(9, Position(8, 50)))
+        self.leader.run()
+        self.assertEqual((client.answers(), client.codes[1:]), (client.asked[1:], [errors.NOT_LEADER_OR_FOLLOWER]))
+        refused = self.reactor_side(client).protocol.refused
+        self.assertEqual(refused.behind((TOPIC, 0), read_header(batches[2])), errors.NOT_LEADER_OR_FOLLOWER)
+
     @in_tier("gate")
     def test_a_client_that_does_not_read(self) -> None:
         """If this failed, the end of a response that a socket did not take would get lost,

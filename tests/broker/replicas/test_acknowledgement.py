@@ -295,10 +295,13 @@ class DurabilityTests(SynchronousTestCase):
 
     def test_a_vote_survives_a_power_cut(self):
         """If this failed, a node could vote twice in one term."""
-        node = Three()
-        node.elect()
-        node.disk.crash(Worst())
-        self.assertEqual(ManualHost(node.disk, N1).ballots.ballots[1], (1, N1))
+        for has_copy in (False, True):  # the creation of the copy makes a node's first ballot durable by itself
+            node = Three()
+            if has_copy:
+                node.ballots.add_copy()
+            node.elect()
+            node.disk.crash(Worst())
+            self.assertEqual(ManualHost(node.disk, N1).ballots.ballots.get(1), (1, N1))
 
     def test_a_failed_sync_acknowledges_nothing(self):
         """If this failed, a record that the disk has lost would be acknowledged."""
