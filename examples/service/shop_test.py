@@ -100,7 +100,7 @@ def test_a_rate_limit_only_postpones_a_mail(nebula: Broker, config: Config, mail
             raise RateLimited(limits.pop())
         mails.put(mail)
 
-    with service(config, send_mail=send_mail, retry_for=timedelta(seconds=1)) as http:
+    with service(config, send_mail=send_mail) as http:
         order = place(http)
         assert mails.get(timeout=WAIT_S).id == order
 

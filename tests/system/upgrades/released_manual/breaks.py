@@ -13,6 +13,8 @@ class Break(NamedTuple):
     """The text after the upgrade step."""
     note: str
     """Words of the line in `changes/` or in the changelog that tells users about the step."""
+    example: str = ""
+    """The file below `examples/` that has `old`, if the page only runs it."""
 
 
 BREAKS: list[Break] = [
@@ -22,5 +24,12 @@ BREAKS: list[Break] = [
         "def test_old_orders_expire(nebula):\n"
         '    nebula.client().create_topic("orders", configs={"retention.ms": 7 * 86_400_000})\n',
         "Topics without a `retention.ms` keep their records until every group has finished them",
+    ),
+    Break(
+        "docs/examples.md",
+        "send_mail=send_mail, retry_for=timedelta(seconds=1)",
+        "send_mail=send_mail, retry_for=timedelta(minutes=1)",
+        "A job that still raises `PauseQueue` after its `retry_for` becomes a dead letter",
+        example="service/shop_test.py",
     ),
 ]

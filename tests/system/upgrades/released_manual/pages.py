@@ -7,6 +7,7 @@ import json
 import os
 import re
 import shlex
+import shutil
 from collections.abc import Iterable, Iterator
 from contextlib import chdir, closing, contextmanager
 from pathlib import Path
@@ -64,16 +65,21 @@ def check_page(name: str, folder: Path, breaks: Iterable[Break]) -> None:
     """Play a page after these upgrade steps. :raises AssertionError: it fails, or a program prints something else."""
     text = page_texts()[name]
     expected = json.loads(PRINTED.read_text(encoding="utf-8"))["pages"].get(name, [])
+    examples = shutil.copytree(Path(RELEASE.path, "examples"), folder.absolute().with_name("examples"))
     for each in breaks:
+        if each.example:
+            program = examples / each.example
+            program.write_text(program.read_text(encoding="utf-8").replace(each.old, each.new), encoding="utf-8")
         text, expected = text.replace(each.old, each.new), [line.replace(each.old, each.new) for line in expected]
-    printed = play_page(name, text, folder)
+    printed = play_page(name, text, folder, examples=examples)
     assert sorted(printed) == sorted(expected), f"the programs printed\n{printed}\nand not\n{expected}"
 
 
-def play_page(name: str, text: str, folder: Path, code: Path = ROOT) -> list[str]:
+def play_page(name: str, text: str, folder: Path, code: Path = ROOT, examples: Path | None = None) -> list[str]:
     """Run a page with the Nebula in `code`, and return the lines that its programs print."""
     printed = []
-    terminal = (QuickTerminal if code == ROOT else Terminal)(folder, code=code, examples=Path(RELEASE.path, "examples"))
+    examples = examples or Path(RELEASE.path, "examples")
+    terminal = (QuickTerminal if code == ROOT else Terminal)(folder, code=code, examples=examples)
     scene = SCENES.get(name, one_node if code == ROOT else own_nodes)
     with closing(terminal), contextmanager(scene)(terminal) as edits:
         for old, new in edits.items():

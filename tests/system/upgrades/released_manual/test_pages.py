@@ -7,6 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.levels import NEWEST
 from tests.support import ROOT
+from tests.support.tiers import in_tier
 from tests.system.manual.manual import PLAYED, blocks
 from tests.system.upgrades.released_manual.breaks import BREAKS, Break
 from tests.system.upgrades.released_manual.pages import PRINTED, RELEASE, check_fragment, check_page, page_texts
@@ -46,7 +47,15 @@ class BreakTests(SynchronousTestCase):
 
     def test_each_break_is_real(self):
         """If this failed, an upgrade step would be needless, and could hide a break that nobody intended."""
-        for each in BREAKS:
+        self.assert_real(each for each in BREAKS if not each.example)
+
+    @in_tier("full")
+    def test_each_break_of_an_example_is_real(self):
+        """If this failed, the upgrade step of an example would be needless."""
+        self.assert_real(each for each in BREAKS if each.example)
+
+    def assert_real(self, breaks):
+        for each in breaks:
             others = [other for other in BREAKS if other.page == each.page and other != each]
             with self.assertRaises(AssertionError):
                 check_page(each.page, Path(self.mktemp()), others)
