@@ -83,7 +83,7 @@ class GroupTests(GroupCase):
             await deferToThread(client.consume, "unread", group="behind", protocol="consumer")
             await self.until("Stable", "explain", "behind")
             said = (await self.good("group", "reset", "behind", "-t", "unread", "--to", "latest")).err
-        self.assertIn("would skip up to 5 records", said)
+        self.assertIn("would skip 5 records", said)
         self.assertIn("has 1 active member", said)
 
     async def test_reset_beyond_the_end(self) -> None:

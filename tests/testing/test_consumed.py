@@ -120,7 +120,7 @@ class ExternalBrokerTests(SynchronousTestCase):
             with ExternalBroker("address", "url", clean_up) as broker:
                 broker.client()
                 client.assert_called_with("address", registry_url="url")
-            self.assertEqual((deleted, client.close.call_count), (expected, 1))
+            self.assertEqual((deleted, client._host.live.close.call_count), (expected, 1))
 
     def test_faults_are_refused_and_waits_are_checked(self):
         """If this failed, a test would pass without its fault, or without waiting."""

@@ -9,7 +9,7 @@ from twisted.internet.defer import Deferred, DeferredList
 from nebula.broker.admin import record_actions
 from nebula.client.core.jobs import resending
 from nebula.cluster.access.acls import AddRules, Pattern
-from nebula.errors import ResendRefused
+from nebula.errors import BlockedByTransaction, ResendRefused
 from nebula.records.letters import BROKER_PREFIX, CLIENT_PREFIX, MAX_CLOCK_SKEW_MS
 from nebula.records.schedules import schedule_topic
 from tests.broker.admin.test_console import ConsoleCase
@@ -48,6 +48,12 @@ class ResendTests(ConsoleCase):
 
     def assert_refused(self, status):
         self.assertEqual(self.refused("topic-resend", topic="dead").status, status)
+
+    def assert_blocked(self):
+        with mock.patch.object(record_actions, "TIMEOUT_S", 2.0):
+            refusal = self.refused("topic-resend", topic="dead")
+        self.assertEqual(refusal.code, BlockedByTransaction.code)
+        self.assertIn("dead-0 has committed records behind the open transaction", str(refusal))
 
     def test_each_letter_goes_back_once(self):
         """If this failed, a preview or a second click would repeat records, or they would come back changed."""
@@ -96,12 +102,12 @@ class ResendTests(ConsoleCase):
         self.assertEqual(stored_values(self.node, "orders"), [b"a", b"b", b"c"])
 
     def test_an_open_transaction_is_not_passed(self):
-        """If this failed, an aborted letter would be sent, or one that commits later would be lost."""
+        """If this failed, an aborted letter would be sent, or one behind an open transaction be left without a word."""
         self.letter(b"aborted", producer=1)
         end_transaction(self.node, "dead", 1, committed=False)
         self.letter(b"open", producer=2)
         self.letter(b"later")
-        self.assertIn("no dead letters", self.resend())
+        self.assert_blocked()
         end_transaction(self.node, "dead", 2, committed=True)
         self.resend()
         self.assertEqual(stored_values(self.node, "orders"), [b"open", b"later"])
@@ -186,8 +192,10 @@ class ResendTests(ConsoleCase):
         self.letter(b"open", producer=1)
         self.letter(b"later")
         self.letter(b"e", partition=1)
+        self.assert_blocked()
+        end_transaction(self.node, "dead", 1, committed=False)
         self.resend()
-        self.assertEqual(bytes(sorted(b"".join(stored_values(self.node, "orders")))), b"abcde")
+        self.assertCountEqual(stored_values(self.node, "orders"), [b"a", b"b", b"c", b"d", b"e", b"later"])
 
     def test_every_kind_of_acl_counts_for_the_writers(self):
         """If this failed, a prefix, an address or a denial would be overlooked, and a made-up letter be published."""
