@@ -34,7 +34,8 @@ class ServiceTests(SynchronousTestCase):
                 "mirrors": ["console"],
                 "tiers": ["console"],
                 "failures": ["console"],
-                "schedules": ["console", "rest"],
+                "schedules": ["console", "rest", "retries"],
+                "relay": ["console", "rest"],
                 "registry": ["console", "rest"],
             },
         )
