@@ -70,17 +70,11 @@ from nebula.records.record import build_batch
 from nebula.storage import NebulaLog
 from tests.raft.steady_call import SteadyCall, make_call, serve_call
 from tests.support.simulator.disk import SimulatedDisk
+from tests.support.simulator.file_system import Worst
 
 STEP = 0.02
 """Seconds between two ticks, as in `broker.node`."""
 KINDS = {DATA: "batch", TERM_MARKER: "marker"}
-
-
-class Worst(random.Random):
-    """A power cut that loses all unsynced data."""
-
-    def random(self) -> float:
-        return 1.0
 
 
 class Member:

@@ -20,6 +20,7 @@ from pathlib import Path
 from nebula.records.batch import HEADER_SIZE, crc_ok, read_header
 from tests.raft.script import replay
 from tests.storage import world
+from tests.support.simulator.file_system import Worst
 
 MARKS = "/n1/marks"
 SEGMENT_BYTES = 4000
@@ -69,7 +70,7 @@ class StorageScript:
 
     def power_cut(self, *sectors):
         self.disk.open(self.disk.files()[-1]).inode.settle(Keeping(sectors))
-        self.disk.crash(Keeping(()))
+        self.disk.crash(Worst())
 
     def flip(self, offset):
         path, at = next(

@@ -340,7 +340,6 @@ class CrashTests(SynchronousTestCase):
         while not ended:
             stop += 1
             disk = StoppableDisk()
-            disk.loses_names = True
             log = create(disk, 200)
             write(log, mark(1, log.end()))
             for number in range(24):
@@ -401,7 +400,6 @@ class CrashTests(SynchronousTestCase):
     def crash_at(self, stop: int, seed: int) -> bool:
         """True if the pass ended before that operation."""
         disk = StoppableDisk()
-        disk.loses_names = True
         log = create(disk, 400)
         fill(log, 30, seed)
         compact(log, delete_after_ms=-5)
@@ -423,5 +421,5 @@ class CrashTests(SynchronousTestCase):
         disk.crash(random.Random(seed))
         log = reopen(disk, 400)
         self.assertEqual(table(log), before, where)
-        self.assertEqual([p for p in disk._seen if p.startswith(PATH) and p.endswith(".cleaned")], [])
+        self.assertEqual([p for p in disk.by_path() if p.startswith(PATH) and p.endswith(".cleaned")], [])
         return ended

@@ -26,7 +26,7 @@ from tests.storage.world import (
     settle,
     tick,
 )
-from tests.support.simulator.disk import PAGE, Inode
+from tests.support.simulator.file_system import PAGE, Inode
 
 TIER = "quick"
 

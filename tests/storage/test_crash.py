@@ -10,6 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.model import START, DecodeError, InvariantBroken, Position
 from nebula.records.entries import Entry, StartRecord
 from nebula.storage import CorruptLog, NebulaLog
+from nebula.storage.disk import remove_durably
 from nebula.storage.segment import EVERY
 from nebula.storage.survey import survey
 from tests.storage.world import (
@@ -227,7 +228,7 @@ class TornTailTests(SynchronousTestCase):
             file = disk.open(disk.files()[0])
             file.pwritev([entries[-1].data], size - last)  # the previous recovery has removed it
             file.truncate(cut)
-            (disk._seen.pop(f"{PATH}/checkpoint", None), disk._durable.pop(f"{PATH}/checkpoint", None))
+            remove_durably(disk, PATH, [f"{PATH}/checkpoint"])
             after = reopen(disk, 1 << 20)
             self.assertEqual((after.end(), content(after)), (entries[-2].end, joined(entries[:-1])))
 
@@ -453,7 +454,7 @@ class RotTests(SynchronousTestCase):
     def test_every_byte_with_verify(self, step=7) -> None:
         """If this failed, some byte of a batch would be covered by no check."""
         disk, entries = self.prepare(1 << 20)
-        image = bytes(disk._seen[disk.files()[0]].seen)
+        image = bytes(disk.inode(disk.files()[0]).seen)
         for at in range(0, len(image), step):
             fresh, _ = self.prepare(1 << 20)
             fresh.damage(fresh.files()[0], at)
@@ -477,9 +478,9 @@ class RotTests(SynchronousTestCase):
             self.assertTrue(log.is_alone)
             log.close()
             disk.damage(disk.files()[1], 70)
-            before = {path: bytes(disk._seen[path].seen) for path in disk.files()}
+            before = {path: bytes(disk.inode(path).seen) for path in disk.files()}
             self.assertRaises(CorruptLog, reopen, disk, verify=True)
-            self.assertEqual({path: bytes(disk._seen[path].seen) for path in disk.files()}, before)
+            self.assertEqual({path: bytes(disk.inode(path).seen) for path in disk.files()}, before)
             disk.damage(disk.files()[1], 70)
             self.assertIsNone(reopen(disk, verify=True).quarantine)
 

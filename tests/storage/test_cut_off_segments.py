@@ -27,7 +27,7 @@ class CutOffSegmentsTests(SynchronousTestCase):
         log = create(self.disk)
         self.entries = fill(log)
         log.close()
-        self.files = {path: bytes(self.disk._seen[path].seen) for path in self.disk.files()}
+        self.files = {path: bytes(self.disk.inode(path).seen) for path in self.disk.files()}
         self.disk.damage(self.disk.files()[1], 70)
 
     def kept(self) -> list[str]:
@@ -41,7 +41,7 @@ class CutOffSegmentsTests(SynchronousTestCase):
         for _ in range(2):  # a start in the middle of the repair changes nothing
             log = reopen(self.disk, verify=True)
             self.assertIsNotNone(log.quarantine)
-            kept = {path.replace("/damaged", ""): bytes(self.disk._seen[path].seen) for path in self.kept()}
+            kept = {path.replace("/damaged", ""): bytes(self.disk.inode(path).seen) for path in self.kept()}
             self.assertEqual(list(kept), list(self.files)[1:])
             self.assertEqual([kept[path] for path in list(kept)[1:]], [self.files[path] for path in list(kept)[1:]])
             log.append(self.missing(log)[:1])
@@ -63,10 +63,10 @@ class CutOffSegmentsTests(SynchronousTestCase):
 
     def test_no_room(self) -> None:
         """If this failed, a full disk would turn a repair into a loss."""
-        before = {path: bytes(self.disk._seen[path].seen) for path in self.disk.files()}
+        before = {path: bytes(self.disk.inode(path).seen) for path in self.disk.files()}
         self.disk.capacity = self.disk.used() + 100
         self.assertRaises(OSError, reopen, self.disk, verify=True)
-        self.assertEqual({path: bytes(self.disk._seen[path].seen) for path in before}, before)
+        self.assertEqual({path: bytes(self.disk.inode(path).seen) for path in before}, before)
 
     def test_the_batches_behind_corruption_in_the_last_segment(self) -> None:
         """If this failed, a rescue would silently skip the rest of a segment after a bad checksum or a

@@ -23,9 +23,9 @@ from nebula.storage.read_errors import read_readable, read_small_file
 from nebula.storage.rewriting import make_map, rewrite
 from nebula.storage.segment import CorruptLog, NotLocal
 from nebula.storage.small_files import Cleaning, read_cleaning
-from tests.raft.script import Worst
 from tests.storage.test_compaction import HIGH, NOW, compact, finish, keyed, write
 from tests.storage.world import PATH, StoppableDisk, content, create, data, fill, mark, reopen, start_at, voters
+from tests.support.simulator.file_system import Worst
 
 TIER = "quick"
 

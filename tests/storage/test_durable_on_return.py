@@ -19,7 +19,6 @@ from nebula.storage.log import NebulaLog
 from nebula.storage.segment import NO_BATCH, SparseIndex
 from nebula.storage.small_files import Quarantine
 from tests.broker.replicas.test_acknowledgement import append
-from tests.raft.script import Worst
 from tests.storage.test_compaction import compact, finish
 from tests.storage.world import (
     PATH,
@@ -34,6 +33,7 @@ from tests.storage.world import (
     start_at,
     tick,
 )
+from tests.support.simulator.file_system import Worst
 from tests.support.simulator.host import ME, ManualHost
 
 TIER = "quick"

@@ -28,6 +28,7 @@ from nebula.storage.small_files import JOURNAL_DAMAGED, Quarantine
 from nebula.storage.spread_sync import MAX_TAKE_S
 from tests.storage.world import ByHand, PowerCut, StoppableDisk, content, data, joined, mark
 from tests.support.simulator.disk import SimulatedDisk
+from tests.support.simulator.file_system import Worst
 from tests.support.simulator.host import ME, ManualHost
 from tests.support.simulator.threads import SyncsWhenTold
 
@@ -45,13 +46,6 @@ SETTINGS = JournalSettings(
     bypass_bytes_per_log=LARGE // 2,
     jitter=0,
 )
-
-
-class LoseAll(random.Random):
-    """For a power cut that keeps nothing that was not synced."""
-
-    def random(self) -> float:
-        return 1.0
 
 
 class Follower(ManualHost):
@@ -103,7 +97,7 @@ class JournalTestCase(SynchronousTestCase):
 
     def assert_survives(self, node: Follower, rng: random.Random | None = None) -> Follower:
         """Cut the power, start again, and check that exactly the batches that were sent are there."""
-        self.disk.crash(rng or LoseAll())
+        self.disk.crash(rng or Worst())
         again = Follower(self.disk, len(node.sent), node.segment_bytes)
         for group, sent in node.sent.items():
             self.assertEqual(node.acknowledged(group), joined(sent))
@@ -209,7 +203,7 @@ class FrameTests(JournalTestCase):
             node.write(2)
             if checkpoint:
                 node.journal.checkpoint()
-            self.disk.crash(LoseAll())
+            self.disk.crash(Worst())
             again = Follower(self.disk, 2)
             self.assertEqual([again.content(1), again.content(2)], [joined([*node.sent[1], entry]), node.content(2)])
 
@@ -485,7 +479,7 @@ class CrashTests(JournalTestCase):
             if finished:
                 self.assert_survives(node)
                 continue
-            self.disk.crash(LoseAll())
+            self.disk.crash(Worst())
             found = Follower(self.disk).content(1)
             self.assertTrue(found.startswith(joined(old[:5])), stop)
             self.assertTrue(joined(old).startswith(found) or joined(node.sent[1]).startswith(found), stop)
@@ -544,7 +538,7 @@ class CorruptionTests(JournalTestCase):
         self.node = Follower(self.disk, 3)
         for group in (1, 2, 3, 3):
             self.node.write(group)
-        self.disk.crash(LoseAll())
+        self.disk.crash(Worst())
 
     def corrupt(self, *frames: int) -> None:
         for frame in frames:
@@ -567,7 +561,7 @@ class CorruptionTests(JournalTestCase):
         for _start in range(2):
             replicas = Follower(self.disk, 3).replicas.groups.values()
             self.assertEqual([replica.raft.former_end_unknown for replica in replicas], [True] * 3)
-            self.disk.crash(LoseAll())
+            self.disk.crash(Worst())
 
     def test_two_frames_in_a_row(self) -> None:
         """If this failed, a node would vote without knowing which logs have lost records."""
@@ -641,7 +635,7 @@ class MarkTests(JournalTestCase):
     def corrupt_and_restart(self, node):
         (segment,) = self.disk.durable_files(LAYOUT.log(1, "t-1"), ".log")
         segment.flip(len(joined(node.sent[1][:2])) - 1, 0)
-        self.disk.crash(LoseAll())
+        self.disk.crash(Worst())
         return Follower(self.disk, 2).replicas.groups[1].log
 
     def test_before_a_synced_frame(self):
@@ -702,7 +696,7 @@ class DiskSpaceTests(JournalTestCase):
         node = Follower(self.disk)
         for _ in range(3):
             node.write(1, size=1000)
-        self.disk.crash(LoseAll())
+        self.disk.crash(Worst())
         space = Space(self.disk, "/d", ballast=10_000)
         space.hold()
         self.disk.capacity = self.disk.used() + 2000

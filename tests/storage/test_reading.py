@@ -188,10 +188,10 @@ class ReadTests(SynchronousTestCase):
         log.close()
         disk.now_ms = lambda: 9000
         (path,) = [log.ages._files.segment(row.base) for row in log.rows()]
-        disk._seen[path].resize(4 << 20)  # reserved space
+        disk.inode(path).resize(4 << 20)  # reserved space
         log = reopen(disk)
         log.append([mark(2, log.end())])
-        disk._seen[path].resize(4 << 20)
+        disk.inode(path).resize(4 << 20)
         log._chain.roll()
         log.append([data(log.end(), 2, 40, 500)])
         self.assertEqual([log.ages.arrival_ms(number) for number in (0, 1)], [7000, 9000])

@@ -42,13 +42,10 @@ class StoppableDisk(SimulatedDisk):
 
     def damage(self, path: str, at: int) -> None:
         """Bit rot: flip a bit in what is seen and in what is durable."""
-        inode = self._seen[path]
-        for image in (inode.seen, inode.durable):
-            if at < len(image):
-                image[at] ^= 1
+        self.inode(path).flip(at, 0)
 
     def files(self, suffix: str = ".log") -> list[str]:
-        return sorted(path for path in self._seen if path.startswith(PATH) and path.endswith(suffix))
+        return [path for path in self.by_path() if path.startswith(PATH) and path.endswith(suffix)]
 
 
 class ByHand:

@@ -46,10 +46,10 @@ from nebula.model import TopicPartition
 from nebula.storage import BallotJournal
 from nebula.storage.background import ImmediateBackground
 from tests.broker.control.test_controller import Alone
-from tests.storage.test_journal import LoseAll
 from tests.storage.world import ByHand, PowerCut, StoppableDisk
 from tests.support.simulator.broker import ManualBroker
 from tests.support.simulator.disk import SimulatedDisk
+from tests.support.simulator.file_system import Worst
 from tests.support.tiers import in_tier
 from tests.support.work import growth
 
@@ -135,7 +135,7 @@ class AssignmentTests(Beside):
         before = dict(self.disk.operations)
         job.done(None)
         self.assertEqual((self.disk.operations, self.opened), (before, ["t-0", "t-1"]))
-        self.disk.crash(LoseAll())
+        self.disk.crash(Worst())
         self.assertEqual(len(self.disk.durable_files("/d/partitions/00000001", "")), 2)
 
     def test_no_log_is_opened_while_it_is_created(self):
@@ -525,7 +525,7 @@ class NoRoomTests(Beside):
         its alarm at every check."""
         self.create("t", 3)
         folders = [f"/d/partitions/{group:08d}-t-{group - 1}" for group in (1, 2, 3)]
-        self.disk._seen[f"{folders[0]}/start"].flip(20, 1)
+        self.disk.inode(f"{folders[0]}/start").flip(20, 1)
         (segment,) = [name for name in self.disk.listdir(folders[0]) if name.endswith(".log")]
         self.disk.open(f"{folders[0]}/{segment}").pwritev([b"records"], 0)
         (segment,) = [name for name in self.disk.listdir(folders[1]) if name.endswith(".log")]

@@ -15,7 +15,7 @@ from tests.support.simulator.cluster import reactor
 from tests.support.simulator.cluster.files import SimulatedFiles
 from tests.support.simulator.cluster.scene import Scene
 from tests.support.simulator.cluster.transactors import TOPIC
-from tests.support.simulator.disk import Inode
+from tests.support.simulator.file_system import Inode
 from tests.support.simulator.kinds import WORLDS
 from tests.support.tiers import in_tier
 

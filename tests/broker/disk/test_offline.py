@@ -21,9 +21,9 @@ from nebula.records.entries import DATA, Entry
 from nebula.records.record import build_batch
 from nebula.storage import NebulaLog, SyncMarks
 from nebula.storage.journal import JournalSettings
-from tests.raft.script import Worst
 from tests.storage.world import mark, settle, start_at
 from tests.support.simulator.disk import SimulatedDisk
+from tests.support.simulator.file_system import Worst
 from tests.support.simulator.host import ManualHost
 
 TIER = "quick"

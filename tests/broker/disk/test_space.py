@@ -158,7 +158,7 @@ class SpaceTests(SynchronousTestCase):
         self.world.fill(left=0)
         late = self.publish()
         term = self.replica.raft.term
-        self.assertNotIn("/d/ballast", self.disk._seen)
+        self.assertNotIn("/d/ballast", self.disk.by_path())
         self.replica.raft.become_follower(term + 5, None)
         self.replica.touch()
         self.world.run()
@@ -195,7 +195,7 @@ class SpaceTests(SynchronousTestCase):
         self.assertFalse(self.world.space.tick())
         self.world.fill(left=BALLAST + ROOM)
         self.assertTrue(self.world.space.tick())
-        self.assertIn("/d/ballast", self.disk._seen)
+        self.assertIn("/d/ballast", self.disk.by_path())
         self.assertFalse(self.world.space.tick())
 
     def test_a_start_without_room(self) -> None:
@@ -206,13 +206,13 @@ class SpaceTests(SynchronousTestCase):
             space = Space(self.disk, "/d", ballast=BALLAST, room=ROOM)
             if ballast:
                 space.begin()
-                self.assertIn("/d/ballast", self.disk._seen)
+                self.assertIn("/d/ballast", self.disk.by_path())
                 self.disk.unlink("/d/ballast")  # given up, and somebody took that too
                 self.world.fill(left=0)
             else:
                 with self.assertRaisesRegex(StartRefused, "^NEB-1208 the disk of /d is too full"):
                     space.begin()
-                self.assertNotIn("/d/ballast", self.disk._seen)
+                self.assertNotIn("/d/ballast", self.disk.by_path())
 
     def test_what_waits_is_there_for_raft(self) -> None:
         """Broken: it counts as durable; or peers with room are not fed what the leader has no room for."""

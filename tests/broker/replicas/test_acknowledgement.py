@@ -27,7 +27,7 @@ from nebula.records.record import build_batch
 from nebula.storage import CorruptLog, NebulaLog
 from tests.broker.replicas.test_pauses import N1, N2, N3, Three
 from tests.broker.replicas.test_replica import batch
-from tests.raft.script import Worst
+from tests.support.simulator.file_system import Worst
 from tests.support.simulator.host import ME, ManualHost
 
 TIER = "quick"

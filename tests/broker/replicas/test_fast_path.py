@@ -20,10 +20,11 @@ from nebula.records.record import build_batch
 from nebula.testing.storm.topics import OperatedTopic
 from tests.native.test_functions import compiled_extension
 from tests.support.simulator.cluster import reactor
-from tests.support.simulator.cluster.files import SYNC_S, UNLIMITED
+from tests.support.simulator.cluster.files import SYNC_S
 from tests.support.simulator.cluster.member import Member
 from tests.support.simulator.cluster.scene import Scene
 from tests.support.simulator.cluster.world import BusyWorld
+from tests.support.simulator.file_system import UNLIMITED
 
 TIER = "full"
 ALSO_TESTS = ("native",)

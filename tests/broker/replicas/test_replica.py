@@ -181,7 +181,7 @@ class ReplicasTests(SynchronousTestCase):
                     replica.tick(100.0)
                     node.run()
                     self.successResultOf(self.committed(node, replica, batch(0)))
-                disk._seen["/d/partitions/00000001-t-1/start"].flip(20, 1)
+                disk.inode("/d/partitions/00000001-t-1/start").flip(20, 1)
         self.assertEqual([replica is None for replica in opened], [True, False])
         replicas.delete(1)
         self.assertFalse(disk.exists("/d/partitions/00000001-t-1"))

@@ -341,8 +341,8 @@ class PassTests(SynchronousTestCase):
         self.patch(NebulaLog, "is_alone", False)
         world = Setting(0)
         self.fill(world)
-        name = sorted(path for path in world.disk._seen if path.endswith(".log"))[1]
-        world.disk._seen[name].seen[70] ^= 1
+        name = sorted(path for path in world.disk.by_path() if path.endswith(".log"))[1]
+        world.disk.inode(name).seen[70] ^= 1
         self.compact(world)
         self.assertEqual(world.node.broken, [world.replica])
         self.assertTrue(world.disk.exists("/d/partitions/00000001-t-1/quarantine"))

@@ -52,8 +52,10 @@ class ScrubberTests(SynchronousTestCase):
     def flip(self, group: int, number: int) -> None:
         """A bit in the records of a sealed segment's last batch: no header shows it."""
         row = self.partitions[group - 1].log.rows()[number]
-        path = sorted(p for p in self.disk._seen if p.startswith(f"/d/partitions/{group:08d}-") and p.endswith(".log"))
-        self.disk._seen[path[number]].flip(row.size - 2, 0)
+        path = sorted(
+            p for p in self.disk.by_path() if p.startswith(f"/d/partitions/{group:08d}-") and p.endswith(".log")
+        )
+        self.disk.inode(path[number]).flip(row.size - 2, 0)
 
     def test_many_small_segments_are_read_slowly(self) -> None:
         """If this failed, a node with thousands of small logs would run sixteen jobs a second without end."""

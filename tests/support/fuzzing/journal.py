@@ -20,7 +20,8 @@ from nebula.storage.journal_format import (
 )
 from nebula.storage.journal_replay import JournalContents
 from tests.support.fuzzing.inputs import Parser
-from tests.support.simulator.disk import Inode, SimulatedDisk, SimulatedFile
+from tests.support.simulator.disk import SimulatedDisk, SimulatedFile
+from tests.support.simulator.file_system import Inode
 
 SALT = 0x0123456789ABCDEF
 SEPARATOR = b"<frame>"

@@ -4,7 +4,8 @@
     partition/      one partition's replicas, without a node around them: hundreds of crashes and elections a second
     host, broker    one node's replicas, and one node up to what clients ask: a test ends each turn and lets time pass
     threads         a node's threads, in the hand of a test
-    clock, disk     simulated time, and a disk that a power cut robs of what was not synced
+    clock           simulated time
+    file_system     what syncs, full disks, bit rot and power cuts do to files; `disk` makes it a `Disk`
     invariants      what must hold between replicas, after every event
     kinds           all kinds of worlds, by name
 

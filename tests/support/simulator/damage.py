@@ -15,7 +15,8 @@ from nebula.storage.durability import read_mark
 from nebula.storage.journal_format import BLOCK_BYTES, FRAME, RING_START, read_journal_header, scan_ring
 from nebula.storage.layout import LogLayout, NodeLayout
 from nebula.storage.segment import walk
-from tests.support.simulator.disk import Inode, SimulatedDisk, SimulatedFile
+from tests.support.simulator.disk import SimulatedDisk, SimulatedFile
+from tests.support.simulator.file_system import Inode
 
 REBUILT = (
     "/marks",

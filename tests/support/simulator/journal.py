@@ -8,7 +8,8 @@ import random
 from nebula.model import GroupID
 from nebula.storage.journal import JournalSettings
 from nebula.storage.journal_format import BLOCK_BYTES, read_journal_header, scan_ring
-from tests.support.simulator.disk import Inode, SimulatedDisk, SimulatedFile
+from tests.support.simulator.disk import SimulatedDisk, SimulatedFile
+from tests.support.simulator.file_system import Inode
 
 
 def tiny_journal(rng: random.Random) -> JournalSettings:

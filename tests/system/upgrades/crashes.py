@@ -9,7 +9,7 @@ from pathlib import Path
 from nebula.levels import OLDEST
 from tests.support.simulator.cluster.cluster import SimulatedCluster
 from tests.support.simulator.cluster.member import DATA
-from tests.support.simulator.disk import Inode
+from tests.support.simulator.file_system import Inode
 
 
 def migrate_with_crashes(directory: str, seed: int) -> int:

@@ -21,10 +21,10 @@ from nebula.client.core.connections.apis import FIND_COORDINATOR, METADATA
 from nebula.raft.messages import Append
 from nebula.storage import CorruptLog
 from tests.support.simulator.cluster import reactor
-from tests.support.simulator.cluster.files import UNLIMITED
 from tests.support.simulator.cluster.member import NEVER
 from tests.support.simulator.cluster.partial import PartialFailureWorld
 from tests.support.simulator.cluster.scene import Scene
+from tests.support.simulator.file_system import UNLIMITED
 
 TIER = "full"
 

@@ -54,7 +54,7 @@ from tests.support.simulator.cluster.member import DATA, Member
 from tests.support.simulator.cluster.network import SimulatedNetwork
 from tests.support.simulator.cluster.settled import differing, outdated_hellos, unsettled
 from tests.support.simulator.cluster.users import LastReader
-from tests.support.simulator.disk import PowerLost
+from tests.support.simulator.file_system import PowerLost
 from tests.support.simulator.invariants import ClusterInvariants, SimulationFailed
 from tests.support.simulator.journal import is_journaled
 

@@ -10,9 +10,10 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from nebula.storage.layout import NodeLayout
-from tests.support.simulator.cluster.files import MOST_OPEN, SYNC_S, UNLIMITED
+from tests.support.simulator.cluster.files import MOST_OPEN, SYNC_S
 from tests.support.simulator.cluster.member import DATA, Member
 from tests.support.simulator.cluster.settled import unsettled, weakened
+from tests.support.simulator.file_system import UNLIMITED
 
 if TYPE_CHECKING:
     from tests.support.simulator.cluster.cluster import SimulatedCluster

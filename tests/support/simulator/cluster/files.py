@@ -1,13 +1,8 @@
-"""Simulated files: what Linux does behind the calls of Python's `os`, and what a power cut leaves of it.
+"""The calls of Python's `os` on the model of `file_system`, as strict as Linux. They add these rules:
 
-Rules, each as strict as some real file system is:
-
-1. A write is in the page cache. Only a sync makes it durable, and a power cut may keep any sectors of the rest.
-2. A name is durable when its directory was synced.
-   Otherwise a power cut keeps any subset of a directory's changes. Those of one name stay in order.
-3. A sync that fails forgets: the pages count as clean, the next sync succeeds,
-   and the cache may drop what the disk does not have.
-4. A process has so many descriptors and no more. A closed one is nobody's file, or another's.
+1. A process has so many descriptors and no more. A closed one is nobody's file, or another's.
+2. A sync takes time.
+3. Each descriptor reports a failed sync once, and the cache may drop what the disk does not have.
 """
 
 from __future__ import annotations
@@ -22,63 +17,16 @@ from types import SimpleNamespace
 from typing import Any
 
 from nebula.model import Buffer
-from tests.support.simulator.disk import Inode, PowerLost
+from tests.support.simulator.file_system import Entry, FileSystem, Folder, Inode, os_error
 
 BLOCK = 4096
 """Bytes of a block, as `statvfs` counts."""
-UNLIMITED = 1 << 50
 MOST_OPEN = 1 << 20
 """Descriptors of a process that has enough."""
 FIRST_NUMBER = 3
 """Of a descriptor, behind the three that every process begins with."""
 SYNC_S = 0.0002
 """How long a sync takes on a good disk, about."""
-
-
-class Folder:
-    """A directory. `entries` is what programs see, and `durable` what is on disk."""
-
-    def __init__(self) -> None:
-        self.entries: dict[str, Entry] = {}
-        self.durable: dict[str, Entry] = {}
-        self.changes: list[dict[str, Entry | None]] = []
-        """Since the last sync; each happens wholly or not at all."""
-
-    def change(self, **names: Entry | None) -> None:
-        """Give these names to other files, or (None) to nobody."""
-        self.changes.append(names)
-        for name, new in names.items():
-            for entry, difference in (self.entries.get(name), -1), (new, 1):
-                if isinstance(entry, Inode):
-                    entry.links += difference
-        _apply(self.entries, names)
-
-    def sync(self) -> None:
-        """Make the names durable."""
-        self.durable, self.changes = dict(self.entries), []
-
-    def crash(self, rng: random.Random) -> None:
-        """Keep some of the changes. One is lost if an earlier change of one of its names is."""
-        lost, count = set[str](), rng.randint(0, len(self.changes))
-        chooser = random.Random(f"{count} {[*map(list, self.changes)]}")
-        kept = set(chooser.sample(range(len(self.changes)), count))
-        for number, names in enumerate(self.changes):
-            if number in kept and lost.isdisjoint(names):
-                _apply(self.durable, names)
-            else:
-                lost.update(names)
-        self.entries, self.changes = dict(self.durable), []
-
-
-Entry = Inode | Folder
-
-
-def _apply(entries: dict[str, Entry], names: dict[str, Entry | None]) -> None:
-    for name, entry in names.items():
-        if entry is None:
-            entries.pop(name, None)
-        else:
-            entries[name] = entry
 
 
 class Opened:
@@ -92,25 +40,17 @@ class Opened:
         """A write to the file has failed since it was opened, and nobody was told by this descriptor."""
 
 
-def _error(number: int, path: str = "") -> OSError:
-    return OSError(number, os.strerror(number), path or None)
-
-
-class SimulatedFiles:
+class SimulatedFiles(FileSystem):
     """The files of one machine, and the descriptors of the process that runs there.
     Has the calls of `os` that a node makes."""
 
     def __init__(self, rng: random.Random, spend: Callable[[float], None] = lambda _seconds: None) -> None:
         """`spend` is told how long a call takes."""
-        self.root = Folder()
-        self.capacity = UNLIMITED
-        """Bytes that all files may have together."""
+        super().__init__()
         self.free_inodes = 1 << 20
         """The figure of `statvfs`. Files can be created whatever it is."""
         self.most = MOST_OPEN
         """Descriptors that the process may have."""
-        self.failing = False
-        """All syncs fail."""
         self.excused = False
         """A sync was made to fail or a bit to flip, so the node may end."""
         self.sync_s = SYNC_S
@@ -122,11 +62,6 @@ class SimulatedFiles:
         self._unsynced_bytes = 0
         self.hung_for_s: Callable[[], float] = lambda: 0.0
         """How much longer a sync takes that begins now."""
-        self.fuse = 0
-        """The power goes at so many changes from now on; 0: it does not."""
-        self.dark = False
-        """The power is gone, and nobody has noticed yet."""
-        self.wall_s: Callable[[], float] = lambda: 0.0
         self._rng = rng
         self._spend = spend
         self._flips: list[tuple[str, bytes, bytes]] = []
@@ -146,23 +81,12 @@ class SimulatedFiles:
 
     def cut_power(self) -> None:
         """A part of what was not synced survives."""
-        self.fuse, self.dark = 0, False
         self.end_process()
-        self._crash(self.root)
-
-    def _crash(self, folder: Folder) -> None:
-        folder.crash(self._rng)
-        for _name, entry in sorted(folder.entries.items()):
-            if isinstance(entry, Folder):
-                self._crash(entry)
-            else:
-                entry.links = 1
-                entry.settle(self._rng)
+        self.crash(self._rng)
 
     def flip(self, path: str, at: int, bit: int) -> None:
         """Flip one bit of a file, as bit rot does."""
-        inode = self._find(path)
-        assert isinstance(inode, Inode)
+        inode = self.inode(path)
         before = bytes(inode.durable)
         inode.flip(at, bit)
         self._flips.append((os.path.dirname(path), before, bytes(inode.durable)))
@@ -180,100 +104,27 @@ class SimulatedFiles:
         """How many descriptors the process has."""
         return len(self._open)
 
-    def used(self) -> int:
-        """How many bytes all files have."""
-        return sum(len(inode.seen) for _path, inode in self.walk())
-
-    def walk(self, path: str = "") -> list[tuple[str, Inode]]:
-        """All files below a directory, as programs see them, with their paths."""
-        folder, found = self._find(path) if path else self.root, []
-        if isinstance(folder, Folder):
-            for name, entry in sorted(folder.entries.items()):
-                if isinstance(entry, Folder):
-                    found += self.walk(f"{path}/{name}")
-                else:
-                    found.append((f"{path}/{name}", entry))
-        return found
-
     def durable(self, path: str) -> list[bytes]:
         """What a power cut cannot take from the files in a directory."""
-        folder: Entry | None = self.root
-        for name in filter(None, path.split("/")):
-            folder = folder.durable.get(name) if isinstance(folder, Folder) else None
+        folder = self._find(path, durable=True)
         files = folder.durable.values() if isinstance(folder, Folder) else ()
         return [bytes(entry.durable) for entry in files if isinstance(entry, Inode)]
 
     # ── paths ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _find(self, path: str) -> Entry | None:
-        entry: Entry | None = self.root
-        for name in filter(None, path.split("/")):
-            entry = entry.entries.get(name) if isinstance(entry, Folder) else None
-        return entry
-
-    def _folder(self, path: str) -> tuple[Folder, str]:
-        """The directory in which a path's last name stands, and that name."""
-        above, _, name = path.rstrip("/").rpartition("/")
-        folder = self._find(above)
-        if not isinstance(folder, Folder):
-            raise _error(errno.ENOENT, path)
-        return folder, name
-
-    def exists(self, path: str) -> bool:
-        return self._find(path) is not None
-
-    def isdir(self, path: str) -> bool:
-        return isinstance(self._find(path), Folder)
-
-    def listdir(self, path: str) -> list[str]:
-        folder = self._find(path)
-        if not isinstance(folder, Folder):
-            raise _error(errno.ENOENT, path)
-        return sorted(folder.entries)
-
     def makedirs(self, name: str, mode: int = 0o777, exist_ok: bool = False) -> None:
         if self.isdir(name):
             if not exist_ok:
-                raise _error(errno.EEXIST, name)
+                raise os_error(errno.EEXIST, name)
             return
         above = name.rstrip("/").rpartition("/")[0]
         if above and not self.isdir(above):
             self.makedirs(above, mode)
-        self._change()
-        folder, last = self._folder(name)
-        folder.change(**{last: Folder()})
+        self.operation("mkdir")
+        self._link(name, Folder())
 
     def replace(self, src: str, dst: str) -> None:
-        self._change()
-        (old, name), (new, other) = self._folder(src), self._folder(dst)
-        entry = old.entries.get(name)
-        if entry is None:
-            raise _error(errno.ENOENT, src)
-        if old is new:
-            old.change(**{name: None, other: entry})
-        else:
-            new.change(**{other: entry})
-            old.change(**{name: None})
-
-    def unlink(self, path: str) -> None:
-        self._change()
-        folder, name = self._folder(path)
-        if not isinstance(folder.entries.get(name), Inode):
-            raise _error(errno.ENOENT, path)
-        folder.change(**{name: None})
-
-    def rmtree(self, path: str) -> None:
-        entry = self._find(path)
-        if not isinstance(entry, Folder):
-            raise _error(errno.ENOENT, path)
-        for name, below in sorted(entry.entries.items()):
-            if isinstance(below, Folder):
-                self.rmtree(f"{path}/{name}")
-            else:
-                self._change()
-                entry.change(**{name: None})
-        folder, last = self._folder(path)
-        folder.change(**{last: None})
+        self.rename(src, dst)
 
     # ── descriptors ─────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -283,19 +134,18 @@ class SimulatedFiles:
         entry = self._find(path)
         if entry is None:
             if not flags & os.O_CREAT:
-                raise _error(errno.ENOENT, path)
-            if self._free() < BLOCK:
-                raise _error(errno.ENOSPC, path)
-            self._change()
-            folder, name = self._folder(path)
+                raise os_error(errno.ENOENT, path)
+            self.require_space(BLOCK, path)
+            self.operation("create")
+            folder, name = self._parent(path)
             entry = Inode()
             fd = self._give(entry)  # without a descriptor there is no file either
             folder.change(**{name: entry})
             return fd
         if flags & os.O_EXCL:
-            raise _error(errno.EEXIST, path)
+            raise os_error(errno.EEXIST, path)
         if isinstance(entry, Folder) != bool(flags & os.O_DIRECTORY):
-            raise _error(errno.EISDIR if isinstance(entry, Folder) else errno.ENOTDIR, path)
+            raise os_error(errno.EISDIR if isinstance(entry, Folder) else errno.ENOTDIR, path)
         fd = self._give(entry)
         if flags & os.O_TRUNC and isinstance(entry, Inode):
             self.ftruncate(fd, 0)
@@ -304,7 +154,7 @@ class SimulatedFiles:
     def _give(self, entry: Entry) -> int:
         """The lowest number that is free, as Linux does it: who uses a closed descriptor soon meets another's file."""
         if len(self._open) >= self.most:
-            raise _error(errno.EMFILE)
+            raise os_error(errno.EMFILE)
         fd = heappop(self._free_numbers) if self._free_numbers else FIRST_NUMBER + len(self._open)
         self._open[fd] = Opened(entry)
         return fd
@@ -313,12 +163,12 @@ class SimulatedFiles:
         try:
             return self._open[fd]
         except KeyError:
-            raise _error(errno.EBADF) from None
+            raise os_error(errno.EBADF) from None
 
     def _inode(self, fd: int) -> Inode:
         entry = self._opened(fd).entry
         if not isinstance(entry, Inode):
-            raise _error(errno.EISDIR)
+            raise os_error(errno.EISDIR)
         return entry
 
     def close(self, fd: int) -> None:
@@ -344,7 +194,7 @@ class SimulatedFiles:
     def stat(self, path: str) -> Any:
         entry = self._find(path)
         if entry is None:
-            raise _error(errno.ENOENT, path)
+            raise os_error(errno.ENOENT, path)
         return self._stat(entry)
 
     def _stat(self, entry: Entry) -> Any:
@@ -356,52 +206,28 @@ class SimulatedFiles:
             entry.modified_ms = ns[1] // 1_000_000
 
     def statvfs(self, path: str) -> Any:
-        free, blocks = max(0, self._free()) // BLOCK, self.capacity // BLOCK
+        free, blocks = max(0, self.free()) // BLOCK, self.capacity // BLOCK
         return SimpleNamespace(
             f_files=1 << 20, f_favail=self.free_inodes, f_bavail=free, f_blocks=blocks, f_frsize=BLOCK
         )
 
-    def _free(self) -> int:
-        return self.capacity - self.used() if self.capacity < UNLIMITED else UNLIMITED
-
     # ── content ─────────────────────────────────────────────────────────────────────────────────────────────────────
-
-    def _change(self) -> None:
-        """A change begins. :raises PowerLost: it does not happen."""
-        if self.fuse:
-            self.fuse -= 1
-            self.dark = self.dark or not self.fuse
-        if self.dark:
-            raise PowerLost
 
     def pread(self, fd: int, length: int, offset: int) -> bytes:
         return self._inode(fd).read(length, offset)
 
     def pwritev(self, fd: int, buffers: Sequence[Buffer], offset: int) -> int:
-        """As on Linux, the write is a short one if the disk fills up in its middle,
-        and so is a large one now and then."""
-        self._change()
-        data, inode = b"".join(map(bytes, buffers)), self._inode(fd)
-        grows = max(0, offset + len(data) - len(inode.seen))
-        room = self._free()
-        if grows > room:
-            data = data[: len(data) - grows + max(0, room)]
-            if not data:
-                raise _error(errno.ENOSPC)
-        inode.write(data, offset)
-        inode.modified_ms = int(self.wall_s() * 1000)
-        self._unsynced_bytes += len(data)
-        return len(data)
+        """As on Linux, the write is a short one if the disk fills up in its middle."""
+        written = self.write(self._inode(fd), buffers, offset)
+        self._unsynced_bytes += written
+        return written
 
     def ftruncate(self, fd: int, length: int) -> None:
-        self._change()
-        self._inode(fd).resize(length)
-        self._inode(fd).modified_ms = int(self.wall_s() * 1000)
+        self.resize(self._inode(fd), length)
 
     def posix_fallocate(self, fd: int, offset: int, length: int) -> None:
         inode, size = self._inode(fd), offset + length
-        if size - len(inode.seen) > self._free():
-            raise _error(errno.ENOSPC)
+        self.require_space(size - len(inode.seen))
         if size > len(inode.seen):
             inode.resize(size)
 
@@ -418,34 +244,25 @@ class SimulatedFiles:
         return self._sync_all
 
     def _sync_all(self, _fd: int) -> None:
-        found: list[Entry] = [self.root]
-        for entry in found:
-            if isinstance(entry, Folder):
-                found += entry.entries.values()
         known = {opened.entry: opened for opened in self._open.values()}
-        self._sync([known.get(entry) or Opened(entry) for entry in found])
+        self._sync([known.get(entry) or Opened(entry) for entry in self._below("/")])
 
     def _sync(self, files: list[Opened]) -> None:
-        self._change()
+        self.operation("sync")
         writing_s, self._unsynced_bytes = self._unsynced_bytes / self.bytes_per_s, 0
         self._spend(self._rng.expovariate(1 / self.sync_s) + self.latency_s + writing_s + self.hung_for_s())
-        if self.failing:
-            self._fail(files)
-            raise _error(errno.EIO)
-        told = [each for each in files if each.failed]
-        for each in told:
-            each.failed = False
-        if told:
-            raise _error(errno.EIO)
-        for each in files:
-            each.entry.sync()
+        try:
+            if not self.failing and any(each.failed for each in files):
+                raise os_error(errno.EIO)
+            self.write_back([each.entry for each in files])
+        finally:
+            for each in files:
+                each.failed = False
 
-    def _fail(self, files: list[Opened]) -> None:
-        """The write-back has failed. Everybody who has such a file open by another descriptor will be told once."""
-        for entry in {each.entry for each in files}:
-            if isinstance(entry, Inode) and entry.dirty:
-                for other in self._open.values():
-                    other.failed = other.failed or (other.entry is entry and other not in files)
-                entry.drop()
-                if self._rng.random() < 0.5:
-                    entry.forget()
+    def _write_back_failed(self, inode: Inode) -> None:
+        """Everybody who has the file open will be told once."""
+        super()._write_back_failed(inode)
+        for opened in self._open.values():
+            opened.failed = opened.failed or opened.entry is inode
+        if self._rng.random() < 0.5:
+            inode.forget()

@@ -12,7 +12,7 @@ from nebula.broker.disk.system import FileCalls
 from tests.support.simulator.cluster.files import SimulatedFiles
 from tests.support.simulator.cluster.reactor import SimulatedReactor
 from tests.support.simulator.cluster.system import Ended, SimulatedJobs, SimulatedThread
-from tests.support.simulator.disk import PowerLost
+from tests.support.simulator.file_system import PowerLost
 
 if TYPE_CHECKING:
     from tests.support.simulator.clock import SimulatedClock
@@ -210,7 +210,7 @@ class Machine:
     def new_disk(self) -> None:
         """Put an empty disk in."""
         self.files = SimulatedFiles(random.Random(self.rng.random()), self._spend)
-        self.files.wall_s = lambda: EPOCH_S + self.clock.now + self.wrong_by
+        self.files.now_ms = lambda: int((EPOCH_S + self.clock.now + self.wrong_by) * 1000)
 
     def _spend(self, seconds: float) -> None:
         if self.process is not None:

@@ -9,7 +9,7 @@ from nebula.broker.settings import NodeSettings
 from nebula.model import StartRefused
 from tests.support.simulator.cluster.files import SimulatedFiles
 from tests.support.simulator.cluster.machine import Machine
-from tests.support.simulator.disk import PowerLost
+from tests.support.simulator.file_system import PowerLost
 
 if TYPE_CHECKING:
     from tests.support.simulator.cluster.cluster import SimulatedCluster

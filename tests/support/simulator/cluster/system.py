@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from nebula.broker.process.jobs import Job, JobCallback, R
-from tests.support.simulator.disk import PowerLost
+from tests.support.simulator.file_system import PowerLost
 from tests.support.simulator.threads import check_job
 
 if TYPE_CHECKING:

@@ -5,13 +5,14 @@ from __future__ import annotations
 import random
 from typing import TYPE_CHECKING
 
+from tests.support.simulator.file_system import UNLIMITED
+
 if TYPE_CHECKING:
     from tests.support.simulator.partition.node import SimulatedNode
     from tests.support.simulator.partition.world import World
 
 BALLAST = ROOM = 16 << 10
 """Small, because the logs of these worlds have only some hundred kilobytes."""
-UNLIMITED = 1 << 62
 
 
 class Fullness:

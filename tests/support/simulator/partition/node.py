@@ -20,7 +20,8 @@ from nebula.storage.disk import is_full
 from nebula.storage.layout import NodeLayout
 from tests.support.simulator.calls import calls_through
 from tests.support.simulator.clock import BootClock
-from tests.support.simulator.disk import PowerLost, SimulatedDisk
+from tests.support.simulator.disk import SimulatedDisk
+from tests.support.simulator.file_system import PowerLost
 from tests.support.simulator.invariants import SimulationFailed
 from tests.support.simulator.partition.background import SimulatedBackground
 from tests.support.simulator.partition.fullness import BALLAST, ROOM
@@ -98,7 +99,7 @@ class SimulatedNode:
         try:
             self.host = ReplicaHost(self.voter, environment, world.settings, self._failed, self._broken)
         finally:
-            disk.fuse = 0
+            disk.fuse, disk.dark = 0, False
         self.host.serve_peers(self.peer_calls)
         if world.cleaning is not None:
             world.cleaning.attend(self)
