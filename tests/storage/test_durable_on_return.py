@@ -152,7 +152,7 @@ class LogTests(DurableCase):
     def test_an_interrupted_removal(self):
         """If this failed, a power failure could leave half of a deleted log, which would be opened as a corrupt one."""
         outcomes = set()
-        for operation, seed in product(range(1, 6), range(4)):
+        for operation, seed in product(range(1, 6), range(12)):
             self.setUp()
             files, self.disk.stop_at = self.disk.files(), self.disk.count + operation
             with contextlib.suppress(PowerCut):
