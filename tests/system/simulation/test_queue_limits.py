@@ -90,7 +90,8 @@ class LimitTests(QueueTestCase):
         """If this failed, a partition would wait until the others are empty."""
         self.check_running(RunWorker, 2, 2, limit=1)
         lags = self.cluster.do(self.cluster.admin.group_lag(MAILS))
-        self.assertEqual([row.partition for row in lags if row.committed <= 0], [])
+        served = [(row.topic, row.partition) for row in lags if row.committed > 0]
+        self.assertEqual(served, [(MAILS, partition) for partition in range(12)])
 
     def test_a_crashed_job_gets_its_turn(self):
         """If this failed, a job that must run alone would block its partition while others have a backlog."""
