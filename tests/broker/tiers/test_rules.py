@@ -16,7 +16,6 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.tiers import cache, deleted_topics, service
 from nebula.errors.client import ClientError
-from nebula.levels import NEWEST
 from nebula.model import TopicPartition
 from nebula.records.batch import read_header
 from nebula.records.compaction import filler_batch
@@ -601,7 +600,7 @@ class Moving(TierCase):
     def test_changes_that_took_offsets(self):
         """If this failed, tiered storage would mishandle the empty offsets that reassignments of earlier releases
         left."""
-        with mock.patch("nebula.cluster.state.MOVES_WITHOUT_OFFSETS", NEWEST + 1):
+        with mock.patch("nebula.cluster.state.ClusterState.changes_members_in_markers", return_value=False):
             self.check_reassignment(empty_offsets=3)
 
     def check_reassignment(self, empty_offsets):

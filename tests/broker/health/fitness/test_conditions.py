@@ -49,8 +49,8 @@ class ExpiredCertificates(OwnCertificates):
     """A simulated node has no TLS, so this stands for the files of a listener."""
 
     def __init__(self) -> None:
-        self.location, self.end = "n.pem", datetime(2000, 1, 1, tzinfo=UTC)
-        self.ends = {sign(["n.example.org"]).certificate: self.end}
+        self.location = "n.pem"
+        self.ends = {sign(["n.example.org"]).certificate: datetime(2000, 1, 1, tzinfo=UTC)}
 
     def tick(self) -> None:
         pass
