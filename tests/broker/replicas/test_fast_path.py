@@ -110,9 +110,10 @@ class FastPathTests(SynchronousTestCase):
             self.patch(SteadyGroups, "_check_followers", watched_check)
             self.patch(Scene, "acknowledged", lambda *_: None)  # these checks refresh replicas too
             self.patch(Scene, "in_deleted", lambda *_: False)
-            for _ in range(40):
-                scene.writer.publish(topic)
-                scene.run_for(0.07)
+            # `run_for` ends at a node's tick, so a record that is published then would be in flight at each check.
+            for number in range(40):
+                scene.clock.later(0.07 * number, lambda: scene.writer.publish(topic))
+            scene.run_for(0.07 * 40)
             self.assertGreater(refreshed.count(False), 2 * refreshed.count(True))
             scene.run_for(0.5)
             self.assertEqual([scene.replica(each.name, topic).high_watermark for each in followers], [50, 50])
