@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
 
 from nebula.cli.output import format_count, printable
-from nebula.cli.record_lines import NumberedRecords
-from nebula.records.lines import FIELDS, RecordLine, foreign_fields, parse_fields
+from nebula.cli.record_lines import NumberedRecords, origin_names
+from nebula.records.lines import FIELDS, ORIGIN_FIELDS, RecordLine, foreign_fields, parse_fields
 from nebula.text_files import SAVE, UnclearText
 
 SEPARATORS = ",;\t"
@@ -118,6 +118,13 @@ class Columns:
         self._names = [name.lower() for name in self._header] if self._are_fields else self._header
         if duplicates := sorted(name for name, count in Counter(self._names).items() if name and count > 1):
             raise UnclearText(f"the header row names the column {duplicates[0]!r} twice")
+        if self._are_fields and not ORIGIN_FIELDS.isdisjoint(self._names):
+            if not FIELDS.issubset(self._names):  # so it is no copy of what `consume -J` prints
+                raise UnclearText(
+                    f"a record cannot store the {origin_names(self._names, 'column')}. "
+                    "Add --whole-rows to publish each row as JSON, or remove what is not needed from the file"
+                )
+            notify(f"not stored: the {origin_names(self._names, 'column')}; --whole-rows publishes each row as JSON")
         if cells and not whole_rows and not self._are_fields:
             notify("the columns are not just a record's value, key and so on, so each row is published as JSON")
         self._key = next((name for name in ("key", "Key", "KEY") if name in self._names), "")

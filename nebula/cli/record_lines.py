@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import os
 import stat
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from functools import partial
 from typing import BinaryIO
 
 from nebula.cli.output import printable
 from nebula.platforms import input_is_ready
-from nebula.records.lines import LineHeaders, RecordLine, parse_line
+from nebula.records.lines import FIELDS, ORIGIN_FIELDS, LineHeaders, RecordLine, parse_line
 from nebula.text_files import UnclearText, lines_as_utf8
 
 MAX_LINE_BYTES = 128 << 20
@@ -72,12 +72,22 @@ def text_records(
         yield number, RecordLine(own_key if found else key, value or (None if null else b""), headers, None, None)
 
 
-def json_records(lines: Iterable[bytes]) -> NumberedRecords:
+def origin_names(names: Collection[str], noun: str) -> str:
+    """Those of the names that are `ORIGIN_FIELDS`, as in "columns offset and topic"."""
+    found = sorted(ORIGIN_FIELDS.intersection(names))
+    return f"{noun}{'s' if found[1:] else ''} {' and '.join(found)}"
+
+
+def json_records(lines: Iterable[bytes], notify: Callable[[str], object]) -> NumberedRecords:
+    """:param notify: is told of the fields that are not stored, unless the line is as `consume -J` prints it."""
     for number, line in enumerate(lines, 1):
         try:
-            yield number, parse_line(line)
+            record = parse_line(line)
         except ValueError as error:
             shown = printable(line.rstrip()[:60])
             raise UnclearText(
                 f'line {number:,}: {shown}: not a record like {{"key": "k", "value": "v"}}: {printable(error)}'
             ) from error
+        if record is not None and "offset" in record.fields and len(record.fields) < len(FIELDS):
+            notify(f"not stored: the {origin_names(record.fields, 'field')}")
+        yield number, record

@@ -13,7 +13,7 @@ from __future__ import annotations
 import base64
 import json
 import re
-from collections.abc import Container, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
@@ -28,8 +28,10 @@ from nebula.records.record import RECENT_SECONDS
 BASE64 = "base64:"
 """The prefix of bytes that are not text."""
 OWN_FIELDS = frozenset({"key", "value", "headers", "timestamp", "partition"})
-FIELDS = OWN_FIELDS | {"topic", "offset"}
-"""The fields of a stored record's line, which also says where the record was read."""
+ORIGIN_FIELDS = frozenset({"topic", "offset"})
+"""The fields that say where a record was read. They are not published."""
+FIELDS = OWN_FIELDS | ORIGIN_FIELDS
+"""The fields of a stored record's line."""
 MAX_HEADERS = 10_000
 """The maximum number of headers in a line. Each takes about 400 bytes of memory until it is stored."""
 MAX_HEADER_NAME_BYTES = 32_767
@@ -50,7 +52,7 @@ class RecordLine(NamedTuple):
     """The record's timestamp; None for the current time."""
     partition: int | None
     """The partition; None if the key selects it."""
-    fields: Container[str] = ()
+    fields: Collection[str] = ()
     """The names in the line."""
 
 

@@ -13,6 +13,7 @@ from nebula.cli.main import root
 from nebula.cli.running import run
 from nebula.client import Message, TopicPartition
 from nebula.errors.client import DeliveryUnknown, NotAuthorised, RecordTooLarge
+from nebula.records.lines import format_line
 from nebula.testing import Broker
 from tests.cli.fake_cluster import CommandCase, FakeClusterCase, in_turn, partition, respond
 
@@ -78,6 +79,13 @@ class ProduceTests(FakeClusterCase):
         for number in range(3):
             self.expect(0, "produce new -J", stdin=line % number, changes=None)
             self.assertEqual(self.client.changes[:-1], growth[:number])
+
+    def test_fields_that_are_not_stored(self):
+        """If this failed, a user's field `offset` would vanish unnoticed, or each copy of a topic would warn."""
+        own = '{"value": "v", "partition": 0, "offset": 3}\n' * 2
+        self.assertEqual(self.expect(0, "produce orders -J", stdin=own, changes=None).err.count("the field offset"), 1)
+        copy = format_line("t", 0, 3, 5, None, b"v", ())
+        self.expect(0, "produce orders -J", without=["not stored"], stdin=copy, changes=None)
 
     def test_options_that_would_be_ignored(self):
         """If this failed, records would be stored without the keys or headers that were asked for."""

@@ -53,7 +53,7 @@ class ImportTests(SynchronousTestCase):
 
     def sent(self, data: bytes, client: Client) -> None:
         publisher = importer(client)
-        for batch in publisher.batches(json_records(lines_of(io.BytesIO(data)))):
+        for batch in publisher.batches(json_records(lines_of(io.BytesIO(data)), len)):
             publisher.publish(batch)
 
     def test_values_come_back(self) -> None:
@@ -145,7 +145,7 @@ class ImportTests(SynchronousTestCase):
     def test_a_pipe_does_not_wait_for_a_full_batch(self) -> None:
         """If this failed, a record from a slow program would stay unpublished, also before an empty line."""
         waits = iter([False, True, True])
-        records = json_records([b'{"value": 1}', b"\n", b'{"value": 2}'])
+        records = json_records([b'{"value": 1}', b"\n", b'{"value": 2}'], self.fail)
         self.assertEqual(list(map(len, importer().batches(records, lambda: next(waits)))), [1, 1])
 
     def test_an_outage(self) -> None:
@@ -217,8 +217,17 @@ class TableTests(SynchronousTestCase):
         for names in "sensor,unit,value", "key,topic,value", "value,offset,timestamp":
             ((_key, value, _more),) = self.published(f"{names}\na,b,c\n")
             self.assertEqual(json.loads(value), dict(zip(names.split(","), "abc", strict=True)))
-        copy = self.published("topic,partition,offset,key,value\nt,1,7,k,v\n")
-        self.assertEqual(copy, [(b"k", b"v", {"partition": 1})])
+
+    def test_the_columns_topic_and_offset(self) -> None:
+        """If this failed, a table would lose these columns unnoticed, or a copy of a topic would be refused."""
+        copy = self.published("topic,partition,offset,timestamp,key,value,headers\nt,1,7,5,k,v,[]\n")
+        self.assertEqual(copy, [(b"k", b"v", {"partition": 1, "timestamp_ms": 5})])
+        self.assertIn("not stored: the columns offset and topic", self.said[0])
+        for names, lost in (
+            ("value,timestamp,partition,offset,topic", "columns offset and topic"),
+            ("Value,Partition,Offset", "column offset"),
+        ):
+            self.assertRaisesRegex(UnclearText, f"{lost}. Add --whole-rows", self.published, f"{names}\n")
 
     def test_as_people_save_them(self) -> None:
         """If this failed, a table from a spreadsheet or a database would give other records than a clean one."""

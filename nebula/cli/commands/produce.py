@@ -121,7 +121,7 @@ def produce(
         if as_csv:
             return csv_records(lines, notify, null, whole_rows)
         if as_json:
-            return json_records(lines)
+            return json_records(lines, notify)
         return text_records(lines if messages else without_ends(lines), delimiter, fixed_key, null, tuple(pairs))
 
     if not messages and file.isatty():
