@@ -184,7 +184,12 @@ class RecordImport:
         self._partition_count = len(self._client.offsets(self._topic))
         if self._partition_count < self._needed_partitions:
             self._client.add_partitions(self._topic, self._needed_partitions)
-            self._partition_count = self._needed_partitions
+            self._partition_count = count = self._needed_partitions
+            click.echo(
+                f"the new topic {self._topic} has {count:,} partitions, because a record names partition {count - 1}; "
+                "--by-key ignores the partitions in the input",
+                err=True,
+            )
 
     def _report(self, batch: ImportBatch, outcomes: list[Any]) -> None:
         failed = [index for index, each in enumerate(outcomes) if isinstance(each, ClientError)]

@@ -77,7 +77,8 @@ class ProduceTests(FakeClusterCase):
         self.responses["offsets"] = {0: (0, 0), 1: (0, 0)}
         growth = [("create_topic", "new"), ("add_partitions", "new", 3)]
         for number in range(3):
-            self.expect(0, "produce new -J", stdin=line % number, changes=None)
+            said = self.expect(0, "produce new -J", stdin=line % number, changes=None).err
+            self.assertEqual("new has 3 partitions, because a record names partition 2" in said, number == 2, said)
             self.assertEqual(self.client.changes[:-1], growth[:number])
 
     def test_fields_that_are_not_stored(self):
