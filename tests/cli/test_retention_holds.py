@@ -41,6 +41,12 @@ class HoldTests(FakeClusterCase):
         self.reports["topics/logs"] = NotAuthorised()
         self.expect(0, "topic describe logs", without=["stopped"])
 
+    def test_the_only_group_is_not_to_be_deleted(self):
+        """If this failed, following the advice would lose the group's offsets, and release nothing."""
+        self.topics["logs"], self.configs["logs"] = [partition()], {}
+        self.reports["topics/logs"] = report() | {"groups": [{"group": "stopped", "lag": 90, "seconds": 1e6}]}
+        self.expect(0, "topic describe logs", "stopped (lag", "nebula.retention.groups=false", without=["group delete"])
+
     def test_doctor_with_a_full_disk(self):
         """If this failed, `doctor` would advise a shorter retention that frees nothing."""
         self.summary |= {"partitions": {"total": 1, "leaderless": 0, "behind": 0}}

@@ -13,6 +13,8 @@ from nebula.model import TIME_UNITS_MS
 
 REASONS: tuple[HoldReason, ...] = get_args(HoldReason)
 TopicHold = tuple[str, RetentionHold]
+UNUSED_GROUP = "If it is unused, and the topic has another group, delete it."
+"""A topic without a group keeps its records, so deleting the last group releases nothing."""
 
 
 def by_topic(holds: Iterable[TopicHold]) -> list[TopicHold]:
@@ -42,12 +44,12 @@ def hold_problem(topic: str, hold: RetentionHold) -> HealthProblem:
     config = f"retention.ms={hold['age_ms'] if rest else f'{days}d'}"
     match hold["reason"]:
         case "active_group":
-            cause, advice = f"{group} has not finished them", "Let that group catch up, or delete it if it is unused."
+            cause, advice = f"{group} has not finished them", f"Let that group catch up. {UNUSED_GROUP}"
             config = "nebula.retention.groups=false"
         case "idle_group":
-            cause, advice = f"{group} is not reading them", "Start that group, or delete it if it is unused."
+            cause, advice = f"{group} is not reading them", f"Start that group. {UNUSED_GROUP}"
         case "dead_letters":
-            cause, advice = "they are dead letters", "Resend or trim them."
+            cause, advice = "they are dead letters", "A resend keeps them, so trim them afterwards."
         case "no_group":
             cause, advice = "no group reads it", "Start its consumers, or set retention.ms=-1 to keep all records."
     text = (

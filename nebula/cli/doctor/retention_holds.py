@@ -47,17 +47,19 @@ def holding_groups(topic: TopicResponse, changes: Mapping[str, str]) -> list[tup
 
 def retention_hold(client: NebulaClient, topic: str, changes: Mapping[str, str] | None = None) -> Finding | None:
     """The groups that hold back a topic's retention, and the remedy. None if there is none, or no node reports it."""
-    groups = []
+    groups, report = [], None
     with suppress(ClientError):  # this user may lack the permission, and the command's own work is done
         report = fetch_report(client, report_paths.TOPIC + topic)
         groups = holding_groups(report, changes or {}) if report else []
-    if not groups:
+    if not (report and groups):
         return None
     names = [f"{printable(name)} (lag of {format_count(lag, 'record')})" for name, lag in groups[:MAX_LISTED]]
     names += [f"{len(groups) - MAX_LISTED:,} more"] if len(groups) > MAX_LISTED else []
     text = f"Retention keeps the records of {topic} that these groups have not read: {', '.join(names)}."
+    removal = f", or remove an unused group with `nebula group delete {quote(groups[0][0])}`"
+    is_only_group = len(report["groups"]) == 1  # by default, a topic without a group keeps its records
     todo = (
-        f"Let their consumers catch up, or remove an unused group with `nebula group delete {quote(groups[0][0])}`. "
+        f"Let their consumers catch up{'' if is_only_group else removal}. "
         "To delete those records unread, set the topic's config nebula.retention.groups=false."
     )
     return Finding("warn", "group", None, text, printable(todo))

@@ -55,6 +55,16 @@ class HoldTests(RetentionTestCase):
             self.node.configure(topic, **{name: value})
             self.assertEqual((self.start(needs, topic), self.holds()), (4, []))
 
+    def test_deleting_a_group_helps_only_beside_another(self):
+        """If this failed, the advice would be to delete a topic's last group, which releases nothing."""
+        self.node.create("t")
+        self.node.segments(OLD, OLD, 0)
+        for needs in NeededOffsets(True, 6, 1), NeededOffsets(True, 1, 0):
+            self.start(needs)
+            (problem,) = self.node.upkeep.problems()
+            self.assertIn("and the topic has another group, delete it", problem["todo"])
+        self.assertEqual([self.start(needs) for needs in (NeededOffsets(True), FINISHED)], [0, 4])
+
     def test_unknown_positions(self):
         """If this failed, a coordinator's outage would delete records, or end the alert."""
         self.node.create("t")
