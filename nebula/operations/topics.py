@@ -120,4 +120,4 @@ def _reset_group(client: NebulaClient, group: str, topic: str, partitions: list[
 def _reset_command(group: str, topic: str, partitions: list[int]) -> str:
     """Return the command that resets a group to the beginning of these partitions."""
     options = (f"-p{number}" for number in partitions)
-    return shlex.join(["nebula", "group", "reset", group, "-t", topic, *options, "--to", "earliest", "--yes"])
+    return shlex.join(["nebula", "group", "reset", group, "-t", topic, *options, "--to", "earliest"])

@@ -222,5 +222,5 @@ def untrusted_text(topic: str, partition: int, offset: int, target: str, access:
     return (
         f"the dead letter at offset {offset} of {topic}-{partition} names the topic {shown}. "
         f"{reason}. If the letter is genuine, run: nebula topic resend {topic} --allow {shown} --yes. "
-        f"To skip it, run: nebula group reset {topic}-resent -t {topic} -p {partition} --to {offset + 1} --yes"
+        f"To skip it, run: nebula group reset {topic}-resent -t {topic} -p {partition} --to {offset + 1}"
     )

@@ -61,7 +61,7 @@ class Machine(Service):
             text = (
                 "{name} has data on this machine but is not started, because there are only {count} worker nodes. "
                 "Run it until `nebula members drain {name}` has finished, then remove it with "
-                "`nebula members remove {name} --yes`"
+                "`nebula members remove {name}`"
             )
             self.log.warn(text, name=name, count=settings.workers)
 

@@ -14,7 +14,15 @@ from tests.support import ROOT
 
 TIER = "quick"
 
-DELETING = "topic (delete|trim|recreate)|group delete|txn abort|tier (purge|skip|grace)"
+DELETING = (
+    "topic (delete|trim|recreate|alter)|group (delete|reset(?!.*--queue))|job discard|members remove|txn abort"
+    "|tier (purge|skip|grace)"
+)
+"""The one advice with `group reset --queue` creates a queue."""
+NOT_ADVICE = ("examples.py", "group_resets.py", "node_actions.py")
+"""The examples of --help, and the commands that equal what the user has confirmed in the console."""
+JOINS = re.compile(r"""["']\n +f?["']|", ["]""")
+"""What separates the parts of one command in source code."""
 
 
 class AdviceTests(FakeClusterCase):
@@ -108,6 +116,6 @@ class AdviceTests(FakeClusterCase):
     def test_no_advice_confirms_a_deletion(self):
         """If this failed, a pasted command would delete data without showing what."""
         pattern = re.compile(rf"nebula ({DELETING})[^`\n]*--yes")
-        files = (each for each in (ROOT / "nebula").rglob("*.py") if each.name != "examples.py")
-        texts = ((each.name, each.read_text().replace('", "', " ")) for each in files)
+        files = (each for each in (ROOT / "nebula").rglob("*.py") if each.name not in NOT_ADVICE)
+        texts = ((each.name, JOINS.sub(" ", each.read_text())) for each in files)
         self.assertEqual([(name, found[0]) for name, text in texts for found in pattern.finditer(text)], [])

@@ -198,7 +198,7 @@ class AlertTests(SynchronousTestCase):
         }
         texts = {
             "summary": "The topic orders keeps 3GiB beyond its retention time, for the group billing. To delete such "
-            "records unread, run `nebula topic alter orders -c retention.ms=7d --yes`.",
+            "records unread, run `nebula topic alter orders -c retention.ms=7d`.",
             "description": "It grows by 400MiB a day.",
         }
         kept |= {"group": "billing", "reason": "idle_group", "severity": "warning"}

@@ -188,4 +188,4 @@ class IncompleteListTests(SynchronousTestCase):
         self.lose_a_coordinator()
         self.assertFalse(reset_groups(self.client, "t", [0], feedback))
         self.assertEqual(self.client.group_offsets("g"), {("t", 0): 0})
-        self.assertIn("nebula group reset GROUP -t t -p0 --to earliest --yes", feedback.notes[-1])
+        self.assertRegex(feedback.notes[-1], "nebula group reset GROUP -t t -p0 --to earliest$")

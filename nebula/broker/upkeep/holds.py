@@ -57,7 +57,7 @@ def hold_problem(topic: str, hold: RetentionHold) -> HealthProblem:
         f"{format_duration(hold['age_ms'] / 1000)}, because {cause}. "
         f"It grows by {format_size(hold['bytes_per_day'])} a day."
     )
-    todo = f"{advice} To delete such records unread, run `nebula topic alter {topic} -c {config} --yes`."
+    todo = f"{advice} To delete such records unread, run `nebula topic alter {topic} -c {config}`."
     return {**health_problem(ProblemKind.RETENTION, topic, text, todo), "hold": hold}
 
 

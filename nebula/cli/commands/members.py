@@ -122,7 +122,7 @@ def drain(node: str, fewer: bool, brokers: BrokerList) -> int:
         chosen = parse_node(node, nodes)
         drain_node(client, nodes, chosen, TERMINAL, allow_fewer=fewer)
     next_step = "stop it, then" if chosen.up else "to remove it, run"
-    click.echo(f"{chosen.name} has no replicas; {next_step}: nebula members remove {chosen.name} --yes", err=True)
+    click.echo(f"{chosen.name} has no replicas; {next_step}: nebula members remove {chosen.name}", err=True)
     return 0
 
 
@@ -286,7 +286,7 @@ def _expel(node: str, yes: bool, brokers: BrokerList) -> int:
         if has_replicas
         else []
     )
-    click.echo(f"To remove it: {', then '.join([*steps, f'nebula members remove {chosen.name} --yes'])}", err=True)
+    click.echo(f"To remove it: {', then '.join([*steps, f'nebula members remove {chosen.name}'])}", err=True)
     return 0
 
 

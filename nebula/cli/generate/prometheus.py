@@ -141,7 +141,7 @@ METRIC_ALERTS: dict[ProblemKind | None, list[AlertRule]] = {
             "{{ else }}because no group reads it{{ end }}. "
             "To delete such records unread, run `nebula topic alter {{ $labels.topic }} -c "
             '{{ if eq $labels.reason "active_group" }}nebula.retention.groups=false'
-            "{{ else }}retention.ms=7d{{ end }} --yes`.",
+            "{{ else }}retention.ms=7d{{ end }}`.",
         ),
     ],
     ProblemKind.TURN: [

@@ -47,7 +47,7 @@ class HoldTests(RetentionTestCase):
             (problem,), rows = self.node.upkeep.problems(), self.node.replica(topic).log.rows()
             figures = problem["hold"]["bytes"], problem["hold"]["bytes_per_day"]
             self.assertEqual(figures, (rows[0].size + rows[1].size, rows[2].size // 7))
-            self.assertIn(f"`nebula topic alter {topic} -c {config} --yes`", problem["todo"])
+            self.assertIn(f"`nebula topic alter {topic} -c {config}`", problem["todo"])
             self.assertIn(
                 ("nebula_retention_held_bytes", (topic, group, reason), figures[0]), self.node.upkeep.samples()
             )

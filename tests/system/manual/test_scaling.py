@@ -162,7 +162,7 @@ class NodeTests(RunbookCase):
         self.terminal.close()
         self.assert_doctor(
             "n4 is drained and stopped.",
-            "Do: remove n4: nebula members remove n4 --yes.",
+            "Do: remove n4: nebula members remove n4.",
             "Details: ...",
         )
         self.terminal.play(remove)

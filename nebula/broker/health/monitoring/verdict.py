@@ -278,7 +278,7 @@ def missing_nodes_advice(missing: Sequence[NodeAssessment]) -> str:
     if unsure:
         runs = "they are running, check their network" if len(unsure) > 1 else "it is running, check its network"
         parts.append(f"Start {' and '.join(unsure)}; if {runs}.")
-    parts += [f"Remove {name}: nebula members remove {name} --yes." for name in retired]
+    parts += [f"Remove {name}: nebula members remove {name}." for name in retired]
     for node in missing:
         if node.empty:
             parts.append(f"Or remove {node.name}, which has no replicas: nebula members remove {node.name}.")

@@ -373,7 +373,7 @@ class SchemaRegistry(NodeService):
         if effective_config(configs, "cleanup.policy") != "compact":
             text = (
                 "Retention would delete the schemas. If `nebula log rescue` is running, wait; if it was interrupted,"
-                f" rerun it. Otherwise run: nebula topic alter {SCHEMAS_TOPIC} -c cleanup.policy=compact --yes"
+                f" rerun it. Otherwise run: nebula topic alter {SCHEMAS_TOPIC} -c cleanup.policy=compact"
             )
             raise RegistryRefusal(50001, text)
         return configs

@@ -416,7 +416,7 @@ class VerdictTests(SynchronousTestCase):
         for other in (NodeAssessment("n5", "away", drained=True), NodeAssessment("n5", "away", empty=True)):
             _status, text, advice = self.said([*UP, retired, other], health())
             self.assertIn("n5 is unreachable", text)
-            self.assertNotIn("n5 --yes", advice)
+            self.assertNotIn("Remove n5", advice)
 
     def test_a_minor_problem_hides_no_other(self):
         """If this failed, a cluster with a stalled group and a wrong clock would be ok."""
