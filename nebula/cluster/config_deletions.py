@@ -7,17 +7,26 @@ from collections.abc import Iterator, Mapping
 
 from nebula.cluster.config_units import in_words
 from nebula.cluster.configs import DEFINITIONS, RETENTION_MS, effective_config
+from nebula.records.letters import is_letter_topic
 
 Configs = Mapping[str, str]
+GROUP_BYTES = "nebula.retention.group.bytes"
 
 
-def deletion_warning(before: Configs, after: Configs, expiring: str = "") -> str | None:
+def deletion_warning(
+    before: Configs, after: Configs, expiring: str = "", topic: str = "", keeps_unread: bool = True
+) -> str | None:
     """Describe the records that the configs `after` delete and `before` keep; None if there are none.
-    Both have `RETENTION_MS` only if somebody has set it (`described_values`).
+    Both have `RETENTION_MS` and `GROUP_BYTES` only if somebody has set them.
 
     :param expiring: how many records a lower retention.ms deletes, as the end of a sentence.
+    :param keeps_unread: whether the cluster's default retention keeps unread records. Kafka's does not.
     """
-    sentences = [_describe(name, effective_config(after, name), expiring) for name in lowered_limits(before, after)]
+    names = lowered_limits(before, after)
+    if keeps_unread and _is_on(after, "nebula.retention.groups") and not {RETENTION_MS, GROUP_BYTES} & after.keys():
+        expiring = " once every group of the topic has finished them"
+        names = [name for name in names if name != RETENTION_MS or not is_letter_topic(topic, after)]
+    sentences = [_describe(name, effective_config(after, name), expiring) for name in names]
     sentences += _other_deletions(before, after)
     outlook = "Deleted records cannot be recovered"
     if _is_on(before, "remote.storage.enable"):
@@ -71,7 +80,7 @@ def _other_deletions(before: Configs, after: Configs) -> Iterator[str]:
 
 def _protected_bytes(configs: Configs) -> float:
     """The bytes that a partition keeps beyond its retention for groups that have not read them."""
-    limit = int(effective_config(configs, "nebula.retention.group.bytes"))
+    limit = int(effective_config(configs, GROUP_BYTES))
     return 0 if not _is_on(configs, "nebula.retention.groups") else limit if limit >= 0 else math.inf
 
 

@@ -6,10 +6,11 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
-from nebula.cluster.config_deletions import Configs, deletion_warning
+from nebula.cluster.config_deletions import GROUP_BYTES, Configs, deletion_warning, lowered_limits
 from nebula.cluster.config_edits import topic_defaults
-from nebula.cluster.configs import DEFINITIONS, described_values, effective_config
+from nebula.cluster.configs import BUILT_IN_SOURCE, DEFINITIONS, RETENTION_MS, described_values, effective_config
 from nebula.errors.client import ClientError, NotAuthorised
+from nebula.levels import UNREAD_RETENTION
 
 if TYPE_CHECKING:
     from nebula.client import Config, NebulaClient
@@ -26,12 +27,14 @@ class ConfigChange(NamedTuple):
 
 
 def plan_config_change(
-    client: NebulaClient, described: Mapping[str, Config], changes: Mapping[str, str | None]
+    client: NebulaClient, topic: str, described: Mapping[str, Config], changes: Mapping[str, str | None]
 ) -> ConfigChange:
     """Predict the effect of these changes on a topic with the `described` configs. None resets a config."""
     from nebula.backup.cluster_access import ClusterAccess
 
     before = described_values(described)
+    if GROUP_BYTES in before and described[GROUP_BYTES].source == BUILT_IN_SOURCE:
+        del before[GROUP_BYTES]
     reset = {key for key, value in changes.items() if value is None and key in before and not described[key].default}
     after = {key: value for key, value in before.items() if key not in reset}
     after |= {key: value for key, value in changes.items() if value is not None}
@@ -44,9 +47,20 @@ def plan_config_change(
         else:
             after |= {key: defaults[key] for key in known if key in defaults}
     try:
-        return ConfigChange(before, after, deletion_warning(before, after))
+        gets_default_age = RETENTION_MS not in after and RETENTION_MS in lowered_limits(before, after)
+        keeps_unread = gets_default_age and _keeps_unread(client)
+        return ConfigChange(before, after, deletion_warning(before, after, topic=topic, keeps_unread=keeps_unread))
     except ValueError:  # a limit is not a number, so the cluster refuses the change
         return ConfigChange(before, before, None)
+
+
+def _keeps_unread(client: NebulaClient) -> bool:
+    """Whether the cluster's default retention is known to keep unread records."""
+    from nebula.backup.cluster_access import ClusterAccess
+
+    with suppress(ClientError):
+        return ClusterAccess(client).level() >= UNREAD_RETENTION
+    return False
 
 
 def has_records(client: NebulaClient, topic: str) -> bool:

@@ -48,6 +48,19 @@ class AlterTests(NodeCase):
         self.expect(1, "topic alter orders --unset retention.ms", "may delete records", REFUSED)
         self.assertEqual(self.config("orders", "retention.ms"), "-1")
 
+    def test_a_return_to_the_built_in_default(self):
+        """If this failed, --unset would warn of deletions that the default does not make, or hide those of Kafka."""
+        for topic in "orders-dead", "capped-dead", "kafka-dead":
+            self.client.create_topic(topic, 1, configs={"retention.ms": "-1"})
+            self.client.publish(topic, None, "letter")
+        self.client.alter_topic_configs("orders", {"retention.ms": -1})
+        self.client.alter_topic_configs("capped-dead", {"nebula.retention.group.bytes": 1 << 30})
+        self.expect(0, "topic alter orders-dead --unset retention.ms", without=["warning"])
+        self.expect(1, "topic alter orders --unset retention.ms", "7 days once every group of the topic has finished")
+        self.expect(1, "topic alter capped-dead --unset retention.ms", "older than 7 days.", REFUSED)
+        self.patch(ClusterAccess, "level", lambda _access: 0)
+        self.expect(1, "topic alter kafka-dead --unset retention.ms", "older than 7 days.", REFUSED)
+
     def test_more_partitions_for_keys(self):
         """If this failed, tombstones would miss their keys' values, or a key's records lose their order, unasked."""
         self.client.create_topic("customers", 1, configs={"cleanup.policy": "compact"})

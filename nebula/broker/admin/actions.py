@@ -184,7 +184,7 @@ class Actions:
             if "retention.ms" in lowered_limits(set_before, set_after)
             else ""
         )
-        warning = deletion_warning(set_before, set_after, expiring)
+        warning = deletion_warning(set_before, set_after, expiring, name)
         if execute:
             await self._alter_configs(TOPIC, name, configs, reader, execute)
         return _config_outcome("topic", name, configs, before, after, execute)._replace(warning=warning)

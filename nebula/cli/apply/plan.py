@@ -124,7 +124,7 @@ class Planner:
             before = state.inherited | topic.configs
             after = self._inherited | self._final_configs(name, topic)
             alone = state.inherited | self._final_configs(name, topic)
-            if deletion_warning(alone, after) and (warning := deletion_warning(before, after)):
+            if deletion_warning(alone, after) and (warning := deletion_warning(before, after, topic=name)):
                 affected.setdefault(warning, []).append(name)
         deletes = [f"In {_some(names)}: {warning}" for warning, names in affected.items()]
         if int(in_force(GRACE_PERIOD, self._defaults)) < int(in_force(GRACE_PERIOD, state.defaults)):
@@ -194,7 +194,7 @@ class Planner:
             warnings.append("The topic is no longer protected from deletion.")
         if MIRROR in topic.configs:
             warnings.append("The topic is a mirror, and gets most configs from its source again.")
-        detail, deletes = _describe_edits(topic.configs, edits), deletion_warning(before, after) or ""
+        detail, deletes = _describe_edits(topic.configs, edits), deletion_warning(before, after, topic=name) or ""
         yield ClusterChange(step, "alter", "topic", name, detail, path, edits, deletes, " ".join(warnings))
 
     def groups(self) -> Iterator[ClusterChange]:

@@ -251,7 +251,7 @@ def alter(
     if not changes and partitions is None:
         raise click.UsageError("nothing to change: give -c NAME=VALUE, --unset NAME or -p NUMBER")
     with connect(brokers) as client:
-        change = plan_config_change(client, _configs_to_change(client, name, unset, bool(changes)), changes)
+        change = plan_config_change(client, name, _configs_to_change(client, name, unset, bool(changes)), changes)
         count = len(client.describe_topic(name, offsets=False).partitions) if partitions else 0
         is_growing = partitions is not None and partitions > count
         is_at_risk = bool(change.warning or is_growing) and not yes and has_records(client, name)
