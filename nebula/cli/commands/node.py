@@ -40,3 +40,8 @@ def init(directory: str) -> None:
     except OSError as error:
         raise click.ClickException(f"cannot prepare {directory}: {error.strerror}") from error
     click.echo(f"the node that starts in {layout.root} will found a new cluster", err=True)
+    click.echo(
+        "on a loopback address (127.x.x.x, ::1), that cluster is open to every user of this machine; "
+        "to secure it there, add --auth on from the first start",
+        err=True,
+    )

@@ -53,6 +53,11 @@ class SecuringTests(SynchronousTestCase):
         self.assertIn("--insecure", self.refused(host=OUTSIDE))
         self.assertEqual(self.begin(host=OUTSIDE, insecure=True), 0)
 
+    def test_init_does_not_secure_loopback(self) -> None:
+        """If this fails, a user takes an open cluster for a secured one, or is given a remedy that does not work."""
+        self.assertRegex(nebula("init", self.directory).err, "loopback .* is open .* --auth on")
+        self.assertEqual(self.begin(host="127.0.0.2", auth="on"), 1)
+
     def test_alone_beyond_loopback(self) -> None:
         """If this fails, a new node on a network is open to everybody, or forgets its secret at the next start."""
         self.assertIn(f"nebula init {os.path.abspath(self.directory)}", self.refused(host=OUTSIDE))
