@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
+from itertools import takewhile
 
 from nebula.backup.catalog import BackupFailed, Catalog
 from nebula.backup.chunk_files import chunks
@@ -134,6 +135,19 @@ def choose_catalog(store: Place, at: str | None, topics: Collection[str] = ()) -
             f"all restore points were created with -t, and the newest lacks topics. Name some with -t: {names}"
         )
     return newest
+
+
+def skipped_notes(store: Place, at: str | None, chosen: Catalog, topics: Collection[str] = ()) -> list[str]:
+    """A note if `choose_catalog` has passed over a restore point that has a newer state of some of these topics."""
+    if chosen.made == stored_restore_points(store)[-1]:
+        return []
+    for newer in takewhile(lambda each: each.made != chosen.made, newest_catalogs(store, at)):
+        if names := sorted(name for name in newer.selection if not topics or name in topics):
+            return [
+                f"the newer restore point {newer.made} is not used, because it has only some topics. "
+                f"A restore takes it with --at {newer.made} -t {' -t '.join(names)}"
+            ]
+    return []
 
 
 def newest_catalogs(store: Place, at: str | None = None) -> Iterator[Catalog]:

@@ -14,7 +14,7 @@ from typing import NamedTuple
 from nebula.backup.catalog import ID_DIGITS, BackupFailed, Catalog, CatalogOffset, CatalogTopic
 from nebula.backup.chunk_files import ChunkName
 from nebula.backup.places import BackupBucket, Place
-from nebula.backup.restore_points import TIME_FORMAT, choose_catalog, stored_restore_points
+from nebula.backup.restore_points import TIME_FORMAT, choose_catalog, skipped_notes, stored_restore_points
 from nebula.backup.tier_references import TierListing, clusters_in
 from nebula.client.core.records.committed_batches import committed_between
 from nebula.cluster.configs import RESTORING, is_tiered
@@ -68,7 +68,8 @@ def restore_plan(
     :raises BackupFailed: there is nothing, or the place has the objects of several clusters and none is chosen.
     """
     if restore_point is not None or not isinstance(store, BackupBucket):
-        return RestorePlan(choose_catalog(store, restore_point, asked), {}, [], [], [])
+        chosen = choose_catalog(store, restore_point, asked)
+        return RestorePlan(chosen, {}, skipped_notes(store, restore_point, chosen, asked), [], [])
     catalog = choose_catalog(store, None, asked) if not tier_only and stored_restore_points(store) else None
     clusters, notes = clusters_in(store), []
     if catalog is None or cluster not in ("", catalog.cluster):
@@ -78,6 +79,7 @@ def restore_plan(
         catalog = Catalog("", _chosen_cluster(store, {each: tiers[each] for each in clusters}, cluster, own))
     elif not cluster:
         _check_newest(store, catalog, [each for each in clusters if each != catalog.cluster], target)
+    notes += skipped_notes(store, None, catalog, asked) if catalog.made else []
     notes += [
         f"{store.path} also has objects of the cluster {other}. To restore those, add --cluster={other}"
         for other in clusters

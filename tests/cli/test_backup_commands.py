@@ -18,6 +18,7 @@ from nebula.cli.bucket_access import is_url
 from nebula.cli.commands import backup
 from nebula.client import NebulaClient
 from nebula.errors.client import InvalidRequest, NotAuthorised, TimedOut
+from nebula.records.schedules import schedule_topic
 from nebula.testing import Broker
 from tests.backup.test_tier_references import MemoryStore
 from tests.cli.fake_cluster import CommandCase, FakeClusterCase, respond
@@ -114,6 +115,26 @@ class CreationTests(NodeCase):
         self.patch(ClusterAccess, "all_groups", lambda _access: respond(TimedOut()))
         self.expect(1, create, "everything except")
         self.assertEqual(len(recorded), 3)
+
+    def test_the_topics_that_come_with_a_named_one(self):
+        """If this failed, a backup of one topic would report two, without saying which."""
+        self.client.publish("orders", "k", "later", at=timedelta(hours=1))
+        phrase = f"has 1 topic (and the schedules or retries in {schedule_topic('orders')}) with 2 records"
+        self.expect(0, f"backup create {self.place} -t orders", phrase)
+
+    def test_a_restore_names_the_newer_point_that_it_skips(self):
+        """If this failed, a user would get an older state of a topic than the backup has, and not know."""
+        self.client.create_topic("other", 1)
+        restore = f"backup restore {self.place} --dry-run"
+        for selection in "", "-t orders":
+            self.expect(0, f"backup create {self.place} {selection}")
+        (whole,), (partial,) = self.columns(0, f"backup list {self.place}", "moment")
+        for topic in "orders", "other":
+            self.client.delete_topic(topic)
+        for options in "", "-t orders -t other":
+            self.expect(0, f"{restore} {options}", f"{partial} is not used", f"--at {partial} -t orders")
+        for options in "-t other", f"--at {whole}", f"--at {partial} -t orders":
+            self.expect(0, f"{restore} {options}", without=["is not used"])
 
     def test_strict_accepts_no_warning(self):
         """If this failed, a truncated file would pass, or a warning would fail every backup."""

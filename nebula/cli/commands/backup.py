@@ -120,9 +120,11 @@ def create(
     for note in writer.notes:
         _print_note(note)
     catalog = writer.catalog
+    added = sorted(catalog.topics.keys() - {*topics}) if topics else []
+    counted = format_count(len(catalog.topics) - len(added), "topic")
+    counted += f" (and the schedules or retries in {join_abridged(added, ', ')})" if added else ""
     text = (
-        f"{place} has {format_count(len(catalog.topics), 'topic')} with {format_count(catalog.records, 'record')}, "
-        f"{writer.offsets_to_copy:,} of them new"
+        f"{place} has {counted} with {format_count(catalog.records, 'record')}, {writer.offsets_to_copy:,} of them new"
     )
     _print_note(text + ("; it refers to the tier for the uploaded ones" if writer.referenced else ""))
     if catalog.incomplete:
