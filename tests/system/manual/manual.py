@@ -43,7 +43,8 @@ from tests.support import ROOT
 PLAYED = {"console", "sh", "python", "toml"}
 CODE = re.compile(r"^```(?P<kind>[^\n]*)\n(?P<text>.*?)^```$|(?<=\n\n)(?P<indented>(?: {4}[^\n]*\n)+)", re.M | re.S)
 OURS = re.compile(r"python3? |nebula |twistd |trial ")
-FOREIGN = re.compile(r"(npm|node|go|mvn|cargo|apt-get|docker|kubectl) ")
+FOREIGN = re.compile(r"\A(npm|node|go|mvn|cargo|apt-get) |(^|[$|&;] )(docker|kubectl) ", re.M)
+"""Tools that are not run. `docker` and `kubectl` count in any command, because they reach the developer's clusters."""
 UNWELL = re.compile(r"nebula: |BAD |.* DAMAGED |.*One more failure|.* cannot elect a leader|The disk of ")
 """Expected lines of a command that ends with an exit code of its own."""
 SERVER = re.compile(r"nebula dev\b|twistd -n nebula\b")
@@ -75,7 +76,7 @@ def blocks(text: str, kinds: Container[str] = PLAYED) -> list[Block]:
             blocks.append(Block("sh" if OURS.match(body) else "text", body))
         else:
             blocks.append(Block(code["kind"].strip(), code["text"]))
-    return [block for block in blocks if block.kind in kinds and not FOREIGN.match(block.text)]
+    return [block for block in blocks if block.kind in kinds and not FOREIGN.search(block.text)]
 
 
 def commands(block: Block) -> list[tuple[str, list[str]]]:

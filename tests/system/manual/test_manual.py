@@ -108,6 +108,6 @@ class BlocksTests(SynchronousTestCase):
         """If this failed, a page could have commands that no test types."""
         page = (
             "a\n\n    nebula dev\n\n    a --> b\n\n```console\n$ ls\n```\n```text\n$ ls\n```\n```{image} x\n```\n"
-            "```sh\nnpm i\n```\n"
+            "```sh\nnpm i\n```\n```sh\nopenssl rand 1 | kubectl create\n```\n```sh\ncd x\ndocker ps\n```\n"
         )
         self.assertEqual(blocks(page), [Block("sh", "nebula dev\n"), Block("console", "$ ls\n")])
