@@ -15,7 +15,6 @@ from sphinx.application import Sphinx
 
 from generators import ROOT
 from generators.signatures import expanded_signature
-from nebula import testing
 from nebula.client.core.arguments import REQUIRED
 from nebula.exports import DEFINING_MODULES
 
@@ -88,8 +87,8 @@ def rename_keywords(_app: Sphinx, _kind: str, _name: str, _documented: Any, _opt
 
 def setup(app: Sphinx) -> dict[str, bool]:
     # Sphinx reads the docstrings of attributes from the source of a class's module.
-    for cls in (testing.ExternalBroker, *DEFINING_MODULES):  # the first is exported on its first use
-        cls.__module__ = DEFINING_MODULES[cls]
+    for cls, module in DEFINING_MODULES.items():
+        cls.__module__ = module
     app.connect("autodoc-process-docstring", rename_keywords)
     app.connect("autodoc-process-signature", rewrite)
     return {"parallel_read_safe": True, "parallel_write_safe": True}
