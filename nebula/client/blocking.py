@@ -93,9 +93,10 @@ class Records(BaseRecords, ClosedByWith):
 def _appending_to_inbox(general: Callable[..., Any]) -> Callable[..., Any]:
     """Wrap `publish_later`, so that a record for the open inbox needs no further call.
 
-    The wrapper inlines `PublishInbox.is_open` and `add`. `general` opens inboxes, waits, traces and schedules.
+    The wrapper inlines `PublishInbox.is_open`, `add` and the future's constructor. `general` opens inboxes, waits,
+    traces and schedules.
     """
-    current_scope = SCOPE.get
+    current_scope, allocate = SCOPE.get, object.__new__
 
     def publish_later(
         self: Any, /, topic: Any = REQUIRED, key: Any = None, value: Any = REQUIRED, *extra: Any, **more: Any
@@ -118,7 +119,8 @@ def _appending_to_inbox(general: Callable[..., Any]) -> Callable[..., Any]:
                 raise raised_by(self, error)  # noqa: B904  # it is the same error
             self._inbox = self._host.live.inbox if self._tracer is None else None
             return future
-        future, now_ms = PublishFuture(), floor(time.time() * 1000.0)
+        future, now_ms = allocate(PublishFuture), floor(time.time() * 1000.0)
+        future._offset = future.scope = None
         try:
             if (
                 type(value) is bytes

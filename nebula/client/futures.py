@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from concurrent.futures import Future, InvalidStateError
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nebula.client.core.loop import Loop
 from nebula.client.core.producing.batches import BatchTarget, Published
@@ -22,10 +22,14 @@ class PublishFuture(Future[Published]):
     The lock and lists of a `Future` cost more than publishing its record. So they are created only for waiting,
     cancelling and failing. Until then no lock is needed: the core sets `_offset` and then reads `_is_watched`, and the
     program does the reverse, so at least one of them sees the other.
+
+    What the core sets for each record is in slots. Otherwise it would create the `__dict__` of each future, which is
+    slow, and which crashes Python 3.11 if the program's thread does the same during a garbage collection.
     """
 
-    _partition = -1
-    _offset: int | None = None
+    __slots__ = ("_offset", "_partition", "scope")
+
+    _partition: int
     _has_fields = False
     """Whether the fields of `Future` hold the state."""
     _is_watched = False
@@ -33,12 +37,12 @@ class PublishFuture(Future[Published]):
     _callbacks: list[DoneCallback] | None = None
     """The callbacks that were added before the fields of `Future` were created."""
     _was_read = False
-    scope: OutputScope | None = None
     error: BaseException | None = None
     was_raised = False
 
-    if not TYPE_CHECKING:
-        __init__ = object.__init__
+    def __init__(self) -> None:
+        self._offset: int | None = None
+        self.scope: OutputScope | None = None
 
     def _create_fields(self) -> None:
         self._has_fields = self._is_watched = True

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import sys
 import threading
 from concurrent import futures
@@ -27,6 +28,13 @@ class FutureTests(SynchronousTestCase):
         for record in records:
             record.stored(0, 1, 7)
         self.loop.run(0.0)
+
+    def test_storing_creates_no_dictionary(self):
+        """If this failed, each record would cost an allocation that can crash Python 3.11 beside a waiting thread."""
+        records = [FutureRecord(self.outcomes) for _ in range(100)]
+        self.store(*records)
+        self.assertEqual([record.future.result(0) for record in records], [RESULT] * 100)
+        self.assertCountEqual(gc.get_referents(records[0].future), [1, 7, None, type(records[0].future)])
 
     def test_a_record_behaves_as_a_plain_future_whenever_it_is_first_used(self):
         """If this failed, a program would see a stored record as pending, or miss its callback."""
