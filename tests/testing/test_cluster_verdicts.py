@@ -73,6 +73,13 @@ class ClusterTests(SynchronousTestCase):
         self.assertEqual((os.path.exists(own.directory), os.listdir(self.directory)), (False, ["data_n2"]))
         self.assertEqual({process.poll() for process in own.processes.values()}, {-signal.SIGKILL})
 
+    def test_closing_twice(self):
+        """If this failed, `close` in a `with` block would end in an error about the deleted logs."""
+        with ScriptedCluster() as own:
+            own.close()
+            own.log = Mock(side_effect=FileNotFoundError)
+        own.log.assert_not_called()
+
     def test_credentials_are_required_and_private(self):
         """If this failed, a cluster with a password would be open, or other users could read its secrets."""
         cluster = ScriptedCluster(self.directory, password="word", secured=True)
