@@ -24,7 +24,7 @@ from nebula.errors.client import ClientError, NotAuthorised
 
 @define(eq=False, repr=False)
 class GroupConfigCopy:
-    """The part of a round that copies group configs. Omissions are reported as notes, and do not block a promotion.
+    """The part of a round that copies group configs. Those that cannot be copied are an obstacle to a promotion.
 
     A value that was set here stays: mirrors of 0.4.0 copied none, so operators have set them.
     """

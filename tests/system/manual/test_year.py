@@ -38,7 +38,7 @@ ACLS = {
     "ledger": ("read topic orders", "read,write topic bills", "read group ledger", "write transactional-id ledger"),
     "mailers": ("read topic mails", "read group mailers"),
     "audit": ("all topic refunds", "read group audit"),
-    "standby": ("all topic *", "all group *"),
+    "standby": ("all topic *", "all group *", "describe-configs cluster kafka-cluster"),
 }
 TOPICS = """
 [topics.orders]
