@@ -340,6 +340,7 @@ class YearTests(RunbookCase):
     def free_disk_space(self):
         self.type("nebula topic create logs -p 1 -c segment.bytes=100000")
         self.type("for _ in 1 2 3; do head -c 200000 /dev/urandom | base64 -w 1000 | nebula produce logs; done")
+        self.type("nebula consume logs -g archive -n 801")  # all records; deleting the only group would release none
         self.type("nebula consume logs -g tried-once -n 2 && nebula topic alter logs -c retention.ms=1s --yes")
         self.follow_advice("nebula topic describe logs", "group delete tried-once", deletes=True)
         self.wait_for("nebula topic describe logs -o json", '"records": 0')
