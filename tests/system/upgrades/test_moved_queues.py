@@ -24,7 +24,7 @@ TIER = "full"
 NEEDS = ("s3",)
 ALSO_TESTS = ("backup", "broker/queues/retries")
 
-BACKUPS, DELAYED_RELEASES, SHARE_SPANS, TIER_METADATA, RETRY_TOPICS = 3, 4, 5, 6, 7
+BACKUPS, DELAYED_RELEASES, SHARE_SPANS, TIER_METADATA, RETRY_TOPICS, MOVES_WITHOUT_OFFSETS = 3, 4, 5, 6, 7, 9
 """The levels of the first releases with these features."""
 WAITING = [b"b", b"d"]
 POSTPONE = """
@@ -71,7 +71,8 @@ class MovedQueueTests(UpgradeCase):
                 client.create_topic(name, 1, 1, configs)
                 client.publish_many(name, [(None, each) for each in "abcd"])
                 self.move(client, name)
-                self.assertGreater(client.offsets(name)[0][1], 4, "the move has taken offsets")
+                has_taken_offsets = client.offsets(name)[0][1] > 4
+                self.assertEqual(has_taken_offsets, release.level < MOVES_WITHOUT_OFFSETS)
             client.reset_group("archive", "mails", 4)
             if "clicks" in topics:
                 end = client.publish("clicks", None, "after the move")["offset"] + 1
