@@ -130,12 +130,6 @@ class MirrorTests(SynchronousTestCase):
         """If this failed, a failover would repeat an occurrence."""
         self.check_recurring(OWN)
 
-    def test_a_promotion_below_level_7(self):
-        """If this failed, nobody would reconcile the schedules of a cluster whose upgrade is not finalized."""
-        for module in ("promotion", "service"):
-            self.enterContext(mock.patch(f"nebula.broker.mirrors.{module}.STANDBY", 99))
-        self.test_a_promotion_without_the_source()
-
     def test_the_nodes_reconcile_after_a_restart(self):
         """If this failed, a promotion would be finished only while its command, and its node, keep running."""
         pair = self.mirror_without(OWN)

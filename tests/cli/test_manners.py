@@ -123,7 +123,7 @@ class WrongWordsTests(SynchronousTestCase):
             ("topic create x -p 0", "0 is not in the range 1<=x<=10000.", "nebula topic create"),
             ("topic create x -p many", "'many' is not a valid integer range.", "nebula topic create"),
             ("topic trim x 0 all", "'all' is neither an offset nor `end`", "nebula topic trim"),
-            ("topic consume x -n 0", "0 is not in the range x>=1.", "nebula topic consume"),
+            ("topic consume x -n 0", "0 is not in the range 1<=x<=2147483647.", "nebula topic consume"),
             ("topic consume x -s yesterday", "--from 'yesterday': earliest, latest, an offset", "nebula"),
             ("dev --port 70000", "70000 is not in the range", "nebula dev"),
             ("completion tcsh", "'tcsh' is not one of 'bash', 'zsh', 'fish'.", "nebula completion"),

@@ -277,7 +277,7 @@ class ThreadTests(Base, SynchronousTestCase):
         threads = [threading.Thread(target=publish) for _ in range(4)]
         for thread in threads:
             thread.start()
-        client.close(0.3)
+        self.assertRaises((ClientClosed, DeliveryUnknown), client.close, 0.3)
         for thread in threads:
             thread.join(20)
         self.assertEqual(
@@ -349,7 +349,8 @@ class DeferredTests(Base, TestCase):
         client = self.client(self.serve(no_answer))
         waiting: list[Deferred[Any]] = [client.publish("stars", None, "v", partition=n % 2) for n in range(50)]
         pending = client.topics()
-        await client.close(timeout=0.3)
+        with self.assertRaises((ClientClosed, DeliveryUnknown)):
+            await client.close(timeout=0.3)
         for deferred in waiting:
             await self.assertFailure(deferred, ClientClosed, DeliveryUnknown)
         pending.addErrback(lambda why: why.trap(ClientClosed, TimedOut))

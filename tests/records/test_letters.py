@@ -80,7 +80,7 @@ class LetterTests(SynchronousTestCase):
 
     def test_the_advice_skips_one_letter(self):
         """If this failed, the printed command would skip a genuine letter, or none."""
-        self.assertIn("-t dlq -p 2 --to 8 ", untrusted_text("dlq", 2, 7, "t", WriterAccess.NONE))
+        self.assertRegex(untrusted_text("dlq", 2, 7, "t", WriterAccess.NONE), "-t dlq -p 2 --to 8$")
 
     def test_only_the_named_user_and_operation_count(self):
         """If this failed, DESCRIBE, or the ACL of a user or host with a similar name, would permit a resend."""

@@ -30,9 +30,9 @@ class ProcessClusterTests(ProcessClusterCase):
         self.live(forked=False)
 
     def test_settings_that_a_fork_cannot_apply(self) -> None:
-        """If this failed, a cluster that is to run the kernel in Python would run the one in C,
+        """If this failed, a cluster that is to run without the C extension would run with it,
         and a test of it would show nothing."""
-        with ProcessCluster(1, forked=True, settings={"KERNEL": "py"}) as cluster:
+        with ProcessCluster(1, forked=True, settings={"NATIVE": "py"}) as cluster:
             self.assertIsInstance(cluster.processes["n1"], subprocess.Popen)
 
     def test_no_node_is_left_running(self) -> None:

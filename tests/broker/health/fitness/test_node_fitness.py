@@ -117,7 +117,7 @@ class TableTests(FitnessCase):
             {"free": 1},
             {"free": 0, "size": 0},
             {"sync_age_s": 5.0},
-            SLOW | {"lasting_s": 3.9},
+            SLOW | {"lasting_s": 3.8},
             {"repairs": 2},
             {"applied": 99, "caught_up": False},
             {"n2": {"applied": 101, "has_controller": False}},
