@@ -1,4 +1,9 @@
-"""Checks that a partition still has the history that a backup has copied, as `nebula.records.history` defines it."""
+"""Checks that a partition still has the history that a backup has copied, as `nebula.records.history` defines it.
+
+A compacted topic is copied in full again when compaction has removed the last records that were copied, which identify
+its history. The same happens after a change of `cleanup.policy`, and when its copy is half as old as
+`delete.retention.ms`, as that is now or was at the previous backup.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,10 @@
-"""Predicts the effect of appending the records of one schema registry to those of another."""
+"""Predicts the effect of appending the records of one schema registry to those of another.
+
+The two conflict if an ID would find another schema or other references, if one of the cluster's own versions would
+change, or if an alias in one registry would hide a version that only the other has. An old alias that the source has
+compacted away counts as the cluster's own. The IDs of permanently deleted schemas cannot be compared, because
+compaction has removed them.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,10 @@
 The node's copy of the controller's log gives the topics' configs and partition counts, users, ACLs and quotas. Its
 replicas of the internal topics give the positions of groups. Records get new offsets, so those positions are
 translated. No file is changed.
+
+In a cluster that is not empty, a run adds the missing users and ACLs, and sets quotas and the configs of the cluster
+and of groups again. It keeps the positions of groups, and the configs of existing topics except those in `-c`. Rescued
+records are appended to a topic's own, so they replace the values of the same keys.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 A partition must end up with the rescued records once each, in order and unchanged. So a rescue only appends to the
 records of an earlier one, and only if the partition will accept all the others. It deletes nothing.
+
+Records are recognized by their key, value, headers and timestamp. If a partition has deleted all rescued records since,
+they are published again, with a warning. Two rescues at once repeat records, and one of them then fails.
 """
 
 from __future__ import annotations

@@ -3,6 +3,10 @@
 While a topic is being filled, it is *closed*: it refuses producers, and deletes no records. Then the groups get their
 offsets, and finally the topics are *opened* by setting their own configs. An interrupted restore resumes when it is
 rerun. Data that is corrupt or refused is reported and skipped.
+
+Topics keep their replication factor, up to the number of nodes. A restore of single topics sets no defaults of the
+cluster: its topics keep the limits that they inherited, but not inherited compression or segment sizes. The positions
+in a bucket are used only for topics that the backup lacks, because they would be ahead of its other topics.
 """
 
 from __future__ import annotations

@@ -6,6 +6,9 @@ restore lists them again: it may find fewer old records than the catalog describ
 
 A bucket can have millions of objects. So the first listing keeps only the ranges that they cover,
 and each partition is listed again when its objects are read.
+
+A backup reports a lost object, and each later run tries its offsets again. Earlier restore points still report it as
+missing after it was put back. An object that the operator has given up leaves a gap in a later full copy.
 """
 
 from __future__ import annotations

@@ -102,7 +102,7 @@ EXCLUDED = {
     "producers": "producers and open transactions end with their cluster",
     "tokens": "delegation tokens and join tokens belong to the cluster's secret",
 }
-"""The kinds that are not restored, and why. docs/backup-reference.md lists them."""
+"""The kinds that are not restored, and why. docs/backup.md lists them."""
 HOLDERS = {
     "records": "Fetch",
     "offsets": "ListOffsets",

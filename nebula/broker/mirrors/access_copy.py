@@ -1,4 +1,8 @@
-"""Copies the source's users, ACLs and quotas, for a mirror with `--access` or `--users`."""
+"""Copies the source's users, ACLs and quotas, for a mirror with `--access` or `--users`.
+
+Each cluster keeps its own `admin`, and the users that were created there. A mirror removes only what it has copied.
+Kafka exports no users, and before 2.6 no quotas.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Copies the configs of the source's groups."""
+"""Copies the configs of the source's groups.
+
+Values that were set here stay. The cluster's defaults for share groups are not copied, but `verify` compares them.
+"""
 
 from __future__ import annotations
 

@@ -11,6 +11,9 @@ records. So after every leader change on either side, and after every error, two
 
 Batches get this cluster's terms, so the source's epochs are kept by the controller.
 A response is handled in two steps, `read` and `append`, and new epochs are committed between them.
+
+Lost records can be detected only while the source has the mirror's last offset. If the source's log start has passed
+that offset, the mirror's log start follows. Records in the message formats v0 and v1 are converted to v2.
 """
 
 from __future__ import annotations

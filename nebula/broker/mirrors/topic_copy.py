@@ -1,5 +1,12 @@
 """Creates, adopts, grows and configures a mirror's topics,
-and compares the configs that decide what they keep and accept."""
+and compares the configs that decide what they keep and accept.
+
+A new topic gets this cluster's default replication factor. Limits of retention, cleanup, size and timestamps that it
+inherits at the source become topic configs if the defaults here differ. A `retention.ms` that nobody has set stays
+unset, or becomes -1 if this cluster sets one. Other defaults, such as compression and segment sizes, change no record,
+and are neither copied nor compared. A config that Nebula does not accept is left out, or its number becomes the nearest
+valid one.
+"""
 
 from __future__ import annotations
 

@@ -6,6 +6,9 @@ before a restart, and expires, or another cluster renews it.
 
 A copy that runs with the original's `--tier` deletes nothing while the original runs, and stops uploading after two
 minutes.
+
+Deletions pause for three minutes after a restart of all nodes. A copy takes the lease if the original is down for that
+long.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""A leader's work for one tiered partition: it lists, describes, uploads and deletes objects, one request at a time."""
+"""A leader's work for one tiered partition: it lists, describes, uploads and deletes objects, one request at a time.
+
+An object has up to 8 MiB. An upload is due when a segment is full, when 8 MiB are waiting, after a leader change, and
+after `nebula.tier.upload.ms`. The objects of deleted records may stay for a 24th of the grace period longer.
+"""
 
 from __future__ import annotations
 

@@ -4,10 +4,19 @@ A failed request is repeated up to five times within about a second. After that,
 up to a minute. An upload of 128 KiB or more is given up after five minutes. Up to four run at once, and fewer while
 they take over a minute, so a link of 256 kbit/s is enough for an object of 8 MiB.
 
-The manual lists the regular requests. A deletion of up to 1,000 objects takes one GET of the ID object, and one bulk
-deletion. `nebula tier check` and `nebula tier adopt` take one GET for the end of each object; a check stops after 20 s,
-and the next one continues. A partition with a missing object takes one LIST every minute at first, and later every
-hour, or every 10 s while a consumer waits.
+These are the regular requests:
+
+- An upload takes one PUT, and one GET of the ID object.
+- A partition's description takes one PUT and one GET. It is written after a change of its leader, log start or configs,
+  and after its uploads, at most once in 10 s.
+- A new leader takes one LIST for every 1,000 objects of the partition. It lists again an hour later, and then daily.
+- Each node takes one LIST and two GETs a minute. The lease, and each topic whose positions have changed, take one PUT
+  and one GET a minute.
+
+A deletion of up to 1,000 objects takes one GET of the ID object, and one bulk deletion. `nebula tier check` and
+`nebula tier adopt` take one GET for the end of each object; a check stops after 20 s, and the next one continues. A
+partition with a missing object takes one LIST every minute at first, and later every hour, or every 10 s while a
+consumer waits.
 """
 
 from __future__ import annotations

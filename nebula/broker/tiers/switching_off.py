@@ -1,5 +1,9 @@
 """Switching tiered storage off: the log start moves past the records that are only in the bucket.
-That needs no bucket."""
+That needs no bucket.
+
+If the topic is then compacted, all its objects are deleted without a grace period (tier rule 11). Tiered storage can be
+enabled again about an hour later.
+"""
 
 from __future__ import annotations
 

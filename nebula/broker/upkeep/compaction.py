@@ -12,6 +12,8 @@ Rules:
 4. A pass handles as many keys as fit into its slot's memory, 1.7 million at most. The rest is left for the next pass.
 5. Moving a log's start takes priority. Its pass is given up, and the log gets another. That one is given up only for
    a client's DeleteRecords, so that retention cannot keep a large log from ever being compacted.
+
+Compaction uses at most half of a core, and about 110 MiB. After a stop or a crash, the interrupted pass starts over.
 """
 
 from __future__ import annotations

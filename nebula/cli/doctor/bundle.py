@@ -3,6 +3,14 @@
 A bundle has only the reports that this module names. None of them has credentials, or the keys, values or headers of
 records. Before adding one, check that for each of its fields. A part that cannot be read is named in the manifest,
 because a bundle is needed most when the cluster is broken.
+
+- manifest.json: the command's versions and platform, and why any part is missing.
+- doctor.json: the result of every check.
+- nodes.json, levels.json: each node's versions, settings, memory and disk, and the state of an upgrade.
+- node-ID.json: that node's readiness, and its own view of the cluster.
+- topics.json, configs.json, partitions.json: the topics, their configs, and the Raft state of each replica.
+- events.json: the elections, rebalances and other events of the last ten minutes.
+- Other files: the status of groups, transactions, schedules, tiered storage, mirrors and backups.
 """
 
 from __future__ import annotations

@@ -139,11 +139,11 @@ class NodeTests(RunbookCase):
                 ),
             )
 
-        (moves,) = steps("reassignment.md", "Move a topic or change its replication factor")
+        (moves,) = steps("scaling.md", "Move a topic or change its replication factor")
         for line, factors in zip(moves.text.splitlines(), ([2] * 8, [3] + [2] * 7, [3] * 8), strict=True):
             self.terminal.play(Block("sh", line))
             eventually(line, lambda factors=factors: [len(nodes) for nodes in self.replicas()] == factors)
-        (throttled,) = steps("reassignment.md", "Balance the cluster")
+        (throttled,) = steps("scaling.md", "Balance the cluster")
         self.terminal.play(throttled)
         self.assert_doctor(HEALTHY)
         self.publish()

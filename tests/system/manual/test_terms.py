@@ -37,7 +37,7 @@ IN_A_HEADING = {
     "message size": "limits.md",
     "monitoring": "monitoring.md",
     "mTLS": "authentication.md",
-    "partition reassignment": "reassignment.md",
+    "partition reassignment": "scaling.md",
     "quorum": "concepts.md",
     "rack awareness": "operations.md",
     "rebalance": "groups.md",
