@@ -41,9 +41,9 @@ class SimpleTests(SynchronousTestCase):
     def test_shared_evenly(self) -> None:
         """If this fails, one partition has many readers, and another one only one."""
         for members, partitions, readers, each in (
-            (200, 150, {1, 2}, {1}),
-            (10, 64, {4}, {25, 26}),
-            (10, 500, {1}, {50}),
+            (200, 150, {13}, {9, 10}),
+            (10, 512, {4}, {204, 205}),
+            (10, 5000, {1}, {500}),
         ):
             goals = self.assigned(members, partitions)
             self.assertEqual({sum(tp in goal for goal in goals) for tp in places("t", partitions)}, readers)
@@ -51,7 +51,7 @@ class SimpleTests(SynchronousTestCase):
 
     def test_all_read_all_in_a_small_group(self) -> None:
         """If this failed, workers would stand idle while one batch in another one's partition has all the jobs."""
-        for members, partitions in ((3, 3), (6, 3), (2, 6), (16, 16)):
+        for members, partitions in ((3, 3), (6, 3), (2, 6), (4, 129), (16, 128)):
             self.assertEqual(set(self.assigned(members, partitions)), {frozenset(places("t", partitions))})
 
     def assigned(self, members: int, partitions: int) -> list[frozenset[TopicIdPartition]]:

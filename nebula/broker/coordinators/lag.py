@@ -40,6 +40,7 @@ from nebula.broker.queues.states import ShareStates
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.group_configs import in_effect, share_settings
+from nebula.cluster.groups.consumer import TopicIdPartition
 from nebula.cluster.groups.share import ShareGroup
 from nebula.cluster.shares import SharePartition
 from nebula.cluster.shares.partition import ShareRefused
@@ -59,6 +60,8 @@ K = TypeVar("K")
 ROUND_S, LARGE_ROUND_S = 10.0, 20.0
 """Seconds for which a measurement is reused, and the same beyond MAX_PARTITION_SERIES pairs.
 Lag is usually watched over minutes."""
+BACKLOG_S = 1.0
+"""The lag from which a partition of a large share group may get more readers."""
 MAX_GROUP_PARTITIONS = 250_000
 """The maximum number of (group, partition) pairs measured per round. Each takes about 400 bytes meanwhile."""
 MAX_PARTITION_SERIES = 10_000
@@ -191,7 +194,7 @@ class LagWatch:
         self._links = links
         self._clock = clock
         self._rows: list[PartitionLag] = []
-        self._round_began_at = float("-inf")
+        self._round_began_at = self._checked_at = float("-inf")
         self._by_group: dict[str, GroupLag] = {}
         self.round_s = ROUND_S
         """Seconds for which the latest round is reused."""
@@ -225,6 +228,14 @@ class LagWatch:
                 lambda failure: self.log.failure("the lag of consumer groups could not be measured", failure)
             ).addCallback(self._round_ended)
         return self._rows
+
+    def tick(self) -> None:
+        """Measure even if nobody asks, while the assignment of a large share group depends on its backlogs."""
+        if (now := self._clock.seconds()) - self._checked_at >= ROUND_S / 4:
+            self._checked_at = now
+            groups = (group for shard in self._coordinators.shards() for group in shard.active.values())
+            if any(isinstance(group, ShareGroup) and group.is_large for group in groups):
+                self.rows()
 
     def by_group(self) -> Mapping[str, GroupLag]:
         """Like `rows`, by group. Groups with members come first."""
@@ -334,6 +345,11 @@ class LagWatch:
             part = await self._with_stalls(part, groups, stalls, now_ms, pace)
             rows += part
             by_group |= (measured := await _by_group(groups, part, pace))
+            for name, lag in measured.items():
+                if isinstance(queue := groups[name], ShareGroup) and queue.is_large:
+                    queue.note_backlogs(_backlogs(lag.partitions, keys))
+                    if pace.spend(5 + len(lag.partitions)):
+                        await pace.rest()
             if waiting and not measured.keys() <= self._by_group.keys():
                 self._by_group = {**self._by_group, **measured}
         omitted = [group async for group in pace.through(waiting, 1) if group.offsets or isinstance(group, ShareGroup)]
@@ -666,6 +682,15 @@ def _share_keys(group: AnyGroup) -> ShareKeys:
         (group.name, topic.name, number): ShareKey(group.name, topic_id.hex(), number)
         for topic_id, topic in group.initialized.items()
         for number in topic.partitions
+    }
+
+
+def _backlogs(rows: Iterable[PartitionLag], keys: ShareKeys) -> dict[TopicIdPartition, int]:
+    """A share group's due jobs in each partition in which one has been unfinished for `BACKLOG_S`."""
+    return {
+        TopicIdPartition(bytes.fromhex(key.topic_id), row.partition): row.records - row.scheduled - row.delayed
+        for row in rows
+        if row.seconds >= BACKLOG_S and (key := keys.get(row[:3])) is not None
     }
 
 

@@ -10,10 +10,11 @@ deliver records (`nebula.cluster.shares`). `nebula.cluster.groups.assigned` expl
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
 from functools import cached_property
+from heapq import nlargest
 from typing import Any, ClassVar, NamedTuple, Protocol, TypeVar
 
 from nebula.cluster.groups.assigned import AssignedGroup
@@ -161,9 +162,9 @@ def _partitions(rows: Iterable[Mapping[str, Any]]) -> list[TopicIdPartition]:
 
 SIMPLE = "simple"
 """The only assignor."""
-MAX_PAIRS = 256
+MAX_PAIRS = 2048
 """The maximum members times partitions at which every member reads every partition.
-Each record wakes all of a partition's readers."""
+Each pair takes memory in the coordinator and in a share session, and time in the member's requests."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -246,6 +247,8 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
         """The version of the topics for which all subscribed partitions are initialized, or are about to be."""
         self._waiting: deque[WaitingHeartbeat] = deque()
         """Joining members, which get their assignment once the group has initialized its partitions."""
+        self._busiest: frozenset[TopicIdPartition] = NOTHING
+        """The partitions of a large group that all members read. The next coordinator measures them again."""
 
     @property
     def settings(self) -> ShareGroupSettings:
@@ -265,6 +268,11 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
     def is_inactive(self) -> bool:
         """Whether the group has no members, and none about to join."""
         return super().is_inactive and not self._initializing and not self._waiting
+
+    @property
+    def is_large(self) -> bool:
+        """Whether the members may be too many for each to read all partitions."""
+        return len(self.roster) * len(self.partitions) > MAX_PAIRS
 
     def subscribed(self) -> frozenset[str]:
         return frozenset().union(*{member.topics for member in self.roster})
@@ -319,7 +327,19 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
         own = {retry_topic(self.name)}
         members = {each.member_id: each.topics if each.may_read_retries else each.topics - own for each in self.roster}
         self._divide_retries(topics, members)
-        return ShareAssignment(self.epoch, topics, members)
+        return ShareAssignment(self.epoch, topics, members, self._busiest)
+
+    def note_backlogs(self, backlogs: Mapping[TopicIdPartition, int]) -> None:
+        """Let all members of a large group read the partitions in which most jobs wait, so that none is idle.
+
+        Such a partition keeps its readers until its place is needed for a backlog of more than twice its size.
+        """
+        weights = {tp: 2 * backlogs.get(tp, 0) for tp in sorted(self._busiest)}
+        weights |= {tp: jobs for tp, jobs in backlogs.items() if tp not in weights}
+        busiest = frozenset(nlargest(MAX_PAIRS // len(self.roster), weights, weights.__getitem__))
+        if busiest != self._busiest:
+            self._busiest, self._changed = busiest, True
+            self._wake_by(0.0)
 
     def _divide_retries(self, topics: dict[str, list[TopicIdPartition]], members: dict[str, frozenset[str]]) -> None:
         """Treat each partition of the retry topic as a topic of its own, for the workers that can run its jobs.
@@ -485,7 +505,7 @@ class ShareAssignment:
     """Which members of a share group read which partitions, by the assignor `simple`.
 
     In a small group all read everything, so nobody is idle while one partition has all the work.
-    In a large one each partition has a reader, and each member a partition.
+    In a large one each partition has a reader, each member a partition, and all read those with the largest backlogs.
 
     This is one computation. It shares nothing with the group that can change.
     """
@@ -496,6 +516,8 @@ class ShareAssignment:
     """The partitions of each topic that may be read."""
     members: Mapping[str, frozenset[str]]
     """The topics of each member, by its id."""
+    busiest: Collection[TopicIdPartition] = NOTHING
+    """The partitions that all their subscribers read."""
 
     @property
     def size(self) -> int:
@@ -524,4 +546,7 @@ class ShareAssignment:
                 for number in range(pairs):
                     member = candidates[number % len(candidates)]
                     target_assignment[member].add(partitions[number * len(partitions) // pairs])
+                busiest = [tp for tp in partitions if tp in self.busiest]
+                for member in candidates:
+                    target_assignment[member].update(busiest)
         return {member: MemberTarget(partitions) for member, partitions in target_assignment.items()}

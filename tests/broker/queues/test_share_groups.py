@@ -13,6 +13,7 @@ from nebula.broker.queues import dead_letters
 from nebula.broker.queues import states as share_states
 from nebula.broker.queues.led_partition import IDLE_S
 from nebula.cluster.commands import DeleteTopic
+from nebula.cluster.groups import share
 from nebula.model import TopicPartition
 from nebula.records.batch import read_header, walk
 from nebula.records.compaction import filler_batch
@@ -351,6 +352,32 @@ class CallsTests(ShareGroupTestCase):
         self.patch(states, "ask", without_leader)
         self.assertEqual([self.offsets("t"), self.offsets()], [errors.COORDINATOR_NOT_AVAILABLE] * 2)
         self.assertIsNone(self.successResultOf(lag.of_group(node.groups.shard("g").groups["g"], ())))
+
+    def test_a_backlog_gets_all_members_of_a_large_group(self) -> None:
+        """If this failed, workers would be idle while jobs wait in a partition that is assigned to another."""
+        node, epochs = self.node, {}
+        self.patch(share, "MAX_PAIRS", 2)
+        self.patch(node.clock, "wall_ms", lambda: 10**12)
+        lag = LagWatch(node.groups, node.shares.states, node.cluster, node.replicas, node, node.clock)
+
+        def assignments() -> list[list[int]]:
+            for _ in range(3):
+                lag.tick()
+                node.step_on(5)
+                for member in "ab":
+                    epochs[member] = self.beat(member, epochs.get(member, 0), ["t"])["member_epoch"]
+            group = node.groups.shard("g").groups["g"]
+            return [group.reads(member)["t"] for member in group.roster]
+
+        self.assertEqual(assignments(), [[0], [1]])
+        parts = [{"partition_index": index, "acknowledgement_batches": []} for index in (0, 1)]
+        self.fetch("a", 0, topics=[{"topic_id": self.topic_id, "partitions": parts}])
+        self.publish("1", "2", partition=1)
+        self.assertEqual(assignments(), [[0, 1], [1]])
+        self.publish("1", "2", "3")
+        self.assertEqual(assignments(), [[0, 1], [1]], "a similar backlog must not move the partitions")
+        self.publish("4", "5")
+        self.assertEqual(assignments(), [[0], [0, 1]])
 
     def test_seen_by_people(self) -> None:
         """If this fails, nobody notices that a queue grows, that its members are too slow,

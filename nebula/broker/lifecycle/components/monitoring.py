@@ -97,6 +97,7 @@ class MonitoringService(NodeService):
     def tick(self) -> None:
         self.health_checks.tick()
         self.health.tick()
+        self.lag.tick()
 
     def disk_failed(self) -> None:
         self.health.disk_failed()
