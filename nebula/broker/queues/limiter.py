@@ -1,9 +1,13 @@
-"""One node's part of a queue's limits. `nebula.cluster.shares.allocation` explains slots and tokens."""
+"""One node's part of a queue's limits. `nebula.cluster.shares.allocation` explains slots and tokens.
+
+A node claims scarce slots and tokens only while a fetch waits here, or a member is expected to fetch here. Some of
+Kafka's share consumers fetch from one node at a time, so the node that they have just left must make way for the next.
+"""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from typing import Protocol
 
 from twisted.internet.defer import Deferred
@@ -19,6 +23,10 @@ from nebula.wire.queue_restrictions import QueueRestrictions
 
 DEMAND_S = 0.6
 """Seconds for which a fetch that has got no token counts as demand. Each tick attempts a waiting one again."""
+RETURN_S = 0.05
+"""Seconds in which a member that waits at all nodes repeats an empty fetch. Its node keeps its turn meanwhile."""
+POLL_MS = 100
+"""A fetch with a shorter wait may end before its grant arrives, so its member is expected for `DEMAND_S`."""
 RESERVATION_S = 0.2
 """Seconds for which the next delivery is kept for a job that must run alone. Its worker needs a second fetch for it."""
 
@@ -32,6 +40,8 @@ class LimitedPartition(Protocol):
 class LimitedQueue(Protocol):
     """The members of `ShareQueue` that its limiter uses."""
 
+    @property
+    def waiting(self) -> Collection[object]: ...
     def has_records(self) -> bool: ...
     def offer_withheld(self) -> None: ...
 
@@ -57,9 +67,12 @@ class ShareLimiter:
         self._slots_until = self._tokens_until = self._wants_tokens_until = self._reserved_until = -math.inf
         self._peak = self._earlier_peak = 0
         """The most slots that members could have filled since the latest tick, and before it."""
+        self._expected_until: dict[str, float] = {}
+        """The members that may fetch here soon, each with the time until which it is expected."""
         self._reported = LimitDemand()
         self._is_asking = self._is_due = self._has_failed = self._is_closed = False
         self._token_timer: Timer | None = None
+        self._return_timer: Timer | None = None
         self._report_soon = Once(soon, self._report_if_needed)
 
     def permits(self, now: float, is_alone: bool) -> int:
@@ -78,6 +91,18 @@ class ShareLimiter:
             self._wants_tokens_until = now + DEMAND_S
         self._report_soon()
         return max(0, min(slots, tokens)) if is_alone or now >= self._reserved_until else 0
+
+    def expect(self, member: str, seconds: float = DEMAND_S) -> None:
+        """Count a member as demand for this long, although no fetch of it waits here."""
+        self._expected_until[member] = self._clock.seconds() + seconds
+
+    def note_answered(self, member: str, is_empty: bool) -> None:
+        """Take note that a member has got its response, and may fetch from another node next."""
+        self.expect(member, RETURN_S if is_empty else 0.0)
+        self._report_soon()
+        if is_empty:
+            _cancel(self._return_timer)
+            self._return_timer = self._clock.callLater(RETURN_S, self._report_soon)
 
     def note_acquired(self, partition: LimitedPartition, count: int) -> None:
         self._busy.add(partition)
@@ -100,8 +125,10 @@ class ShareLimiter:
 
     def tick(self) -> None:
         """Renew the grant, and give up what members have not used. Call this every `REPORT_INTERVAL_S`."""
+        now = self._clock.seconds()
+        self._expected_until = {member: until for member, until in self._expected_until.items() if now < until}
         self._earlier_peak, self._peak = self._peak, self._running()
-        if any(self._reported) or any(self._demand(self._clock.seconds())):
+        if any(self._reported) or any(self._demand(now)):
             self.report_now()
         self._has_failed = False
 
@@ -112,29 +139,34 @@ class ShareLimiter:
     def close(self) -> None:
         """Report no more. The allocator forgets a silent node."""
         self._is_closed = True
-        self._cancel_timer()
+        _cancel(self._token_timer)
+        _cancel(self._return_timer)
 
     def _running(self) -> int:
         counts = {each: each.machine.acquired_count for each in self._busy if each.machine is not None}
         self._busy = {each for each, count in counts.items() if count}
         return sum(counts.values())
 
+    def _has_members(self, now: float) -> bool:
+        return bool(self._queue.waiting) or any(now < until for until in self._expected_until.values())
+
     def _demand(self, now: float) -> LimitDemand:
-        has_records, held, wanted = self._queue.has_records(), 0, 0
+        has_members, held, wanted = self._has_members(now), 0, 0
         if self.limits.max_running_jobs is not None:
             running = self._running()
             wanted = max(running, self._peak, self._earlier_peak)
             held = max(running, min(self._slots if now < self._slots_until else 0, wanted))
         has_slots = self.limits.max_running_jobs is None or self._slots > 0
-        keeps_tokens = has_slots and now < self._tokens_until and (has_records or not self.grant.lacks_tokens)
-        wants_tokens = has_slots and now < self._wants_tokens_until
+        can_deliver = has_members and self._queue.has_records()
+        keeps_tokens = has_slots and now < self._tokens_until and (can_deliver or not self.grant.lacks_tokens)
+        wants_tokens = has_slots and has_members and now < self._wants_tokens_until
         return LimitDemand(held, wanted, wants_tokens, 0 if keeps_tokens else self._tokens)
 
     def _is_urgent(self, demand: LimitDemand) -> bool:
         """Whether this node or another could start a job sooner if the allocator knew of this demand."""
-        grant, reported = self.grant, self._reported
+        grant, reported, waits_for_tokens = self.grant, self._reported, self._token_timer is not None
         return (
-            (demand.wants_tokens and self._token_timer is None)
+            demand.wants_tokens != waits_for_tokens
             or demand.returned_tokens > 0
             or reported.wanted_slots <= grant.slots < demand.wanted_slots
             or (grant.lacks_slots and demand.held_slots < max(reported.held_slots, grant.slots))
@@ -143,11 +175,16 @@ class ShareLimiter:
     def _report_if_needed(self) -> None:
         if self._is_asking or self._has_failed or self._is_closed:
             return
-        if self.grant.lacks_slots and not self._queue.has_records():
-            self._peak = self._earlier_peak = 0  # other nodes need the slots that this one cannot fill
-        demand = self._demand(now := self._clock.seconds())
+        now = self._clock.seconds()
+        if self.grant.lacks_slots:  # other nodes need the slots that this one cannot fill
+            if not self._queue.has_records():
+                self._peak = self._earlier_peak = 0
+            elif not self._has_members(now):
+                self._peak = self._earlier_peak = self._running()
+        demand = self._demand(now)
         if self._is_due or self._is_urgent(demand):
-            self._cancel_timer()
+            _cancel(self._token_timer)
+            self._token_timer = None
             self._reported, self._is_asking, self._is_due = demand, True, False
             self._slots, self._tokens = min(self._slots, demand.held_slots), self._tokens - demand.returned_tokens
             self._ask(demand).addCallbacks(self._granted, self._failed, callbackArgs=(now,))
@@ -170,7 +207,7 @@ class ShareLimiter:
         self._is_asking, self._has_failed = False, True
         failure.trap(NebulaError)
 
-    def _cancel_timer(self) -> None:
-        if self._token_timer is not None and self._token_timer.active():
-            self._token_timer.cancel()
-        self._token_timer = None
+
+def _cancel(timer: Timer | None) -> None:
+    if timer is not None and timer.active():
+        timer.cancel()

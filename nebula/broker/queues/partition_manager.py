@@ -150,16 +150,17 @@ class LedSharePartitions:
     def _partitions_of(self, group: str) -> list[LedSharePartition]:
         return list(self._by_group.get(group, {}).values())
 
-    def _limiter(self, group: str) -> ShareLimiter | None:
+    def limiter(self, group: str) -> ShareLimiter | None:
+        """The limiter of a group's queue; None if it has no limits."""
         return self._queues[group].limiter if group in self._queues else None
 
     def _report_demand(self, group: str) -> None:
-        if (limiter := self._limiter(group)) is not None:
+        if (limiter := self.limiter(group)) is not None:
             limiter.report_now()
 
     def restriction_flags(self, group: str) -> int:
         """The field `restrictions` of a response to one of the group's members."""
-        restrictions, limiter = self.settings(group).restrictions, self._limiter(group)
+        restrictions, limiter = self.settings(group).restrictions, self.limiter(group)
         lacks_slots = limiter is not None and limiter.grant.lacks_slots
         return IS_PAUSED * restrictions.paused | IS_LIMITED * restrictions.is_limited | LACKS_SLOTS * lacks_slots
 

@@ -27,6 +27,7 @@ from nebula.broker.queues.delivery import (
     waiting_bytes,
 )
 from nebula.broker.queues.led_partition import LedSharePartition
+from nebula.broker.queues.limiter import POLL_MS
 from nebula.broker.queues.partition_manager import LedSharePartitions
 from nebula.broker.queues.sessions import FINAL_EPOCH, INITIAL_EPOCH, MemberKey, ShareSession, ShareSessions
 from nebula.broker.queues.states import MAX_DELAY_S
@@ -377,6 +378,8 @@ class ShareApi:
             if refused.kafka_code == errors.SHARE_SESSION_LIMIT_REACHED:  # its client retries immediately
                 await pause(self.turns.clock, min(max(body["max_wait_ms"], 0), MAX_WAIT_MS) / 1000)
             return {"error_code": code_of(refused), "error_message": message_of(refused), "responses": []}
+        if body["max_records"] > 0 and (limiter := self.shares.limiter(member.group)) is not None:
+            limiter.expect(member.member)
         topics, renews = acknowledging_topics(body), bool(body.get("is_renew_ack"))
         outcomes = await self.acknowledge(caller, member, topics, renews=renews, may_delay=may_delay(body))
         return await self.fetch_records(body, caller, session, outcomes)
@@ -395,6 +398,11 @@ class ShareApi:
         if not ends and not renews and caller.connection.open:
             found = attempts.start()
             rows = await found if isinstance(found, Deferred) else found
+            if body["max_records"] > 0 and (limiter := self.shares.limiter(member.group)) is not None:
+                if body.get("last_tries") or body["max_wait_ms"] < POLL_MS:  # the Python client asks all nodes
+                    limiter.expect(member.member)
+                else:
+                    limiter.note_answered(member.member, not rows)
         if body["share_session_epoch"] == INITIAL_EPOCH:  # as in Kafka, the first response lists all partitions
             rows = {tp: rows.get(tp) or empty_row(tp) for tp in session.partitions}
         if ends:

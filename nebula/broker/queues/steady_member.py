@@ -92,6 +92,8 @@ class SteadyMember:
         session = self._session
         if self._done is not None or body["share_session_epoch"] != session.epoch or body["forgotten_topics_data"]:
             return False
+        if self._queue.limiter is not None:
+            return False
         if body["min_bytes"] > 1 or body["max_bytes"] <= 0 or body["max_records"] <= 0 or body.get("is_renew_ack"):
             return False
         partitions = session.partitions
