@@ -11,4 +11,8 @@ This package handles nodes that are half alive: they send heartbeats, but their 
 - `recent_cuts`: the hold time of cut links.
 - `service`: observes this node once a second, applies the table, and reports the result.
 - `calls`: the calls between nodes that this package serves.
+
+A handover cannot allow for a second fault that begins later, or less than three seconds before it. If a hung disk
+blocks the event loop, the node disconnects its clients after about four seconds. A link that loses only large packets
+is found when a large batch first uses it. On Linux, a link that is only slow does not count as cut.
 """

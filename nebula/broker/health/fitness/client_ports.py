@@ -8,6 +8,9 @@ Once a second, each node asks its peers to probe its ports. Rules:
 3. A port is *blocked* when most of these peers have failed `BLOCKED_AFTER` times in a row.
    Probes are sent only on request, so a node that is down, paused or stopping collects no failures.
 4. The workers of one machine do not probe each other, because their packets bypass most firewall rules.
+
+Probes need Linux. They miss a rule that admits the handshake and drops the data. If several nodes are blocked, they are
+reported, but keep their leaderships.
 """
 
 from __future__ import annotations
