@@ -1,18 +1,24 @@
-"""Reads selected parts of many records. With the C extension, unwanted records and fields cost no Python code."""
+"""Reads many records, or selected parts of them. With the C extension, unwanted parts cost no Python code."""
 
 from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
+from io import BytesIO
+from itertools import pairwise, repeat
+from operator import sub
+from typing import Any
 
 from nebula import native
 from nebula.model import Buffer, InvalidBatch, Offset
 from nebula.records.batch import CODEC_MASK, HEADER, HEADER_SIZE, LENGTH_FROM, Header, walk
 from nebula.records.compression import decompress
-from nebula.records.record import MAX_RECORDS_BYTES, Record, read_records
+from nebula.records.record import MAX_RECORDS_BYTES, Record, add_records, read_records
 
 ALL_OFFSETS = -(1 << 63), (1 << 63) - 1
+MIN_RECORDS_FOR_COLUMNS = 16
+"""The smallest batch for which columns save more time than it takes to create them."""
 
 
 def decompress_batch(batch: memoryview, header: Header) -> Buffer:
@@ -34,6 +40,13 @@ class BinaryColumn:
 
     def __getitem__(self, row: int) -> bytes | None:
         return self.data[self.ends[row] : self.ends[row + 1]] if self.validity[row >> 3] >> (row & 7) & 1 else None
+
+    def cells(self) -> list[bytes | None]:
+        ends, validity = self.ends.tolist(), self.validity
+        cells: list[Any] = list(map(BytesIO(self.data).read, map(sub, ends[1:], ends)))
+        if int.from_bytes(validity).bit_count() < len(cells):
+            return [cell if cell or validity[row >> 3] >> (row & 7) & 1 else None for row, cell in enumerate(cells)]
+        return cells
 
 
 class RecordColumns:
@@ -59,6 +72,32 @@ class RecordColumns:
             for at in range(self.header_ends[row], self.header_ends[row + 1])
         )
         return Record(self.offsets[row], self.timestamps[row], self.keys[row], self.values[row], headers)
+
+    def fields(self) -> tuple[Iterable[Any], ...]:
+        """The columns of all records, in the order of `Record`'s fields."""
+        headers: Iterable[Any] = repeat(())
+        if raw_names := self.header_names.cells():
+            names = {name: (name or b"").decode("utf-8", "replace") for name in set(raw_names)}
+            pairs = tuple(zip(map(names.get, raw_names), self.header_values.cells(), strict=True))
+            headers = [pairs[start:end] for start, end in pairwise(self.header_ends)]
+        return self.offsets, self.timestamps, self.keys.cells(), self.values.cells(), headers
+
+
+def batch_records(
+    data: Buffer, at: int, header: Header, kind: type[tuple[Any, ...]] = Record, prefix: tuple[Any, ...] = ()
+) -> list[Any]:
+    """The records of the data batch at `at`, as tuples of the class `kind` that have `prefix` before their fields.
+
+    :raises InvalidBatch: the batch cannot be decoded.
+    """
+    if native.columns and header.count >= MIN_RECORDS_FOR_COLUMNS:
+        columns = RecordColumns.of(decompress_batch(memoryview(data)[at : at + header.size], header))
+        if columns is not None:
+            rows = zip(*map(repeat, prefix), *columns.fields(), strict=False)
+            return list(map(tuple.__new__, repeat(kind), rows))
+    records: list[Any] = []
+    add_records(records, kind, prefix, header, data, at)
+    return records
 
 
 def records_between(chunks: Iterable[Buffer], first: Offset, end: Offset) -> Iterator[Record]:

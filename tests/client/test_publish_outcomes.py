@@ -4,7 +4,7 @@ from nebula import errors as raised
 from nebula.client.core.connections import apis
 from nebula.client.core.connections.connection import Connection
 from nebula.client.core.producing.sender import DUPLICATE_SEQUENCE
-from nebula.client.core.records.building import FAST_FROM, build
+from nebula.client.core.records.building import build
 from nebula.records.batch import read_header
 from nebula.wire import errors
 from tests.client.coordinator import Coordinator
@@ -284,7 +284,7 @@ class TransactionTests(ScriptedCase):
 
     def test_batches_of_any_size_belong_to_their_transaction(self):
         """If this failed, the records of a large batch would survive an abort, or be stored twice after a retry."""
-        for count in (FAST_FROM - 1, FAST_FROM):
+        for count in (1, 100):
             for is_transactional in (False, True):
                 header = read_header(build([(None, b"", (), 0)] * count, 0, (7, 8, 9), is_transactional))
                 observed = header.producer_id, header.producer_epoch, header.base_sequence, header.is_transactional
