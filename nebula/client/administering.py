@@ -79,12 +79,12 @@ class Administration:
         host.lost.check()
 
     @call
-    async def room(self, timeout: float | None = None) -> None:
+    def room(self, timeout: float | None = None) -> Awaitable[None]:
         """Wait until fewer than `buffer_bytes` are unacknowledged.
 
         :raises nebula.errors.BufferFull: the buffer stayed full.
         """
-        return await self._ask(lambda deadline: self._core.publisher.room_by(deadline), timeout)
+        return self._host.live.room(timeout)
 
     @call
     async def cancel_schedule(self, topic: str, schedule_id: str, *, timeout: float | None = None) -> None:

@@ -211,6 +211,10 @@ class ClientHost(ABC):
                 each.mark_read()
             raise
 
+    def room(self, timeout: float | None) -> Awaitable[None]:
+        """Wait until the buffer has space, after all records that were handed to the core before."""
+        return self.run(self.core.publisher.room_by, timeout)
+
     def must_wait_for_space(self) -> bool:
         """Whether a caller has to wait for buffer space before `publish_later`."""
         return False

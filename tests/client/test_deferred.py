@@ -132,9 +132,11 @@ class ClientTests(SynchronousTestCase):
     def test_byte_budget(self) -> None:
         """If this failed, publishing without waiting would grow without a bound."""
         self.memory.result(self.client.publish("stars", None, "first"), self)
+        self.successResultOf(self.client.room())
         first = self.client.publish("stars", None, b"x" * 990)
         self.failureResultOf(self.over(), BufferFull)
         room = self.client.room()
+        self.assertNoResult(room)
         self.assertEqual(self.memory.result(first, self)["offset"] >= 0, True)
         self.successResultOf(room)
 

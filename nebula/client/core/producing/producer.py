@@ -241,6 +241,11 @@ class Producer:
             self._space_waiters.append((size, promise))
         return promise
 
+    @property
+    def has_room(self) -> bool:
+        """Whether a further record would be accepted now."""
+        return self.closed is None and self._fits(1)
+
     def _fits(self, size: int) -> bool:
         return not self.held or self.held + size <= self._settings.buffer_bytes
 
