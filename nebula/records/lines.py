@@ -19,6 +19,7 @@ from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from itertools import islice
+from json.encoder import encode_basestring_ascii as _quote
 from typing import NamedTuple
 
 from nebula.model import Buffer
@@ -91,19 +92,18 @@ def format_line(
 
     :param decoded: JSON text to insert as the "key" or "value" instead of the bytes.
     """
-    row = {
-        "topic": topic,
-        "partition": partition,
-        "offset": offset,
-        "timestamp": timestamp_ms,
-        "key": as_text(key),
-        "value": as_text(value),
-        "headers": [[name, as_text(each)] for name, each in headers],
-    }
-    if not decoded:
-        return json.dumps(row)
-    line = ", ".join(f'"{name}": {decoded.get(name) or json.dumps(each)}' for name, each in row.items())
-    return "{" + line.replace("\r", " ").replace("\n", " ").encode(errors="backslashreplace").decode() + "}"
+    key_text, value_text = (decoded and decoded.get("key")), (decoded and decoded.get("value"))
+    pairs = ", ".join([f"[{_quote(name)}, {_json_of(each)}]" for name, each in headers]) if headers else ""
+    line = (
+        f'{{"topic": {_quote(topic)}, "partition": {partition}, "offset": {offset}, "timestamp": {timestamp_ms}, '
+        f'"key": {key_text or _json_of(key)}, "value": {value_text or _json_of(value)}, "headers": [{pairs}]}}'
+    )
+    return line.replace("\r", " ").replace("\n", " ").encode(errors="backslashreplace").decode() if decoded else line
+
+
+def _json_of(data: Buffer | None) -> str:
+    text = as_text(data)
+    return "null" if text is None else _quote(text)
 
 
 def foreign_fields(names: AbstractSet[str]) -> AbstractSet[str]:

@@ -15,6 +15,7 @@ import select
 import signal
 import sys
 import tempfile
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from hashlib import sha256
@@ -28,29 +29,25 @@ MEMORY, TASK_S = 512 << 20, 5.0
 IDLE_S = 60.0
 """Seconds without a task after which the process ends, and gives its memory back."""
 MAX_DISPLAYED_BYTES = 8 << 20
+DECODING_S = 0.1
+"""Seconds after which a task begins no further value, so that each value has nearly all of `TASK_S`."""
 MAX_REASONS = 20
 """The maximum number of incompatibilities in a result."""
 
 
 def do(task: str, *arguments: Any) -> Any:
-    """Run one task, whose first argument is a `SchemaText`. :raises RegistryRefusal: a schema is not valid."""
-    schema, *rest = (
-        SchemaText(each[0], each[1], tuple(map(tuple, each[2]))) if isinstance(each, list | tuple) else each
-        for each in arguments
-    )
+    """Run one task. The first argument is a `SchemaText`, or for "decode" a list of them.
+
+    :raises RegistryRefusal: a schema is not valid.
+    """
+    if task == "decode":
+        return _decode_values(*arguments)
+    schema, *rest = (_schema_text(each) if isinstance(each, list | tuple) else each for each in arguments)
     parsed_schema: Any = parsed(schema)
     if task == "compare":
         return _compare(parsed_schema, parsed(rest[0]), any(rest[1:]))
     if task == "is_reshaped":
         return is_reshaped(parsed_schema)
-    if task == "decode":
-        try:
-            text = decoded_json(
-                declared_form(parsed_schema) if any(rest[1:]) else parsed_schema, base64.b64decode(arguments[1])
-            )
-        except (UndecodableValue, RecursionError):
-            return None
-        return text if len(text) <= MAX_DISPLAYED_BYTES else None
     with refusing_invalid(schema.kind):
         if task == "validate":
             parsed_schema.validate()
@@ -61,6 +58,30 @@ def do(task: str, *arguments: Any) -> Any:
             return parsed_schema.canonical(False)
         digest = sha256(parsed_schema.canonical(rest[0]).encode()).hexdigest()
         return digest if task == "digest" else (parsed_schema.stored(rest[0]), digest)
+
+
+def _schema_text(fields: Any) -> SchemaText:
+    return SchemaText(fields[0], fields[1], tuple(map(tuple, fields[2])))
+
+
+def _decode_values(schemas: list[Any], values: list[tuple[int, str]], as_declared: bool) -> list[str | None]:
+    """The JSON text of as many of the first values as time and memory allow; None for one that cannot be shown.
+
+    :param values: the index of each value's schema, and its bytes in base64.
+    """
+    texts, size, until = list[str | None](), 0, time.monotonic() + DECODING_S
+    schema_texts = list(map(_schema_text, schemas))
+    for number, data in values:
+        try:
+            schema = parsed(schema_texts[number])
+            text = decoded_json(declared_form(schema) if as_declared else schema, base64.b64decode(data))
+        except (RegistryRefusal, UndecodableValue, RecursionError):
+            text = None
+        texts.append(text if text is not None and len(text) <= MAX_DISPLAYED_BYTES else None)
+        size += len(text or "")
+        if size > MAX_DISPLAYED_BYTES // 8 or time.monotonic() > until:
+            break
+    return texts
 
 
 def _compare(reader: Any, writer: Any, lenient: bool) -> Any:

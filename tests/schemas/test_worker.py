@@ -19,7 +19,8 @@ class WorkerTests(SynchronousTestCase):
         """If this failed, one schema could take all memory or time, or a refusal would end the process."""
         tasks = [
             ["validate", ["AVRO", "{", []]],
-            *(["decode", ["AVRO", '"int"', []], data] for data in ("Ag==", "FA==")),
+            ["decode", [["AVRO", "{", []], ["AVRO", '"int"', []]], [[0, "Ag=="], [1, "Ag=="], [1, "Ag=="]], False],
+            ["decode", [["AVRO", '"int"', []]], [[0, "FA=="]], False],
         ]
         self.patch(worker, "MAX_DISPLAYED_BYTES", 1)
         system = mock.MagicMock(argv=["worker", "folder"])
@@ -28,7 +29,7 @@ class WorkerTests(SynchronousTestCase):
         with mock.patch.multiple(worker, **modules), redirect_stdout(io.StringIO()) as output:
             worker.serve(worker.do, memory=1000, task_s=5.0, idle_s=None)
         refusal, *results = map(json.loads, output.getvalue().splitlines())
-        self.assertEqual((refusal["number"], results), (42201, [{"result": "1"}, {"result": None}]))
+        self.assertEqual((refusal["number"], results), (42201, [{"result": [None, "1"]}, {"result": [None]}]))
         system.setrlimit.assert_has_calls(
             [mock.call(system.RLIMIT_CORE, (0, 0)), mock.call(system.RLIMIT_DATA, (1000, 1000))]
         )

@@ -8,17 +8,23 @@ the order of their names.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping, Sequence
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from importlib.metadata import entry_points
 from typing import Any, Protocol
 
 from nebula.broker.admin.responses.records import RecordPart
 from nebula.model import Buffer
+from nebula.records.record import Record
 
 Decoder = Callable[[str, str, bytes], Any]
 ENTRY_POINT_GROUP = "nebula.decoders"
 MAX_TEXT_LENGTH = 64 << 10
 """The number of characters that are shown. A record may have a MiB, and a page shows thirty records."""
+PARTS = "key", "value"
+DecodedRecord = tuple[Record, Mapping[str, tuple[str, str]]]
+"""A record, and for its "key" and "value", if a schema decodes them, the schema's type and the content as JSON."""
+_find_control_character = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f]").search
 
 
 class RecordSchemas(Protocol):
@@ -26,8 +32,19 @@ class RecordSchemas(Protocol):
 
     def describes(self, topic: str) -> bool: ...
     def decoded(
-        self, topic: str, part: str, data: bytes | None, headers: Sequence[tuple[str, bytes | None]]
-    ) -> tuple[str, str] | None: ...
+        self, topic: str, records: Iterable[Record], parts: Sequence[str], as_declared: bool
+    ) -> Iterator[DecodedRecord]: ...
+
+
+def with_decoded_parts(
+    schemas: RecordSchemas | None,
+    topic: str,
+    records: Iterable[Record],
+    parts: Sequence[str] = PARTS,
+    as_declared: bool = False,
+) -> Iterator[DecodedRecord]:
+    """The records with what their schemas decode, which is nothing without a registry. Not for the reactor's thread."""
+    return ((each, {}) for each in records) if schemas is None else schemas.decoded(topic, records, parts, as_declared)
 
 
 def installed_decoders() -> dict[str, Decoder]:
@@ -77,7 +94,7 @@ def _detect_format(data: bytes, cut: int) -> tuple[str, str]:
         text = data.decode()
     except UnicodeDecodeError:
         return "hex", data[: cut // 2 + 1].hex()
-    if any(char < " " and char not in "\t\r\n" for char in text[:1000]):
+    if _find_control_character(text, 0, 1000):
         return "hex", data[: cut // 2 + 1].hex()
     if text[:1] in ("{", "[") and len(text) <= cut:
         try:

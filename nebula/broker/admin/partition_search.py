@@ -8,6 +8,7 @@ import time
 from base64 import b64encode
 from bisect import bisect_right
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from contextlib import suppress
 from decimal import Decimal, InvalidOperation
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
@@ -16,11 +17,13 @@ from twisted.internet.defer import Deferred
 
 from nebula.broker.admin.decoders import (
     MAX_TEXT_LENGTH,
+    PARTS,
     Decoder,
     RecordSchemas,
     describe_bytes,
     describe_hidden_bytes,
     installed_decoders,
+    with_decoded_parts,
 )
 from nebula.broker.admin.responses.records import RecordPart, RecordRow, Uncommitted
 from nebula.broker.process.jobs import Job, JobRunner
@@ -28,8 +31,9 @@ from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replica_manager import Replicas
 from nebula.model import Buffer, NebulaError, Offset, TopicPartition
 from nebula.records.batch import HEADER_SIZE, Header, walk
+from nebula.records.columns import batch_records
 from nebula.records.compression import decompress
-from nebula.records.record import MAX_RECORDS_BYTES, Record, read_records
+from nebula.records.record import MAX_RECORDS_BYTES, Record
 from nebula.records.tier_objects import AbortedRow
 from nebula.schemas.values import parse_framing
 from nebula.storage import CorruptLog, NotLocal
@@ -150,9 +154,9 @@ class PartitionSearcher:
         until = min(high, end) if chunks else high
         uncommitted = UncommittedRecords(replica.producers.state.transactions.open, aborted.between(low, until))
         tp, marked = TopicPartition(topic, partition), bool(wanted.get("marked"))
-        row = partial(_row, tp, _raw_part if wanted.get(RAW) else partial(self._part, topic, whole))
+        rows = partial(self._rows, tp, bool(wanted.get(RAW)), whole)
         return await self._run(
-            self._scan_chunks(chunks, tp, (low, until), RecordFilter.of(wanted), row, uncommitted, marked)
+            self._scan_chunks(chunks, tp, (low, until), RecordFilter.of(wanted), rows, uncommitted, marked)
         )
 
     async def describe(self, tp: TopicPartition, record: Record, is_raw: bool) -> RecordRow:
@@ -161,7 +165,7 @@ class PartitionSearcher:
         def job() -> Job[RecordRow]:
             self._load_decoders()
             yield
-            return _row(tp, _raw_part if is_raw else partial(self._part, tp.topic, False), record, None)
+            return self._rows(tp, is_raw, False, [record], None)[0]
 
         return await self._run(job())
 
@@ -187,7 +191,7 @@ class PartitionSearcher:
         tp: TopicPartition,
         span: tuple[Offset, Offset],
         wanted: RecordFilter,
-        row: Callable[[Record, Uncommitted | None], RecordRow],
+        rows: Callable[[list[Record], Uncommitted | None], list[RecordRow]],
         uncommitted: UncommittedRecords,
         marked: bool,
     ) -> Generator[None, None, SearchedPiece]:
@@ -201,16 +205,14 @@ class PartitionSearcher:
                 if header.is_control or not header.count:  # a gap has no timestamp
                     continue
                 state = uncommitted.state(header)
-                for record in (
-                    self._matching_records(tp.topic, chunk, at, header, wanted) if marked or state is None else ()
-                ):
-                    if span[0] <= record.offset < span[1]:
-                        if len(found) == MAX_MATCHES:
-                            count += record.offset - max(span[0], header.base_offset)
-                            return SearchedPiece(
-                                found, record.offset, count, nbytes, min(oldest, header.base_timestamp)
-                            )
-                        found.append(row(record, state))
+                if marked or state is None:
+                    matches = self._matching_records(tp.topic, chunk, at, header, span, wanted)
+                    space = MAX_MATCHES - len(found)
+                    found += rows(matches[:space], state)
+                    if len(matches) > space:
+                        until = matches[space].offset
+                        count += until - max(span[0], header.base_offset)
+                        return SearchedPiece(found, until, count, nbytes, min(oldest, header.base_timestamp))
                 count += max(0, min(span[1], header.end_offset) - max(span[0], header.base_offset))
                 oldest = min(oldest, header.base_timestamp)
                 if time.perf_counter() - began > STEP_S:
@@ -218,12 +220,39 @@ class PartitionSearcher:
                     began = time.perf_counter()
         return SearchedPiece(found, span[1], count, nbytes, oldest if count else 0)
 
-    def _part(self, topic: str, whole: bool, record: Record, part: str, data: bytes | None) -> RecordPart | None:
+    def _rows(
+        self, tp: TopicPartition, is_raw: bool, whole: bool, records: list[Record], state: Uncommitted | None
+    ) -> list[RecordRow]:
+        """Records in the API's form."""
+        topic, partition = tp
+        part = _raw_part if is_raw else partial(self._part, topic, whole)
+        return [
+            {
+                "topic": topic,
+                "partition": partition,
+                "offset": record.offset,
+                "ts": record.timestamp / 1000,
+                "timestamp": record.timestamp,
+                "key": part(record, "key", record.key, decoded.get("key")),
+                "value": part(record, "value", record.value, decoded.get("value")),
+                "headers": [{"name": name, "value": part(record, "header", data)} for name, data in record.headers],
+                "transaction": state,
+            }
+            for record, decoded in with_decoded_parts(None if is_raw or self._hide else self._schemas, topic, records)
+        ]
+
+    def _part(
+        self,
+        topic: str,
+        whole: bool,
+        record: Record,
+        part: str,
+        data: bytes | None,
+        decoded: tuple[str, str] | None = None,
+    ) -> RecordPart | None:
         """A key, a value or a header's value for display."""
         if self._hide or data is None:
             return describe_hidden_bytes(data)
-        schemas = self._schemas if part != "header" else None
-        decoded = schemas.decoded(topic, part, data, record.headers) if schemas is not None else None
         found = describe_bytes(data, topic, part, self._decoders, 1 << 30 if whole else MAX_TEXT_LENGTH, decoded)
         if found is None or whole or (decoded is None and found["kind"] not in (self._decoders or ())):
             return found
@@ -234,53 +263,39 @@ class PartitionSearcher:
         return found
 
     def _matching_records(
-        self, topic: str, chunk: Buffer, at: int, header: Header, wanted: RecordFilter
+        self, topic: str, chunk: Buffer, at: int, header: Header, span: tuple[Offset, Offset], wanted: RecordFilter
     ) -> list[Record]:
         """The wanted records of one batch. Keys and values that have a schema are judged as they are shown."""
         if header.newest_ms < wanted.from_ms:
             return []
-        schemas, parts = self._schemas, [part for part in ("key", "value") if wanted.said[part]]
-        if parts and schemas is not None and schemas.describes(topic):
-
-            def as_shown(record: Record) -> Record:
-                found = {part: schemas.decoded(topic, part, getattr(record, part), record.headers) for part in parts}
-                texts: dict[str, Any] = {part: each[1].encode() for part, each in found.items() if each}
-                return record._replace(**texts)
-
-            return [record for record in read_records(chunk, at) if wanted.matches(as_shown(record))]
-        data = bytes(chunk[at + HEADER_SIZE : at + header.size])
-        if not wanted.may_be_in(decompress(header.codec, data, MAX_RECORDS_BYTES) if header.codec else data):
-            return []
-        return [record for record in read_records(chunk, at) if wanted.matches(record)]
+        schemas, parts = self._schemas, [part for part in PARTS if wanted.said[part]]
+        is_decoded = parts and schemas is not None and schemas.describes(topic)
+        if not is_decoded:
+            data = bytes(chunk[at + HEADER_SIZE : at + header.size])
+            if not wanted.may_be_in(decompress(header.codec, data, MAX_RECORDS_BYTES) if header.codec else data):
+                return []
+        low, high = span
+        records = [record for record in batch_records(chunk, at, header) if low <= record.offset < high]
+        if not is_decoded:
+            return list(filter(wanted.matches, records))
+        return [each[0] for each in with_decoded_parts(schemas, topic, records, parts) if wanted.matches(_shown(*each))]
 
 
-def _raw_part(_record: Record, _part: str, data: bytes | None) -> RecordPart | None:
+def _shown(record: Record, decoded: Mapping[str, tuple[str, str]]) -> Record:
+    texts: dict[str, Any] = {part: text.encode() for part, (_kind, text) in decoded.items()}
+    return record._replace(**texts)
+
+
+def _raw_part(_record: Record, _part: str, data: bytes | None, _decoded: object = None) -> RecordPart | None:
     return None if data is None else {"kind": RAW, "text": b64encode(data).decode(), "bytes": len(data), "cut": False}
-
-
-def _row(
-    tp: TopicPartition,
-    part: Callable[[Record, str, bytes | None], RecordPart | None],
-    record: Record,
-    state: Uncommitted | None,
-) -> RecordRow:
-    """A record in the API's form."""
-    return {
-        "topic": tp.topic,
-        "partition": tp.partition,
-        "offset": record.offset,
-        "ts": record.timestamp / 1000,
-        "timestamp": record.timestamp,
-        "key": part(record, "key", record.key),
-        "value": part(record, "value", record.value),
-        "headers": [{"name": name, "value": part(record, "header", value)} for name, value in record.headers],
-        "transaction": state,
-    }
 
 
 FIELD = re.compile(r"([^=]+)=(.*)", re.DOTALL)
 JSON_START = re.compile(rb"(?:\xef\xbb\xbf)?\s*[{\[]")
+MAX_PATTERN_LENGTH = 20
+"""The characters of a value that a pattern looks for. A search can take that many steps for each byte."""
 FieldTest = Callable[[bytes | None], bool]
+_parse_json = json.JSONDecoder(parse_float=Decimal, parse_int=Decimal).decode
 
 
 class RecordFilter:
@@ -332,7 +347,23 @@ def _compile_test(text: str) -> FieldTest | None:
     if field is None:
         return lambda data: data is not None and part in data
     path, value = field.groups()
-    return lambda data: data is not None and (part in data or _has_json_field(data, path, value))
+    find_value = re.compile(b"|".join(_spellings(value))).search
+    return lambda data: (
+        data is not None and find_value(data) is not None and (part in data or _has_json_field(data, path, value))
+    )
+
+
+def _spellings(value: str) -> Iterator[bytes]:
+    """Patterns of which one occurs in any text that has this value, also as JSON. Most records then need no parsing."""
+    if value.startswith(("{", "[")):  # its whitespace may differ
+        yield b""
+    yield re.escape(value.encode()[:MAX_PATTERN_LENGTH])
+    if not value.isprintable() or {*value} & {*'/"\\'}:
+        yield rb"\\"
+    yield rb"\\u00[2-7]" if value.isascii() else rb"\\u"
+    with suppress(InvalidOperation):  # an equal number has the same digits, apart from zeros at both ends
+        digits = "".join(map(str, Decimal(value).as_tuple().digits)).rstrip("0")
+        yield r"\.?".join(digits[:MAX_PATTERN_LENGTH]).encode()
 
 
 def _has_json_field(data: bytes, path: str, value: str) -> bool:
@@ -340,9 +371,7 @@ def _has_json_field(data: bytes, path: str, value: str) -> bool:
     if not JSON_START.match(data):
         return False
     try:
-        return any(
-            _is_value(each, value) for each in _at(json.loads(data, parse_float=Decimal, parse_int=Decimal), path)
-        )
+        return any(_is_value(each, value) for each in _at(_parse_json(data.decode("utf-8-sig", "surrogatepass")), path))
     except (ValueError, RecursionError):
         return False
 

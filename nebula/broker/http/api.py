@@ -228,8 +228,10 @@ class SearchResource(JsonResource):
                 request.setHeader(b"content-disposition", f'attachment; filename="{name}.{extension}"'.encode())
 
             def encode_line(line: SearchLine) -> bytes:
-                self.reader(request)
-                return format_line(line)
+                chunk = format_line(line)
+                if chunk or "record" not in line:
+                    self.reader(request)
+                return chunk
 
             try:
                 if not disconnected:

@@ -19,6 +19,11 @@ SAMPLE_RECORDS, SAMPLE_BYTES = 1000, 8 << 20
 """The records and bytes sampled to choose a table's columns, because the header is sent before the rest is found."""
 MAX_COLUMNS, MAX_DEPTH = 500, 8
 EPOCH = datetime.fromtimestamp(0, UTC)
+WRITE_BYTES = 64 << 10
+"""The bytes of a download that are written together."""
+_encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), allow_nan=False).encode
+_decode = json.JSONDecoder(parse_float=JsonNumber, parse_constant=int).decode
+"""Parses JSON. `int` rejects NaN and Infinity, which are not JSON."""
 
 
 class IncompleteDownload(NebulaError):
@@ -27,24 +32,31 @@ class IncompleteDownload(NebulaError):
 
 def encoded(response: object) -> bytes:
     """Encode a response as JSON. :raises ValueError: it has a non-finite number, which browsers cannot parse."""
-    return json.dumps(response, ensure_ascii=False, separators=(",", ":"), allow_nan=False).encode("utf-8", "replace")
+    return _encode(response).encode("utf-8", "replace")
 
 
 def form_of(download: str) -> tuple[str, bytes, Callable[[SearchLine], bytes]]:
-    """The file extension, content type and line encoder that the parameter `download` selects."""
+    """The file extension, content type and line encoder that the parameter `download` selects.
+    The encoder returns the bytes to write now."""
     if download in ("", "0"):
         return "", LINES, lambda line: encoded(line) + b"\n"
     table = RecordTable()
     forms = {"csv": table.add, "json": _json_line}
     encode_record = forms.get(download, lambda record: encoded(record) + b"\n")
+    unsent = bytearray()
 
     def encode_line(line: SearchLine) -> bytes:
         if "record" in line:
-            return encode_record(line["record"])
-        why = line["searched"]["why"]
-        if why not in (None, "end", "limit"):
+            unsent.extend(encode_record(line["record"]))
+            if len(unsent) < WRITE_BYTES:
+                return b""
+        elif (why := line["searched"]["why"]) not in (None, "end", "limit"):
             raise IncompleteDownload(why)
-        return table.begin() if why and download == "csv" else b""
+        elif why and download == "csv":
+            unsent.extend(table.begin())
+        chunk = bytes(unsent)
+        unsent.clear()
+        return chunk
 
     return ("csv", TABLE, encode_line) if download == "csv" else ("jsonl", LINES, encode_line)
 
@@ -56,33 +68,35 @@ def _text(part: RecordPart | None) -> str | None:
     return as_text(bytes.fromhex(part["text"].partition(" ")[0]) if is_hex else part["text"].encode(errors="replace"))
 
 
-def _structure(part: RecordPart | None) -> object:
-    """The object or list that a value is, with its numbers as they are written; None if it is neither."""
-    if part is None or part["kind"] in ("text", "hex") or not part["text"].startswith(("{", "[")):
+def _structure_text(part: RecordPart | None) -> str | None:
+    """The text of a value that is a JSON object or array; None for any other value."""
+    if part is None or part["kind"] in ("text", "hex") or not (text := part["text"]).startswith(("{", "[")):
         return None
+    # Python has parsed or written the text already, but it accepts these words as numbers.
+    return None if ("NaN" in text or "Infinity" in text) and _parsed(text) is None else text
+
+
+def _parsed(text: str | None) -> object:
+    """An object or array, with its numbers as they are written; None if there is no text, or it is not JSON."""
     try:
-        # `int` rejects NaN, which is not JSON.
-        return json.loads(part["text"], parse_float=JsonNumber, parse_constant=int)
+        return None if text is None else _decode(text)
     except (ValueError, ArithmeticError, RecursionError):
         return None
 
 
 def _json_line(record: RecordRow) -> bytes:
     """Encode a record as a line. A JSON value is copied verbatim, so that long numbers keep their digits."""
-    value = record["value"]
-    head = {
-        "topic": record["topic"],
-        "partition": record["partition"],
-        "offset": record["offset"],
-        "timestamp": record["timestamp"],
-        "key": _text(record["key"]),
-        "headers": [[each["name"], _text(each["value"])] for each in record["headers"]],
-    }
-    if value is None or _structure(value) is None:
-        return encoded({**head, "value": _text(value)}) + b"\n"
-    return encoded(head)[:-1] + b',"value":%s}\n' % value["text"].replace("\n", " ").replace("\r", " ").encode(
-        "utf-8", "replace"
-    )
+    structure = _structure_text(record["value"])
+    value = structure.replace("\n", " ").replace("\r", " ") if structure else _quoted(record["value"])
+    headers = ",".join([f"[{_encode(each['name'])},{_quoted(each['value'])}]" for each in record["headers"]])
+    return (
+        f'{{"topic":{_encode(record["topic"])},"partition":{record["partition"]},"offset":{record["offset"]},'
+        f'"timestamp":{record["timestamp"]},"key":{_quoted(record["key"])},"headers":[{headers}],"value":{value}}}\n'
+    ).encode("utf-8", "replace")
+
+
+def _quoted(part: RecordPart | None) -> str:
+    return "null" if part is None else _encode(_text(part))
 
 
 def _fields(name: str, value: object, depth: int = 0) -> Iterator[tuple[str, object]]:
@@ -114,7 +128,7 @@ class RecordTable:
 
     def add(self, record: RecordRow) -> bytes:
         """Add a record, and return the bytes that can be sent now."""
-        structure = _structure(record["value"])
+        structure = _parsed(_structure_text(record["value"]))
         row: dict[str, object] = {
             "partition": record["partition"],
             "offset": record["offset"],

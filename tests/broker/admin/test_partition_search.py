@@ -97,7 +97,11 @@ class PieceTests(SynchronousTestCase):
 
     def test_values_are_matched_as_their_schema_shows_them(self):
         """If this failed, no field of an Avro record could be searched for."""
-        schemas = Mock(decoded=lambda _topic, _part, data, _headers: ("avro", f'{{"id": {data[:1].decode()}}}'))
+
+        def decoded(_topic, records, _parts, _as_declared):
+            return ((each, {"value": ("avro", f'{{"id": {each.value[:1].decode()}}}')}) for each in records)
+
+        schemas = Mock(decoded=decoded)
         (row,) = self.scan(0, 9, schemas=schemas, value="id=1").records
         self.assertEqual((row["offset"], row["value"]["text"], row["value"]["base64"]), (1, '{"id": 1}', "MQ=="))
 
@@ -129,6 +133,12 @@ class FieldTests(SynchronousTestCase):
             ("tags.app.name=x", b'{"tags": {"app.name": "x"}}'),
             ("items.sku=b", b'[{"items": [{"sku": 7}, {"sku": "b"}]}]'),
             ("tags=b", b'{"tags": ["a", "b"]}'),
+            ("total=12.50", b'{"total": 1.25e1}'),
+            ("total=0", b'{"total": 0.0}'),
+            ("city=Köln", rb'{"city": "K\u00f6ln"}'),
+            ("url=a/b", rb'{"url": "a\/b"}'),
+            ("tag=<b>", rb'{"tag": "\u003cb\u003e"}'),
+            ("pair=[1, 2]", b'\xef\xbb\xbf{"pair":[1,2]}'),
         ):
             record = Record(0, 0, None, value, ())
             found = RecordFilter(value=wanted)

@@ -16,15 +16,17 @@ import os
 import subprocess
 import sys
 import threading
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 from hashlib import sha256
+from itertools import repeat
 from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
 
 from twisted.internet.defer import CancelledError, Deferred, DeferredLock, TimeoutError
 
+from nebula.broker.admin.decoders import DecodedRecord
 from nebula.broker.calls.errors import OtherTerm
 from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.creation import TopicCreation
@@ -40,7 +42,7 @@ from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.configs import FENCED, effective_config, is_being_promoted
 from nebula.model import NebulaError, NodeName, NotLeading
 from nebula.records.batch import RefusedBatch
-from nebula.records.record import HeaderPair, build_batch
+from nebula.records.record import Record, build_batch
 from nebula.schemas import RegistryRefusal, SchemaText
 from nebula.schemas.api import RegistryCall, RegistryRequest
 from nebula.schemas.store import DEFAULT, SCHEMAS_TOPIC, context_of
@@ -53,6 +55,8 @@ MAX_PENDING_REQUESTS = 200
 MAX_CACHE_BYTES = 16 << 20
 """The maximum size of the cached results of the parser. Every producer sends its schemas again when it starts."""
 DECODER_BACKOFF_S = 60.0
+MAX_DECODED_RECORDS, MAX_DECODED_BYTES = 500, 256 << 10
+"""The records, and their size in memory, at which a task of the decoder is full."""
 NO_LEADER = f"The topic {SCHEMAS_TOPIC} has no leader right now, or cannot accept a write"
 NOT_ON_DISK = "but no quorum has it on disk yet; a disk may be full"
 Aside = Callable[[Callable[[], Any]], Awaitable[Any]]
@@ -417,32 +421,65 @@ class SchemaRegistry(NodeService):
         return found
 
     def decoded(
-        self, topic: str, part: str, data: bytes | None, headers: Sequence[HeaderPair], as_declared: bool = False
-    ) -> tuple[str, str] | None:
-        """Return the schema type of a key or value and its content as JSON; None if unknown. Do not call this on the
-        reactor thread.
+        self, topic: str, records: Iterable[Record], parts: Sequence[str], as_declared: bool
+    ) -> Iterator[DecodedRecord]:
+        """Decode the keys or values of records, many in each task of the decoder. Not for the reactor's thread.
 
         With authorization, the schema's subject must begin with the topic's name; otherwise a record could reveal any
         schema's fields.
         """
-        framed, store = parse_framing(data, headers, part), self._schemas.store
-        if framed is None or self._undecodable_until.get(topic, 0) > self._clock.seconds():
-            return None
-        found = store.named(framed[0], f"{topic}-{part}")
+        schema_named = cache(partial(self._schema_named, topic))
+        for group in _groups(records):
+            wanted = {
+                (at, part): (schema, framed[1])
+                for at, record in enumerate(group)
+                for part in parts
+                if (framed := parse_framing(data := getattr(record, part), record.headers, part))
+                and (schema := schema_named(part, framed[0], may_be_long(data)))
+            }
+            results = self._decode(topic, list(wanted.values()), as_declared)
+            for at, record in enumerate(group):
+                yield record, {part: found for part in parts if (at, part) in wanted and (found := next(results))}
+
+    def _schema_named(self, topic: str, part: str, name: int | str, may_be_number: bool) -> SchemaText | None:
+        store = self._schemas.store
+        found = store.named(name, f"{topic}-{part}")
         found = [each for each in found if not self._authorizer.enabled or _belongs_to_topic(each.subject, topic)]
-        if isinstance(framed[0], int) and may_be_long(data):
+        if isinstance(name, int) and may_be_number:
             found = [each for each in found if may_describe(each.subject, topic, part)]
-        if not found:
-            return None
         try:
-            text = self._decoder.do(
-                "decode",
-                store.text(found[0].subject, found[0].content),
-                base64.b64encode(framed[1]).decode(),
-                as_declared,
-            )
-        except RegistryRefusal as refused:
-            if refused.number == 42209:
-                self._undecodable_until[topic] = self._clock.seconds() + DECODER_BACKOFF_S
+            return store.text(found[0].subject, found[0].content) if found else None
+        except RegistryRefusal:
             return None
-        return None if text is None else (found[0].kind.lower(), text)
+
+    def _decode(
+        self, topic: str, values: list[tuple[SchemaText, bytes]], as_declared: bool
+    ) -> Iterator[tuple[str, str] | None]:
+        """The schema type and the JSON text of each value; None if it cannot be decoded."""
+        numbers = {schema: at for at, schema in enumerate({schema for schema, _data in values})}
+        rows, done = [(numbers[schema], base64.b64encode(data).decode()) for schema, data in values], 0
+        while done < len(rows) and self._undecodable_until.get(topic, 0) <= self._clock.seconds():
+            try:
+                texts = self._decoder.do("decode", list(numbers), rows[done:], as_declared)
+            except RegistryRefusal as refused:
+                if refused.number == 42209:
+                    self._undecodable_until[topic] = self._clock.seconds() + DECODER_BACKOFF_S
+                break
+            for text in texts:
+                yield None if text is None else (values[done][0].kind.lower(), text)
+                done += 1
+        yield from repeat(None, len(rows) - done)
+
+
+def _groups(records: Iterable[Record]) -> Iterator[list[Record]]:
+    """The records in groups for the decoder."""
+    group, size = list[Record](), 0
+    for record in records:
+        group.append(record)
+        size += len(record.key or b"") + len(record.value or b"")
+        for name, content in record.headers:
+            size += len(name) + len(content or b"") + 100
+        if len(group) == MAX_DECODED_RECORDS or size >= MAX_DECODED_BYTES:
+            yield group
+            group, size = [], 0
+    yield group

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -25,7 +26,7 @@ from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.lifecycle.service import NodeService
 from nebula.broker.process.clock import DatedClock
-from nebula.broker.process.jobs import Job, JobRunner
+from nebula.broker.process.jobs import REST_S, Job, JobRunner
 from nebula.broker.replicas.commit_budget import CommitBudget
 from nebula.broker.schedules.service import Schedules
 from nebula.broker.settings import NodeSettings
@@ -182,12 +183,14 @@ def _allowed_methods(call: HttpCall) -> str:
 
 def run_in_thread(jobs: JobRunner, rest: bool, function: Callable[[], Any]) -> Deferred[Any]:
     """Run a function on another thread.
-    With `rest`, for CPU-bound work, the thread then pauses for as long as it ran."""
+    With `rest`, for CPU-bound work, the thread then pauses for as long as it ran, unless that was less than
+    the shortest pause."""
     outcome: Deferred[Any] = Deferred()
 
     def job() -> Job[Any]:
+        began = time.thread_time()
         result = function()
-        if rest:
+        if rest and time.thread_time() - began >= REST_S:
             yield
         return result
 

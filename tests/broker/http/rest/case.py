@@ -16,6 +16,7 @@ from nebula.broker.http.rest.service import RestService, run_in_thread
 from nebula.broker.http.rest.table_process import TableTasks
 from nebula.broker.schedules.service import Schedules
 from nebula.broker.schedules.transactions import TransactionCalls
+from nebula.records.record import Record
 from nebula.schemas.__main__ import do
 from tests.broker.http.nodes import InterceptedCalls, finish
 from tests.support.simulator.broker import ManualBroker
@@ -121,12 +122,8 @@ class RestCase(SynchronousTestCase):
 
     def body_of(self, reply):
         """The rest of a streamed response."""
-
-        async def read():
-            return b"".join([piece async for piece in reply.body])
-
         self.assertEqual(reply.status, 200, reply.body)
-        return finish(self.node, read())
+        return finish(self.node, read_all(reply))
 
     def next_piece(self, reply):
         """The next bytes of a streamed response."""
@@ -143,11 +140,20 @@ class RestCase(SynchronousTestCase):
         response = self.json(f"POST /subjects/{subject}/versions", {"schema": json.dumps(schema)})
         return response.get("id") or response["error_code"]
 
+    def decoded(self, topic, value, headers=()):
+        """The schema type and the JSON text of a value; None if the registry does not decode it."""
+        ((_record, found),) = self.registry.decoded(topic, [Record(0, 0, None, value, headers)], ["value"], False)
+        return found.get("value")
+
     def throttle(self, api, milliseconds):
         """Report an exceeded quota in the responses of an API."""
         self.kafka.handlers[api] = lambda _body, execute: maybeDeferred(execute).addCallback(
             lambda response: response | {"throttle_time_ms": milliseconds}
         )
+
+
+async def read_all(reply):
+    return b"".join([piece async for piece in reply.body])
 
 
 def lines(*rows):

@@ -6,16 +6,17 @@ import json
 import re
 from uuid import UUID
 
-from twisted.internet.defer import maybeDeferred, succeed
+from twisted.internet.defer import Deferred, maybeDeferred, succeed
 
 from nebula.broker.admin.console_users import CredentialsRequired
 from nebula.broker.admin.source import EVENTS, RecordRequestRefused
 from nebula.broker.http.rest import records, table_process
+from nebula.cluster.access.quotas import AlterQuotas
 from nebula.cluster.commands import AddPartitions, CreateTopic, DeleteTopic
 from nebula.model import NebulaError
 from nebula.schemas.store import SCHEMAS_TOPIC, SchemaStore
 from tests.broker.http.nodes import SECURED, allow_only, append, end_transaction, finish
-from tests.broker.http.rest.case import RestCase, framed
+from tests.broker.http.rest.case import RestCase, framed, read_all
 from tests.schemas.test_kinds import ID, record
 
 TIER = "quick"
@@ -192,6 +193,24 @@ class StreamTests(ReadingCase):
         self.assertEqual(self.values(whole), "yz")
         self.next_piece(chosen)
         self.assertEqual(self.next_piece(chosen), ": still here\n\n")
+
+    def fetches_for_a_record(self, *users):
+        """The number of fetches with which a stream of each user gets a new record."""
+        streams = []
+        for self.user in users:
+            streams.append(self.reply(f"{GET}?format=events&partition=1&limit=1"))
+            self.next_piece(streams[-1])
+        before = len(self.kafka.bodies("Fetch"))
+        pieces = [Deferred.fromCoroutine(read_all(each)) for each in streams]
+        append(self.node, "orders", b"y", partition=1)
+        self.assertEqual([finish(self.node, each).count(b'"value": "y"') for each in pieces], [1] * len(users))
+        return len(self.kafka.bodies("Fetch")) - before
+
+    def test_only_streams_of_one_user_without_a_quota_share_a_fetch(self):
+        """If this failed, each stream would cost a fetch, or get records past its ACLs or without paying its quota."""
+        self.assertEqual(self.fetches_for_a_record("ann", "ann", "ann", "bob"), 2)
+        self.node.submit(AlterQuotas((("user", "ann"),), (("consumer_byte_rate", 1e6),)))
+        self.assertEqual(self.fetches_for_a_record("ann", "ann", "ann", "bob", "bob"), 4)
 
     def test_a_stream_of_a_deleted_topic(self):
         """If this failed, a browser would skip the first records of a recreated topic, or stop trying."""

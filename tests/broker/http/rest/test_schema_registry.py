@@ -16,7 +16,9 @@ from nebula.broker.http.rest import registry
 from nebula.broker.http.rest.calls import change_schema_registry
 from nebula.cluster.access.acls import AddRules
 from nebula.cluster.configs import FENCED
+from nebula.records.record import Record
 from nebula.schemas import RegistryRefusal
+from nebula.schemas import __main__ as worker
 from nebula.schemas.store import SCHEMAS_TOPIC, SchemaStore
 from tests.broker.http.nodes import SECURED, acl, allow_all_but, allow_only, append, finish, replica_of, stored
 from tests.broker.http.rest.case import RestCase, framed
@@ -187,18 +189,31 @@ class DecodingTests(RestCase):
             ("copy", b"\2a", ("avro", '"a"')),
             ("orders", b"\4a", None),
         ):
-            self.assertEqual(self.registry.decoded(topic, "value", framed(1, payload), ()), expected)
+            self.assertEqual(self.decoded(topic, framed(1, payload)), expected)
         self.assertEqual(self.registry.texts("copy").keys() & {" 1", "value 1", "latest"}, {" 1"})
+
+    def test_records_are_decoded_together(self):
+        """If this failed, each record would wait for the decoder, or get the content of another one."""
+        self.assertEqual([self.register("orders-value", "string"), self.register("orders-key", "int")], [1, 2])
+        parts = [(framed(2, b"\2"), framed(1, b"\2a")), (None, framed(1, b"\4a")), (b"k", framed(1, b"\2b"))]
+        records = [Record(0, 0, key, value, ()) for key, value in parts] * 3
+        expected = [{"key": ("avro", "1"), "value": ("avro", '"a"')}, {}, {"value": ("avro", '"b"')}] * 3
+        self.patch(registry, "MAX_DECODED_RECORDS", 5)
+        for seconds, tasks in (60, 2), (-1, 12):
+            self.patch(worker, "DECODING_S", seconds)
+            with mock.patch.object(self.processes[1], "run", wraps=worker.do) as run:
+                found = list(self.registry.decoded("orders", records, ("key", "value"), False))
+            self.assertEqual((found, run.call_count), (list(zip(records, expected, strict=True)), tasks))
 
     def test_a_topic_that_ends_the_decoder_is_skipped_for_a_while(self):
         """If this failed, each record of a search would start a new decoder, and exhaust it again."""
         self.register("orders-value", "int")
-        value = "value", framed(1, b"\2"), ()
+        value = framed(1, b"\2")
         with mock.patch.object(self.processes[1], "run", side_effect=RegistryRefusal(TOO_LARGE, "out of memory")):
-            self.assertIsNone(self.registry.decoded("orders", *value))
-        self.assertEqual([self.registry.decoded(topic, *value) for topic in ("orders", "copy")], [None, ("avro", "1")])
+            self.assertIsNone(self.decoded("orders", value))
+        self.assertEqual([self.decoded(topic, value) for topic in ("orders", "copy")], [None, ("avro", "1")])
         self.node.step_on(registry.DECODER_BACKOFF_S)
-        self.assertEqual(self.registry.decoded("orders", *value), ("avro", "1"))
+        self.assertEqual(self.decoded("orders", value), ("avro", "1"))
 
 
 class PermissionTests(RestCase):
@@ -222,7 +237,7 @@ class PermissionTests(RestCase):
         """If this failed, a record would reveal the fields of a schema that its reader may not see."""
         self.assertEqual([self.register("orders-value", kind) for kind in ("int", "long")], [1, 2])
         self.reply("DELETE /subjects/orders-value/versions/2")
-        decoded = [self.registry.decoded(topic, "value", framed(1, b"\2"), ()) for topic in ("orders", "order")]
+        decoded = [self.decoded(topic, framed(1, b"\2")) for topic in ("orders", "order")]
         self.assertEqual((decoded, self.registry.texts("order")), ([("avro", "1"), None], {}))
         texts = self.registry.texts("orders")
         self.assertEqual((texts["latest"].text, texts["value 2"].text, "key 1" in texts), ('"int"', '"long"', False))
@@ -232,7 +247,7 @@ class PermissionTests(RestCase):
         self.register("secret-orders-value", "int")
         guid = UUID(self.json("GET /schemas/ids/1")["guid"]).bytes
         for record in (framed(1, b"\2"), ()), (b"\2", [("__value_schema_id", b"\1" + guid)]):
-            decoded = [self.registry.decoded(topic, "value", *record) for topic in ("orders", "secret-orders")]
+            decoded = [self.decoded(topic, *record) for topic in ("orders", "secret-orders")]
             self.assertEqual(decoded, [None, ("avro", "1")])
         self.assertEqual(self.registry.texts("orders"), {})
 

@@ -1,0 +1,41 @@
+"""One Kafka fetch for all HTTP readers that would send the same one, as the streams of a popular page do."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine, Hashable
+from typing import Any
+
+from twisted.internet.defer import Deferred
+
+from nebula.broker.control.view import ClusterView
+from nebula.broker.kafka.connection import Caller
+from nebula.cluster.access.quotas import FETCHED, TIME
+
+
+class SharedFetches:
+    """The fetches in flight, and the readers that wait for each.
+
+    Readers share a fetch only if they have the same user and address, so the same ACLs apply to them. Readers with a
+    quota never do, so that it charges each of them for what it receives.
+    """
+
+    def __init__(self, cluster: ClusterView, client_id: str) -> None:
+        self._cluster, self._client_id = cluster, client_id
+        self._waiting: dict[Hashable, list[Deferred[Any]]] = {}
+
+    def join(self, caller: Caller, request: Hashable, fetch: Callable[[], Coroutine[Any, Any, Any]]) -> Deferred[Any]:
+        """The result of `fetch`, or of one in flight with an equal `request`. The result must not be modified."""
+        key = object() if self._has_quota(caller) else (caller.principal, caller.host, request)
+        waiting = self._waiting.setdefault(key, [])
+        waiting.append(result := Deferred[Any]())
+        if len(waiting) == 1:
+            Deferred.fromCoroutine(fetch()).addBoth(self._deliver, key)
+        return result
+
+    def _has_quota(self, caller: Caller) -> bool:
+        quotas, user = self._cluster.state.access.quotas, caller.principal.partition(":")[2]
+        return bool(quotas.rows) and any(quotas.find(key, user, self._client_id) for key in (FETCHED, TIME))
+
+    def _deliver(self, outcome: object, key: Hashable) -> None:
+        for each in self._waiting.pop(key):
+            each.callback(outcome)  # a Failure too
