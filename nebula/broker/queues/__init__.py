@@ -7,7 +7,7 @@ A job passes four modules:
 
 1. `share_fetch`: handles ShareFetch and ShareAcknowledge. Begin here.
 2. `delivery`: reads the log, and locks records for a member.
-3. `led_partition`: one partition as a group reads it. It applies acknowledgements, and expires locks.
+3. `led_partition`: one partition as a group reads it. It applies acknowledgements, and keeps the locks.
 4. `states`: stores the partition's new state in ``__share_group_state``. The response waits for that.
 
 Around that path:

@@ -20,6 +20,7 @@ from nebula.cluster.shares import RecordSpan, SharePartition, ShareRefused, Shar
 from nebula.cluster.shares.acknowledgements import AcknowledgementBatch, ShareOutcome
 from nebula.cluster.shares.records import UNKNOWN, ShareKey, ShareState
 from nebula.cluster.shares.settings import BY_DURATION, EARLIEST, duration_ms
+from nebula.cluster.shares.spans import OffsetRange
 from nebula.cluster.shares.volatile import UncountedDeliveries, VolatileState
 from nebula.cluster.wrapping import wrap_counter
 from nebula.errors.words import format_count
@@ -45,7 +46,7 @@ FATAL_ERRORS = RESET_OR_DELETED | {errors.FENCED_LEADER_EPOCH, errors.UNKNOWN_SE
 """Write errors after which this leader must stop serving the partition."""
 LATE_ACCEPT_S = 2.0
 """Seconds for which a new leader withholds the records of earlier terms from workers, so that they can accept the
-finished ones. A worker notices the change within half a second, and reconnects within one."""
+finished ones and reclaim the running ones. A worker notices the change, and reconnects, within a second."""
 
 
 OnStored = Callable[[int], None]
@@ -398,7 +399,7 @@ class LedSharePartition:
         self._unwatch()
         self.queue.ended(self)
         if self.queue.limiter is not None:
-            self.queue.limiter.forget(self)
+            self.queue.limiter.forget(self, LATE_ACCEPT_S)
         callers = [*(self._in_flight.callers if self._in_flight is not None else ()), *self._waiting]
         self._in_flight, self._waiting = None, []
         self._call_back(callers, code)
@@ -421,6 +422,36 @@ class LedSharePartition:
             self.notify_available()
         if self.queue.limiter is not None:
             self.queue.limiter.note_settled()
+
+    def reclaim(self, member: str, running: Sequence[OffsetRange], may_block: bool) -> list[OffsetRange]:
+        """Keep a worker's running records locked, or lock them again. Returns those that no other member can get.
+
+        :raises ShareRefused: the partition is not served, or its group forbids renewals.
+        """
+        machine, settings, log_start = self.machine, self.settings.for_member(may_block), self.replica.log_start
+        if self.end_code or machine is None:
+            raise ShareRefused(self.end_code or errors.COORDINATOR_LOAD_IN_PROGRESS)
+        if not settings.renew_enabled:
+            raise ShareRefused(errors.INVALID_RECORD_STATE, "The group has share.renew.acknowledge.enable=false.")
+        delivered_end, acquired = max(machine.end, self.volatile.earlier_end), machine.acquired_count
+        delivered = [OffsetRange(first, min(end, delivered_end)) for first, end in running if first < delivered_end]
+        held = machine.reclaim(member, delivered, self._clock.seconds(), settings)
+        if self.queue.limiter is not None and machine.acquired_count > acquired:
+            self.queue.limiter.note_reclaimed(self)
+        deleted = [OffsetRange(first, min(end, log_start)) for first, end in running if first < log_start]
+        return deleted + held
+
+    def disown(self, member: str) -> None:
+        """Begin a worker's new session. It may have missed a response, so it keeps only the jobs that it reclaims."""
+        if self.machine is not None:
+            self.machine.disown(member, self._clock.seconds() + LATE_ACCEPT_S)
+
+    def resume_after_stall(self, now: float, stall_s: float) -> None:
+        """Give workers time to renew and reclaim their locks, which they could not while this node stood still."""
+        if self.machine is not None:
+            self.machine.extend_worker_locks(now + LATE_ACCEPT_S)
+        if self.volatile.withheld_until:
+            self.volatile.withheld_until = min(self.volatile.withheld_until + stall_s, now + LATE_ACCEPT_S)
 
     def release(self, member: str) -> None:
         """Release the records of a member whose session has ended."""

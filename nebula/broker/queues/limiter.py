@@ -63,6 +63,8 @@ class ShareLimiter:
         self._queue, self._ask, self._clock = queue, ask, clock
         self._busy = set(partitions)
         """The partitions that may have running jobs."""
+        self._moved: list[tuple[float, int]] = []
+        """For each partition that this node has ceased to serve, until when its running jobs count, and how many."""
         self._slots = self._tokens = 0
         self._slots_until = self._tokens_until = self._wants_tokens_until = self._reserved_until = -math.inf
         self._peak = self._earlier_peak = 0
@@ -109,6 +111,11 @@ class ShareLimiter:
         self._tokens, self._reserved_until = max(0, self._tokens - count), -math.inf
         self._peak = max(self._peak, self._running())
 
+    def note_reclaimed(self, partition: LimitedPartition) -> None:
+        """Count jobs that were running before this node served their partition. They use no tokens."""
+        self._busy.add(partition)
+        self.report_now()
+
     def reserve(self, now: float) -> None:
         """Keep the next delivery for a job that must run alone. Otherwise the other partitions would always get it."""
         self._reserved_until = now + RESERVATION_S
@@ -119,14 +126,17 @@ class ShareLimiter:
             self._queue.offer_withheld()
             self._report_soon()
 
-    def forget(self, partition: LimitedPartition) -> None:
-        """Stop counting the jobs of a partition that this node no longer serves."""
+    def forget(self, partition: LimitedPartition, after_s: float) -> None:
+        """Stop counting the jobs of a partition that this node no longer serves, once its next leader counts them."""
+        if partition in self._busy and partition.machine is not None:
+            self._moved.append((self._clock.seconds() + after_s, partition.machine.acquired_count))
         self._busy.discard(partition)
 
     def tick(self) -> None:
         """Renew the grant, and give up what members have not used. Call this every `REPORT_INTERVAL_S`."""
         now = self._clock.seconds()
         self._expected_until = {member: until for member, until in self._expected_until.items() if now < until}
+        self._moved = [(until, count) for until, count in self._moved if now < until]
         self._earlier_peak, self._peak = self._peak, self._running()
         if any(self._reported) or any(self._demand(now)):
             self.report_now()
@@ -145,7 +155,7 @@ class ShareLimiter:
     def _running(self) -> int:
         counts = {each: each.machine.acquired_count for each in self._busy if each.machine is not None}
         self._busy = {each for each, count in counts.items() if count}
-        return sum(counts.values())
+        return sum(counts.values()) + sum(count for _until, count in self._moved)
 
     def _has_members(self, now: float) -> bool:
         return bool(self._queue.waiting) or any(now < until for until in self._expected_until.values())

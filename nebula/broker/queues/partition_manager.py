@@ -32,6 +32,8 @@ from nebula.wire.queue_restrictions import IS_LIMITED, IS_PAUSED, LACKS_SLOTS, Q
 
 LOCK_CHECK_INTERVAL_S = 0.25
 """Seconds between checks for expired acquisition locks and pauses, and between the reports of limiters."""
+STALL_S = 1.0
+"""Seconds between two ticks from which this node has stood still."""
 MAX_IDLE_COUNTS = 10_000
 """The pairs of an idle group and a topic whose counts of jobs given up are kept."""
 MAX_REPORTED_LIMITS = 10
@@ -109,7 +111,7 @@ class LedSharePartitions:
         """The failed writes of each partition's state. They outlast its `LedSharePartition`, which some errors end."""
         self.is_stopping = False
         """Whether the node is closing its connections. That is no fault of their members, which keep their locks."""
-        self._next_check_at = 0.0
+        self._next_check_at = self._ticked_at = 0.0
         states.on_notice = self._handle_notice
 
     def serve_peers(self) -> None:
@@ -236,6 +238,11 @@ class LedSharePartitions:
             for led in self._partitions_of(group):
                 led.release(member)
 
+    def disown(self, group: str, member: str) -> None:
+        """Let a worker that has opened a new session keep only the jobs that it reclaims."""
+        for led in self._partitions_of(group):
+            led.disown(member)
+
     def forget(self, group: str) -> None:
         """Mark the group's partitions as unused, so that changes made meanwhile apply to its next member."""
         for led in self._partitions_of(group):
@@ -245,6 +252,10 @@ class LedSharePartitions:
         """Run the timers, and drop partitions that this node no longer leads."""
         self.states.tick()
         now = self._clock.seconds()
+        if now - self._ticked_at >= STALL_S:
+            for led in self._led.values():
+                led.resume_after_stall(now, now - self._ticked_at)
+        self._ticked_at = now
         if now >= self._next_check_at and not self._checks:
             self._next_check_at = now + LOCK_CHECK_INTERVAL_S
             self._checks.visit(list(self._led), self._check_partition, self._finish_check)

@@ -5,7 +5,8 @@ Rules:
 1. A session belongs to a group and a member. Epoch 0 opens it, it continues with 1, 2, 3 …, and epoch -1 closes it. A
    repeated request is refused, because its acknowledgements would count twice.
 2. When the session or its connection closes, the member's acquired records are released.
-3. A member that opens a new session keeps its records and may still acknowledge them.
+3. A member that opens a new session keeps its records and may still acknowledge them. A worker that `reclaims` keeps
+   those that it reports as running.
 4. A fetch that waits when its session ends gets no records.
 5. While a stopping node closes its connections, fetches do not wait and get no records. Their acknowledgements are
    still stored and confirmed.

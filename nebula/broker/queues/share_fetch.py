@@ -37,6 +37,7 @@ from nebula.cluster.config_edits import LETTER_TOPICS, in_force
 from nebula.cluster.shares import AcknowledgeType, ShareRefused
 from nebula.cluster.shares.acknowledgements import MAX_DELAY_MS, AcknowledgementBatch
 from nebula.cluster.shares.records import ShareKey
+from nebula.cluster.shares.spans import OffsetRange
 from nebula.storage import CorruptLog, NotLocal
 from nebula.wire import bodies, errors
 
@@ -146,6 +147,17 @@ def parse_acknowledgements(batches: Iterable[Any], renews: bool) -> list[Acknowl
         if AcknowledgeType.RENEW in row.types and not renews:
             raise CallRefused(errors.INVALID_REQUEST, "Only a request with IsRenewAck may renew locks.")
         found.append(row)
+    return found
+
+
+def parse_running(rows: Iterable[bodies.ShareAcknowledgeRequestRunning]) -> list[OffsetRange]:
+    """Parse the ranges of a worker's running jobs. :raises CallRefused: they are empty, or out of order."""
+    found: list[OffsetRange] = []
+    for row in rows:
+        first, last = row["first_offset"], row["last_offset"]
+        if not (found[-1].end if found else 0) <= first <= last:
+            raise CallRefused(errors.INVALID_REQUEST, f"The running records {first} to {last} are out of order.")
+        found.append(OffsetRange(first, last + 1))
     return found
 
 
@@ -359,6 +371,8 @@ class ShareApi:
         session = (
             sessions.begin(member, caller.connection) if epoch == INITIAL_EPOCH else sessions.resume(member, epoch)
         )
+        if epoch == INITIAL_EPOCH and body.get("reclaims"):
+            self.shares.disown(*member)
         if body.get("may_block") and not session.may_block:
             session.may_block = True
             probe_often(caller.connection)
@@ -439,6 +453,8 @@ class ShareApi:
                 response["accepts_late"] = True
                 if not body["max_records"]:
                     response["probed"] = True
+            if body.get("reclaims") and settings.renew_enabled:
+                response["reclaims"] = True
             if self._lacks_letter_topic(settings.dead_letter_topic):
                 response["no_dead_letter_topic"] = True
             if settings.is_restricted:
@@ -512,6 +528,21 @@ class ShareApi:
             return AcknowledgementOutcome(code_of(refused), message_of(refused))
         return led
 
+    def _reclaim(
+        self, caller: Caller, member: MemberKey, topics: Iterable[bodies.ShareAcknowledgeRequestTopics]
+    ) -> tuple[dict[TopicIdIndex, list[OffsetRange]], dict[TopicIdIndex, AcknowledgementOutcome]]:
+        """Lock the jobs that a worker reports as running. Returns those that it holds, and the refusals."""
+        held, refusals, may_block = {}, {}, self.share_sessions.may_block(member)
+        for topic in topics:
+            for row in (row for row in topic["partitions"] if row.get("running")):
+                tp = TopicIdIndex(bytes(topic["topic_id"]), row["partition_index"])
+                try:
+                    led = self.led_partition(caller, member.group, tp)
+                    held[tp] = led.reclaim(member.member, parse_running(row["running"]), may_block)
+                except (CallRefused, ShareRefused) as refused:
+                    refusals[tp] = AcknowledgementOutcome(code_of(refused), message_of(refused))
+        return held, refusals
+
     def leader_hint(self, tp: TopicIdIndex, code: int) -> Any:
         """The current-leader hint for a partition's error row."""
         if code not in MOVED:
@@ -532,10 +563,11 @@ class ShareApi:
             self.share_sessions.resume(member, epoch)
         except CallRefused as refused:
             return {"error_code": code_of(refused), "error_message": message_of(refused), "responses": []}
-        outcomes = await self.acknowledge(caller, member, body["topics"], renews=renews)
+        held, refusals = self._reclaim(caller, member, body["topics"])
+        outcomes = await self.acknowledge(caller, member, body["topics"], renews=renews) | refusals
         if epoch == FINAL_EPOCH:
             self.share_sessions.end(member)
-        rows = [
+        rows: list[tuple[TopicIdIndex, bodies.ShareAcknowledgeResponsePartitions]] = [
             (
                 tp,
                 {
@@ -547,6 +579,9 @@ class ShareApi:
             )
             for tp, outcome in outcomes.items()
         ]
+        for tp, row in rows:
+            if tp in held:
+                row["held"] = [{"first_offset": first, "last_offset": end - 1} for first, end in held[tp]]
         moved = any(outcome.code in MOVED for outcome in outcomes.values())
         settings = self.shares.settings(member.group).for_member(self.share_sessions.may_block(member))
         response: bodies.ShareAcknowledgeResponse = {

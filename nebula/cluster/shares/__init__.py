@@ -11,7 +11,7 @@ outcomes in an internal topic.
 
 A record's states are Kafka's:
 
-    AVAILABLE -> ACQUIRED       a member fetches it, which raises its delivery count
+    AVAILABLE -> ACQUIRED       a member fetches or reclaims it, which raises its delivery count
     ACQUIRED  -> ACKNOWLEDGED   the member accepts it
     ACQUIRED  -> AVAILABLE      the delivery fails: the member releases it or leaves, or the lock expires
     ACQUIRED  -> ARCHIVING      it is *given up*: the member rejects it, or a delivery fails at the delivery count limit
@@ -24,8 +24,8 @@ Rules:
 1. Pure: time is an argument, and reading the log and storing the state are the caller's.
 2. A record is acquired by at most one member.
 3. A record ends acknowledged or archived, and only then may the start offset pass it, unless retention has deleted it.
-4. Acquisitions are not stored, so acquired records are redelivered if the leader fails.
-   None is lost, but a delivery may go uncounted.
+4. Acquisitions are not stored. If the leader fails, a worker *reclaims* its running records at the next one, and the
+   other acquired records are redelivered. None is lost, but a delivery may go uncounted.
 5. The loss of a member gives a record up only if it was delivered alone.
 6. A *worker* is a member that can run a record alone in its process, as the Python client does. Its loss counts only
    against a record that it ran alone. The records that were in several such crashes are delivered alone, and if one

@@ -16,7 +16,7 @@ from nebula.cluster.shares.acknowledgements import (
     AcknowledgeType,
     ShareOutcome,
 )
-from nebula.cluster.shares.settings import ShareSettings
+from nebula.cluster.shares.settings import MAX_WORKER_LOCKS, ShareSettings
 from nebula.cluster.shares.spans import (
     ACKNOWLEDGED,
     ACQUIRED,
@@ -435,15 +435,46 @@ class SharePartition:
             at += count
 
     def _accept_late(self, member: str, first: Offset, end: Offset) -> None:
-        """Accept those of the records that are available, or with a worker. The caller has checked that they exist."""
+        """Accept those of the records that no member has, or a worker. The caller has checked that they exist."""
         self._extend(end)
         for span in self._between(first, end):
-            if span.state is AVAILABLE or span.member == member or span.member in self._workers:
+            if span.has_no_holder or span.member == member or span.member in self._workers:
                 self._update(
                     span, lambda part: RecordSpan(part.first, part.end, ACKNOWLEDGED, max(1, part.delivery_count))
                 )
                 self.outcomes[ShareOutcome.ACCEPTED] += span.size
                 self.version += 1
+
+    def reclaim(
+        self, member: str, running: Iterable[OffsetRange], now: float, settings: ShareSettings
+    ) -> list[OffsetRange]:
+        """Renew the locks of a worker's running records, and lock those that no member has (rule 4).
+
+        The caller has checked that they exist. Returns the ranges that the worker holds now.
+        """
+        held, room = [], settings.max_record_locks + MAX_WORKER_LOCKS - self.acquired_count
+        for first, end in running:
+            self._extend(end)
+            for span in self._between(first, end):
+                added = span.size if span.state is AVAILABLE else 0
+                if (span.has_no_holder or span.member == member) and added <= room:
+                    self._update(span, partial(_reclaimed, member, now + settings.lock_s))
+                    self._workers.setdefault(member, False)
+                    self._renewed_end, room = max(self._renewed_end, span.end), room - added
+                    self.outcomes[ShareOutcome.RENEWED] += span.size
+                    held.append(OffsetRange(span.first, span.end))
+        return held
+
+    def disown(self, member: str, until: float) -> None:
+        """Keep a worker's records locked for no member, so that it can reclaim those that it runs."""
+        for span in [span for span in self._spans if span.member == member]:
+            self._update(span, lambda part: part._replace(member="", until=until))
+
+    def extend_worker_locks(self, until: float) -> None:
+        """Let no lock that a worker may renew or reclaim expire before `until`."""
+        for span in [span for span in self._spans if span.state is ACQUIRED and span.until < until]:
+            if span.has_no_holder or span.member in self._workers:
+                self._update(span, lambda part: part._replace(until=until))
 
     def release(self, member: str, settings: ShareSettings) -> bool:
         """Release the records of a member that has left. Returns whether it had any."""
@@ -472,6 +503,9 @@ class SharePartition:
 
     def _after_lost_lock(self, settings: ShareSettings, span: RecordSpan) -> RecordSpan:
         """An acquired span after its member has left, or has let the lock expire (rule 6)."""
+        if span.has_no_holder:  # its worker has not crashed, but may have run it
+            self.uncounted.total.update(range(span.first, span.end))
+            return _undelivered(span)
         alone = self._workers.get(span.member)
         if alone is False:  # a worker that ran other records too, any of which may have crashed it
             self.uncounted.total.update(range(span.first, span.end))
@@ -602,6 +636,11 @@ def _released(span: RecordSpan, settings: ShareSettings, due: float = 0.0) -> Re
 def _undelivered(span: RecordSpan) -> RecordSpan:
     """The span as it was before it was acquired."""
     return RecordSpan(span.first, span.end, AVAILABLE, span.delivery_count - 1)
+
+
+def _reclaimed(member: str, until: float, span: RecordSpan) -> RecordSpan:
+    """The span with its worker again. An available one gets back the delivery that `_undelivered` has removed."""
+    return RecordSpan(span.first, span.end, ACQUIRED, span.delivery_count + (span.state is AVAILABLE), member, until)
 
 
 def _acknowledged(kind: int, now: float, due: float, settings: ShareSettings, span: RecordSpan) -> RecordSpan:

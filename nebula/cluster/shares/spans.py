@@ -44,7 +44,7 @@ class RecordSpan(NamedTuple):
     delivery_count: int = 0
     """The number of deliveries. In a terminal state, 0 means that the records do not count as in flight."""
     member: str = ""
-    """The member that holds the records while they are acquired."""
+    """The member that holds the records while they are acquired; empty after `SharePartition.disown`."""
     until: float = 0.0
     """The time at which the member's lock expires or, for records released with a delay,
     at which they become available."""
@@ -56,6 +56,11 @@ class RecordSpan(NamedTuple):
     @property
     def size(self) -> int:
         return self.end - self.first
+
+    @property
+    def has_no_holder(self) -> bool:
+        """Whether the records are unfinished, and no member has them."""
+        return self.state is AVAILABLE or (self.state is ACQUIRED and not self.member)
 
     @property
     def delayed(self) -> bool:

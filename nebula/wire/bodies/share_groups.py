@@ -116,6 +116,7 @@ class ShareFetchRequest(TypedDict, total=False):
     is_worker: bool
     accepts_late: bool
     may_block: bool
+    reclaims: bool
     next_jobs: bool
 
 
@@ -173,6 +174,7 @@ class ShareFetchResponse(TypedDict, total=False):
     accepts_late: bool
     no_dead_letter_topic: bool
     probed: bool
+    reclaims: bool
     next_jobs: bool
     restrictions: int
     pause_end_ms: int
@@ -188,9 +190,15 @@ class ShareAcknowledgeRequestAcknowledgementBatches(TypedDict, total=False):
     lock_lost: bool
 
 
+class ShareAcknowledgeRequestRunning(TypedDict, total=False):
+    first_offset: int
+    last_offset: int
+
+
 class ShareAcknowledgeRequestPartitions(TypedDict, total=False):
     partition_index: int
     acknowledgement_batches: list[ShareAcknowledgeRequestAcknowledgementBatches]
+    running: list[ShareAcknowledgeRequestRunning]
 
 
 class ShareAcknowledgeRequestTopics(TypedDict, total=False):
@@ -211,11 +219,17 @@ class ShareAcknowledgeResponseCurrentLeader(TypedDict, total=False):
     leader_epoch: int
 
 
+class ShareAcknowledgeResponseHeld(TypedDict, total=False):
+    first_offset: int
+    last_offset: int
+
+
 class ShareAcknowledgeResponsePartitions(TypedDict, total=False):
     partition_index: int
     error_code: int
     error_message: str | None
     current_leader: ShareAcknowledgeResponseCurrentLeader
+    held: list[ShareAcknowledgeResponseHeld]
 
 
 class ShareAcknowledgeResponseResponses(TypedDict, total=False):

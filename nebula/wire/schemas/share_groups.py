@@ -16,6 +16,10 @@
 - `interrupted`: with `not_started`, the records did start, and an orderly stop has interrupted them.
 - `accepts_late`: the member sends, and the broker knows, `lock_lost`: accept these records although their locks may be
   gone. For such a worker, only a record that was in a crash counts as a `last_try`.
+- `reclaims`: the member sends, and the broker knows, `running`. The locks of the member's earlier session then end
+  within two seconds, unless it reclaims them.
+- `running`: renew the locks of these records, or lock them again if no other member has them. The response lists those
+  that the member has now as `held`.
 - `probed`: `last_try` is valid although such a worker has asked for no records. Nebula 0.5.0 does not check it then.
 - `next_jobs`: the member wants to continue with NextJobs (`nebula.wire.next_jobs`), and the broker allows it.
 """
@@ -92,6 +96,7 @@ request 78 ShareFetch 0 served 1-2
   is_worker bool 0+ tag 10002 0+
   accepts_late bool 0+ tag 10003 0+
   may_block bool 0+ tag 10004 0+
+  reclaims bool 0+ tag 10006 0+
   next_jobs bool 0+ tag 10010 0+
 response 78 ShareFetch 0
   throttle_time_ms int32
@@ -129,6 +134,7 @@ response 78 ShareFetch 0
   accepts_late bool 0+ tag 10003 0+
   no_dead_letter_topic bool 0+ tag 10004 0+
   probed bool 0+ tag 10005 0+
+  reclaims bool 0+ tag 10006 0+
   next_jobs bool 0+ tag 10010 0+
   restrictions int8 0+ tag 10020 0+
   pause_end_ms int64 0+ tag 10021 0+
@@ -149,6 +155,9 @@ request 79 ShareAcknowledge 0 served 1-2
         not_started bool 0+ tag 10001 0+
         interrupted bool 0+ tag 10002 0+
         lock_lost bool 0+ tag 10003 0+
+      running [] 0+ tag 10000 0+
+        first_offset int64
+        last_offset int64
 response 79 ShareAcknowledge 0
   throttle_time_ms int32
   error_code int16
@@ -163,6 +172,9 @@ response 79 ShareAcknowledge 0
       current_leader {}
         leader_id int32 = -1
         leader_epoch int32 = -1
+      held [] 0+ tag 10000 0+
+        first_offset int64
+        last_offset int64
   node_endpoints []
     node_id int32
     host string

@@ -264,7 +264,8 @@ class WorkerTests(QueueTestCase):
         for _ in range(3):
             self.node.step_on()
         self.assertEqual(self.got(self.fetch("n", 0, accepts_late=True)), [])
-        self.node.step_on(LATE_ACCEPT_S)
+        for _ in range(4):  # one long step would be a stall
+            self.node.step_on(LATE_ACCEPT_S / 4)
         self.assertEqual(self.got(self.fetch("n", 1, accepts_late=True)), [("job", 1)])
 
     def test_a_forgotten_partition_delivers_nothing(self) -> None:
