@@ -3,8 +3,8 @@
 Every change is logged. Only repetitions are omitted: the same authentication or denial within a minute. No secrets are
 written, because callers pass names and never contents.
 
-Anyone can cause authentication failures at network speed, which would fill the disk. So each kind of event is limited
-to a number of lines per period, and the number of omitted events is logged.
+Anyone can cause refusals at network speed, which would fill the disk. So each kind of refusal is limited to a number
+of lines per period, and the number of omitted ones is logged. What has succeeded is never omitted for that.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from nebula.broker.process.logs import AUDIT_LOGGER
 from nebula.model import StartRefused
 
 LINES = 200
-"""The maximum lines per kind of event and period. A script that creates topics one by one stays below it."""
+"""The maximum lines per kind of refusal and period."""
 PERIOD_S = 10.0
 REPEATED_S = 60.0
 """Seconds for which an identical authentication or denial is not logged again."""
@@ -63,7 +63,7 @@ class Audit:
         self._write = self._writer_for(destination)
         self._period_end = 0.0
         self._counts: Counter[str] = Counter()
-        """Lines of each kind in this period, also those that were left out."""
+        """Refusals of each kind in this period, also those that were left out."""
         self._logged_at: dict[tuple[str, ...], float] = {}
         """When each authentication or denial was last logged."""
 
@@ -101,12 +101,12 @@ class Audit:
 
     def _write_event(self, event: str, actor: Actor, what: str, names: tuple[str, ...], refused: str) -> None:
         self.tick()
-        if not self._counts:
-            self._period_end = self._seconds() + PERIOD_S
-        kind = what if what == "OffsetCommit" else event  # many consumers that start must not displace other changes
-        self._counts[kind] += 1
-        if self._counts[kind] > LINES:
-            return
+        if refused:
+            if not self._counts:
+                self._period_end = self._seconds() + PERIOD_S
+            self._counts[event] += 1
+            if self._counts[event] > LINES:
+                return
         row = {
             **self._row(event),
             "who": _truncate(actor.principal),

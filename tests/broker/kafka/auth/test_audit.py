@@ -60,21 +60,25 @@ class AuditLogTests(SynchronousTestCase):
             self.assertEqual(len(self.lines), count)
         self.assertEqual(values(self.lines, "outcome"), ["done"] * 3 + ["refused"] * 4 + ["done"])
 
-    def test_a_flood_is_counted_and_hides_no_change(self):
-        """If this failed, failed authentications would fill the disk, or displace the line of a deletion."""
+    def test_a_flood_is_counted_and_hides_no_success(self):
+        """If this failed, refusals would fill the disk, or a burst of requests would hide a deletion or a login."""
         self.patch(audit, "LINES", 2)
         for number in range(5):
             self.audit.login(CLIENT, "PLAIN", str(number))
+            self.audit.changed(CLIENT, "CreateTopics", ["t"], "TOPIC_ALREADY_EXISTS")
             self.audit.changed(CLIENT, "OffsetCommit", ["g"])
+        self.audit.login(CLIENT, "PLAIN")
         self.audit.changed(CLIENT, "DeleteTopics", ["x" * 999] * (audit.MAX_NAMES_PER_LINE + 1))
-        last = self.lines[4]
+        done = [line["what"] for line in self.lines if line["outcome"] == "done"]
+        self.assertEqual((done, len(self.lines)), (["OffsetCommit"] * 5 + ["PLAIN", "DeleteTopics"], 11))
+        last = self.lines[-1]
         self.assertEqual(
             (len(last["names"]), len(last["names"][0]), last["more"]),
             (audit.MAX_NAMES_PER_LINE, audit.MAX_TEXT_LENGTH + 1, 1),
         )
         self.clock.advance(audit.PERIOD_S)
-        self.audit.login(CLIENT, "PLAIN")
-        self.assertEqual(values(self.lines[5:], "what", "count"), ["login", 3, "OffsetCommit", 3, "PLAIN"])
+        self.audit.login(CLIENT, "PLAIN", "wrong password")
+        self.assertEqual(values(self.lines[11:], "what", "count"), ["login", 3, "changed", 3, "PLAIN"])
 
 
 class AuditedTestCase(ApiTestCase):
