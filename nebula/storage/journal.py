@@ -34,6 +34,8 @@ Rules:
 9. Batches of topics with write.caching are journaled too, only later.
    A frame takes all of a log's unsynced bytes, so a change of that config leaves no hole.
 10. A clean stop leaves it empty.
+11. Freed frames are copies of records that may be deleted since. So once an hour, when the ring is empty, they are
+    overwritten with zeros. The ring gets that space back step by step, and writes bypass it while it has none.
 
 The ring is created in the background and grows with the load, from 1 MiB to 64 MiB, so it neither slows a start nor
 fills a small disk. With less than about 16 MiB free, a node runs without a journal. A checkpoint begins when the ring
@@ -112,6 +114,8 @@ class JournalSettings:
     piece_bytes: int = 256 << 10
     """A checkpoint gives the disk so much at a time, and up to eight times as much at high rates.
     A frame's sync may have to wait for that."""
+    erase_every_s: float = 3600.0
+    """The time between two erasures of the freed frames (rule 11)."""
 
 
 class Ring:
@@ -210,6 +214,10 @@ class NodeJournal:
         self.ring = Ring()
         self._wanted_bytes = settings.initial_bytes
         self._growing = False
+        """Zeros are being written, for growth or an erasure."""
+        self._erased_at = clock()
+        self._unerased_end: int | None = None
+        """Where the frames since the last erasure end; None while those of an earlier start may be anywhere."""
         self._recorded_end = RING_START
         """The size in the file `journal.size`."""
         self._unsynced = UnsyncedSegments()
@@ -334,6 +342,8 @@ class NodeJournal:
         if not self.ring.used:
             self._oldest_at = self._clock()
         self.ring.take(at, nbytes)
+        if self._unerased_end is not None and self.ring.head > self._unerased_end:
+            self._unerased_end = self.ring.head
         self._number += frames
         self._repeated = table
         self.frames += frames
@@ -388,6 +398,7 @@ class NodeJournal:
         if not self.ring.used:
             self._unsynced.groups.clear()  # a foreign writer has reported frames after their checkpoint
             self._unsynced.close()
+            self._erase_if_due()
             return
         settings = self._settings
         logs = max(len(self._unsynced.groups), len(self._checkpointed.groups))
@@ -576,6 +587,38 @@ class NodeJournal:
                 file.pwritev([bytes(min(ZEROS_PER_SYNC, goal - at))], at)
                 file.sync()
         return max(goal, min(existing, RING_START + max(self._settings.max_bytes, self._wanted_bytes)))
+
+    def _erase_if_due(self) -> None:
+        """Begin to overwrite the freed frames of the empty ring (rule 11)."""
+        if self._file is None or self._growing or self._clock() < self._erased_at + self._settings.erase_every_s:
+            return
+        self._erased_at = self._clock()
+        until = self._file.size() if self._unerased_end is None else self._unerased_end
+        if until > RING_START:
+            self._growing, self._unerased_end = True, RING_START
+            self._erase(RING_START, until, self.ring.end)
+
+    def _erase(self, at: int, until: int, ring_end: int) -> None:
+        """Write zeros from `at` to `until` in the background. The ring ends before them, and at last at `ring_end`."""
+        self.ring.end = min(at, ring_end)
+        size = min(ZEROS_PER_SYNC, until - at)
+
+        def work() -> None:
+            with closing(self._disk.open(self._layout.journal)) as file:
+                file.pwritev([bytes(size)], at)
+                file.sync()
+
+        def done(error: BaseException | None) -> None:
+            if error is None and at + size < until and not self._stopped:
+                return self._erase(at + size, until, ring_end)
+            self.ring.end, self._growing = ring_end, False
+            if error is not None:
+                self._unerased_end = None
+                if not (is_full(error) or has_none_left(error)):
+                    self.fail()
+                    raise error
+
+        self._submit(work, done)
 
     # ── stopping ────────────────────────────────────────────────────────────────────────────────────────────────────
 

@@ -19,7 +19,7 @@ from nebula.broker.replicas.replica import Replica
 from nebula.model import START, GroupID, Position, Voter
 from nebula.raft import messages
 from nebula.records.entries import Entry, Run
-from nebula.storage import CorruptLog
+from nebula.storage import CorruptLog, journal
 from nebula.storage.journal import JournalSettings, Ring
 from nebula.storage.journal_format import BLOCK_BYTES, ENTRY, HEADER_POSITIONS, RING_START, encode_frame
 from nebula.storage.journal_replay import JournalContents
@@ -414,6 +414,76 @@ def _raises(number: int) -> Callable[..., None]:
         raise OSError(number, "by this test")
 
     return fail
+
+
+class ErasureTests(JournalTestCase):
+    """Freed frames are overwritten with zeros (rule 11)."""
+
+    def setUp(self):
+        super().setUp()
+        self.patch(journal, "ZEROS_PER_SYNC", 2 * BLOCK_BYTES)
+
+    def with_freed_frames(self, **changes):
+        node = Follower(self.disk, **changes)
+        run = changes["background"].run if changes else int
+        run()
+        for _ in range(6):
+            node.write(1)
+        node.journal.checkpoint()
+        run()
+        node.now += SETTINGS.erase_every_s
+        self.assertTrue(self.has_frames())
+        return node
+
+    def has_frames(self):
+        return any(self.disk.open(LAYOUT.journal).pread(1 << 20, RING_START))
+
+    def test_an_idle_node_erases_its_frames_once(self):
+        """If this failed, records that were deleted would stay in the journal, or an idle node would keep writing."""
+        node = self.with_freed_frames()
+        for _ in range(2):
+            node.drain.tick()
+            self.assertEqual((self.has_frames(), node.journal.ring.size), (False, SETTINGS.max_bytes))
+            count, node.now = self.disk.count, node.now + SETTINGS.erase_every_s
+            node.drain.tick()
+            self.assertEqual(self.disk.count, count)
+            node.write(1)
+            node.journal.checkpoint()
+            node.now += SETTINGS.erase_every_s
+        self.assert_survives(node)
+
+    def test_frames_of_an_earlier_start(self):
+        """If this failed, a restart would keep deleted records in the journal for ever."""
+        node = self.assert_survives(self.with_freed_frames())
+        node.now += SETTINGS.erase_every_s
+        node.drain.tick()
+        self.assertFalse(self.has_frames())
+
+    def test_writes_and_power_cuts_meanwhile(self):
+        """If this failed, the zeros would overwrite an acknowledged frame."""
+        for steps in range(12):
+            self.disk, background = StoppableDisk(), ByHand()
+            node = self.with_freed_frames(background=background)
+            node.drain.tick()
+            for _ in range(steps):
+                for _ in range(3):
+                    node.write(1)
+                if background.queue:
+                    background.work().done(None)
+            self.assert_survives(node, random.Random(steps))
+        self.assertGreater(node.journal.frames, 12)
+
+    def test_no_space(self):
+        """If this failed, a full copy-on-write file system would end the node, or its journal."""
+        background = ByHand()
+        node = self.with_freed_frames(background=background)
+        node.drain.tick()
+        background.queue.pop().done(OSError(errno.ENOSPC, "full"))
+        self.assertEqual((node.journal.failed, node.journal.ring.size), (False, SETTINGS.max_bytes))
+        node.now += SETTINGS.erase_every_s
+        node.drain.tick()
+        background.run()
+        self.assertFalse(self.has_frames())
 
 
 class RingTests(SynchronousTestCase):
