@@ -84,8 +84,16 @@ class BackupWriter:
     and `catalog.incomplete` lists what could not be copied."""
 
     def __init__(
-        self, cluster: ClusterAccess, store: Place, now: datetime | None = None, first_pass: Catalog | None = None
+        self,
+        cluster: ClusterAccess,
+        store: Place,
+        now: datetime | None = None,
+        first_pass: Catalog | None = None,
+        *,
+        partial_transactions: bool = False,
     ) -> None:
+        """:param partial_transactions: a backup that may divide transactions gets a warning, and counts as complete."""
+        self._partial_transactions = partial_transactions
         self._cluster = cluster
         self._client = cluster.client
         self._store = store
@@ -214,10 +222,14 @@ class BackupWriter:
                 return offsets
         where = divided[0] + (" and other topics" if len(divided) > 1 else "")
         for name in divided:
-            self._warnings.setdefault(name, []).append(
-                f"transactions kept committing in {where}, so the backup"
-                " may have the last ones in part, or without their offsets. For an exact copy, pause their application"
-            )
+            if self._partial_transactions:
+                self._warnings.setdefault(name, []).append(
+                    f"transactions kept committing in {where}, so the backup may have the last ones in part, or without"
+                    " their offsets"
+                )
+            else:
+                why = "they kept committing; pause their application, or accept that with --partial-transactions"
+                self.catalog.incomplete.append([name, f"parts or offsets of the last transactions in {name} ({why})"])
         return offsets
 
     def _cut_transactions(self, available: PartitionSpans) -> PartitionSpans:
@@ -454,7 +466,9 @@ class BackupWriter:
         except ClientError:
             is_overtaken = True
         if is_overtaken or (self._outdated and self._first_pass is None):
-            second = BackupWriter(self._cluster, self._store, self._now, self.catalog)
+            second = BackupWriter(
+                self._cluster, self._store, self._now, self.catalog, partial_transactions=self._partial_transactions
+            )
             second._outdated |= self._outdated
             second.read_metadata(self._selection)
             second.read(lambda _count: None)

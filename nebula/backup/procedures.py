@@ -37,13 +37,15 @@ def create_backup(
     on_note: OnNote,
     progress: ProgressDisplay = _no_progress,
     now: datetime | None = None,
+    *,
+    partial_transactions: bool = False,
 ) -> BackupWriter:
     """Add a restore point of these topics, or of the whole cluster, and delete all but the newest `keep`.
 
     :param on_note: gets the notes on what the selection of topics omits. The warnings are in the result.
     """
     with place.write_lock():
-        writer = BackupWriter(cluster, place, now)
+        writer = BackupWriter(cluster, place, now, partial_transactions=partial_transactions)
         writer.read_metadata(topics or None)
         if topics:
             for note in omitted_schemas(cluster.client.topics(), topics, "backed up"):

@@ -311,10 +311,10 @@ class MemoryCase(TextCase):
         self.log = self.old.create_topic("t")
         self.log.write("abcd")
 
-    def back_up(self, topics=None, after_s=1, incomplete=(), notes=()):
+    def back_up(self, topics=None, after_s=1, incomplete=(), notes=(), **options):
         """Make a backup, and assert what it reports."""
         self.now += timedelta(seconds=after_s)
-        writer = BackupWriter(self.old, self.place, self.now)
+        writer = BackupWriter(self.old, self.place, self.now, **options)
         writer.read_metadata(topics)
         writer.read(int)
         self.assert_texts(writer.catalog.incomplete, *incomplete)

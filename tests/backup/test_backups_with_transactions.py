@@ -103,7 +103,7 @@ class CommitDuringBackupTests(BackupCase):
         self.assertEqual((making.notes, making.catalog.groups["g"][0].offset, ends), ([], 2, [(0, 4)]))
 
     def test_they_never_pause(self):
-        """If this failed, such a backup would not end, or would not say that it may divide transactions."""
+        """If this failed, such a backup would not end, or would count as complete with a divided transaction."""
         self.patch(making_module, "MAX_CUTS", 2)
-        (note,) = self.back_up(9).notes
-        self.assertIn("transactions kept committing in out,", note)
+        ((topic, what),) = self.back_up(9).catalog.incomplete
+        self.assertEqual((topic, "--partial-transactions" in what), ("out", True))

@@ -64,9 +64,11 @@ class TransactionTests(MemoryCase):
         catalog = self.back_up().catalog
         self.assertEqual((catalog.groups["g"][0].offset, catalog.records), (8, 8))
         before(self.old, "high_watermarks", self.process_one)
-        self.back_up(notes=["transactions kept committing in t,"])
+        self.back_up(incomplete=["the last transactions in t "])
+        self.restore(missing=["the last transactions in t "], notes=None)
+        self.back_up(notes=["transactions kept committing in t,"], partial_transactions=True)
         before(self.old, "fetch_uncommitted", TimedOut())
-        self.back_up(notes=["transactions kept committing in t,"])
+        self.back_up(incomplete=["the last transactions in t "])
 
     def test_which_markers_count(self):
         """If this failed, aborts, deliveries or commits outside the range would make a backup inexact."""

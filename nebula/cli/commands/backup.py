@@ -28,6 +28,7 @@ COMMANDS = {
     "check": (AT + "check", "Verify a backup's checksums."),
 }
 DEFAULT_RESTORE_POINTS = 10
+strict_option = click.option("--strict", is_flag=True, help="Also exit with status 1 after a warning.")
 
 
 @click.group(cls=LazyGroup, commands_at=COMMANDS, aliases={"make": "create", "ls": "list", "verify": "check"})
@@ -88,14 +89,18 @@ def _open(place: str, keys_file: str | None, use_role: bool, warn: Callable[[str
     help="Number of restore points to keep in a directory or bucket, for each selection of topics.",
 )
 @click.option(
-    "--strict", is_flag=True, help="Also exit with status 1 after a warning, such as that transactions never paused."
+    "--partial-transactions",
+    is_flag=True,
+    help="If transactions never pause, accept that the last ones may be copied in part, or without their offsets.",
 )
+@strict_option
 @bucket_options
 @brokers_option
 def create(
     place: str,
     topics: tuple[str, ...],
     keep: int,
+    partial_transactions: bool,
     strict: bool,
     s3_keys_file: str | None,
     s3_role: bool,
@@ -116,7 +121,10 @@ def create(
     for warning in warnings:
         _print_warning(warning)
     with connect(brokers) as client:
-        writer = create_backup(ClusterAccess(client), store, topics, keep, _print_note, partial(progress, "backing up"))
+        cluster, shown = ClusterAccess(client), partial(progress, "backing up")
+        writer = create_backup(
+            cluster, store, topics, keep, _print_note, shown, partial_transactions=partial_transactions
+        )
     for note in writer.notes:
         _print_note(note)
     catalog = writer.catalog
@@ -298,9 +306,9 @@ def _cluster_id(brokers: BrokerList) -> str:
 
 @click.command()
 @click.argument("place", type=click.Path())
-@click.option("--strict", is_flag=True, hidden=True, expose_value=False)  # the manual of 0.7.0 shows it
+@strict_option
 @bucket_options
-def check(place: str, s3_keys_file: str | None, s3_role: bool) -> None:
+def check(place: str, strict: bool, s3_keys_file: str | None, s3_role: bool) -> None:
     """Verify the whole backup in PLACE.
 
     The exit status is 1 if a file is corrupt, truncated or missing, or if the newest restore point is incomplete.
@@ -321,9 +329,12 @@ def check(place: str, s3_keys_file: str | None, s3_role: bool) -> None:
         if given_up:
             _print_note(f"not in the backup: {join_abridged(given_up)} ({GIVEN_UP})")
     newest = {each.selection: each for each in reversed(list(newest_catalogs(store)))}.values()
-    for note in (note for catalog in newest for note in inexact_copy_notes(catalog, catalog.topics)):
+    warnings = [note for catalog in newest for note in inexact_copy_notes(catalog, catalog.topics)]
+    for note in warnings:
         _print_note(note)
     lacking = [what for catalog in newest for _topic, what in catalog.incomplete] + inventory.unverified
     lacking += ["the end of the file"] if isinstance(store, BackupFile) and store.is_cut_off() else []
     if lacking:
         raise _failure(f"the backup lacks {join_abridged(lacking)}. Run `nebula backup create` again")
+    if strict and warnings:
+        raise _failure("the backup is intact, but --strict accepts no warning")

@@ -197,8 +197,8 @@ class Backups(CopyMachine):
         self.restore_point(-1)
         self.world.set_compaction({})
 
-    @rule(drawn=drawn, is_open=st.booleans())
-    def back_up_during_transactions(self, drawn, is_open) -> None:
+    @rule(drawn=drawn, is_open=st.booleans(), is_accepted=st.booleans())
+    def back_up_during_transactions(self, drawn, is_open, is_accepted) -> None:
         """A record is behind an open transaction, or transactions never pause. Each command must name the topic."""
         self.change(drawn)
         world, site, read = self.world, self.world.start(self.world.new_site()), CatalogState.read_positions
@@ -215,10 +215,12 @@ class Backups(CopyMachine):
             mock.patch("nebula.backup.transaction_cut.MARKERS_S", 0.2),
         ):
             world.write(TABLE)
-            created = world.live.run("backup", "create", location, "--strict")
+            created = world.live.run("backup", "create", location, *["--partial-transactions"] * is_accepted)
+        checked = nebula("backup", "check", location, "--strict")
+        self.require(checked.code == 1, "--strict passes an inexact copy", checked)
         for result in (created, nebula("backup", "check", location), site.run("backup", "restore", location)):
             self.require(re.search(rf"transaction.* in {TABLE}\b", result.err), "an inexact copy is not named", result)
-            self.require(result.code == (is_open or result is created), "another status", result)
+            self.require(result.code == (is_open or not is_accepted), "another status", result)
         world.stop(site)
 
     @rule(drawn=drawn)

@@ -40,11 +40,13 @@ class BackupTests(test_examples.MachineCase):
 
     def test_records_behind_an_open_transaction(self) -> None:
         """If this failed, a backup would lack acknowledged records silently."""
-        self.begin(Backups).back_up_during_transactions([], is_open=True)
+        self.begin(Backups).back_up_during_transactions([], is_open=True, is_accepted=True)
 
     def test_transactions_that_never_pause(self) -> None:
         """If this failed, only the operator who created a backup would know that it may divide transactions."""
-        self.begin(Backups).back_up_during_transactions([], is_open=False)
+        machine = self.begin(Backups)
+        for is_accepted in (False, True):
+            machine.back_up_during_transactions([], is_open=False, is_accepted=is_accepted)
 
 
 class MirrorTests(test_examples.MachineCase):

@@ -144,7 +144,6 @@ class KubernetesTests(SynchronousTestCase):
         parts = {part["kind"]: part for part in yaml.safe_load_all((EXAMPLES / "kubernetes.yaml").read_text())}
         (container,) = parts["CronJob"]["spec"]["jobTemplate"]["spec"]["template"]["spec"]["containers"]
         *shell, line = container["command"]
-        self.assertNotIn("--strict", line)  # it would fail beside transactions that never pause
         line = line.replace(" /etc/nebula/", f" {folder}/").replace(" /backup/", f" {folder}/")
         environ = [f"PATH={Path(sys.executable).parent}:/usr/bin:/bin", f"PYTHONPATH={ROOT}"]
         in_pod = ["env", "-i", *environ, f"HOME={folder}", f"NEBULA_BROKERS={broker.bootstrap}"]
