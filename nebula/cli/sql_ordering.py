@@ -37,28 +37,48 @@ def ordered_names(database: Any, query: str) -> set[str]:
     return {aliases.get(name, name) for name in _ordered_in(tree)} - {""}
 
 
-def check_order(sample: pa.Table, names: set[str], literals: Iterable[str]) -> None:
-    """:raises click.ClickException: one of these columns has mostly numbers, and their texts have another order.
+class OrderCheck:
+    """Checks the text columns of one topic that a query orders, and whose sample has mostly numbers."""
 
-    :param literals: the strings of the query, with which a column may be compared.
-    """
-    while any(map(pa.types.is_struct, sample.schema.types)):
-        sample = sample.flatten()
-    for path, column in zip(sample.column_names, sample.columns, strict=True):
-        if column.type != pa.string() or not {path.lower(), path.lower().rpartition(".")[2]} & names:
-            continue
-        texts = [each for each in column.to_pylist() if each]
-        numbers = [each for each in texts if NUMBER.fullmatch(each.strip())]
-        if not numbers or 2 * len(numbers) < len(texts):
-            continue
-        for lower, higher in pairwise(sorted({*numbers, *filter(NUMBER.fullmatch, literals)})):
-            if float(lower) > float(higher):
-                name = printable(path)
-                option = "" if "." in path or path.startswith("_") else f"add --type {name}=float, or "
-                raise click.ClickException(
-                    f"{name} is text, so {higher[:30]!r} would be greater than {lower[:30]!r}. "
-                    f"To compare numbers, {option}write {name}::double. To compare text, write {name}::text"
-                )
+    def __init__(self, sample: pa.Table, names: set[str], literals: Iterable[str]) -> None:
+        """:param literals: the strings of the query, with which a column may be compared.
+        :raises click.ClickException: see `check`.
+        """
+        self._seen: dict[str, set[str]] = {}
+        """For each column, the least and the greatest text among the numbers with equally many leading digits."""
+        for path, column in _text_columns(sample).items():
+            if {path.lower(), path.lower().rpartition(".")[2]} & names:
+                texts = [each for each in column.to_pylist() if each]
+                if texts and 2 * len(_numbers_among(texts)) >= len(texts):
+                    self._seen[path] = set(_numbers_among(literals))
+        self.check(sample)
+
+    def check(self, rows: pa.Table) -> None:
+        """:raises click.ClickException: the numbers of these rows and earlier ones have another order as text."""
+        for path, seen in self._seen.items():
+            numbers = sorted(seen.union(_numbers_among(_text_columns(rows)[path].unique().drop_null().to_pylist())))
+            for lower, higher in pairwise(numbers):
+                if float(lower) > float(higher):
+                    name = printable(path)
+                    option = "" if "." in path or path.startswith("_") else f"add --type {name}=float, or "
+                    raise click.ClickException(
+                        f"{name} is text, so {higher[:30]!r} would be greater than {lower[:30]!r}. "
+                        f"To compare numbers, {option}write {name}::double. To compare text, write {name}::text"
+                    )
+            seen.clear()
+            for ordered in numbers, reversed(numbers):
+                seen.update({len(each.partition(".")[0]): each for each in ordered}.values())
+
+
+def _text_columns(rows: pa.Table) -> dict[str, pa.ChunkedArray]:
+    """The columns and nested fields that are text, by their paths."""
+    while any(map(pa.types.is_struct, rows.schema.types)):
+        rows = rows.flatten()
+    return {path: each for path, each in zip(rows.column_names, rows.columns, strict=True) if each.type == pa.string()}
+
+
+def _numbers_among(texts: Iterable[str]) -> list[str]:
+    return [each for each in texts if NUMBER.fullmatch(each.strip())]
 
 
 def _ordered_in(tree: SyntaxNode) -> set[str]:

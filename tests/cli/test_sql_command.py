@@ -9,6 +9,7 @@ import pyarrow as pa
 from nebula.buckets import StoreError
 from nebula.cli.commands import sql
 from nebula.cli.sql_topics import INFINITY, TopicStream
+from nebula.client import table_reading
 from nebula.errors.client import RecordSchemaMismatch
 from nebula.tables.writing import TableWriter
 from nebula.testing import Broker
@@ -130,6 +131,16 @@ class TopicTests(CommandCase):
             "from sales where cell not between '1' and '50'",
         ):
             self.assertEqual(self.expect(1, f'sql "{query}"', "To compare numbers").out, "")
+
+    def test_numbers_outside_the_sample_are_not_compared_as_text(self):
+        """If this failed, one longer number in the middle of a topic would make a maximum wrong."""
+        self.patch(table_reading, "SAMPLED", 2)
+        broker = self.enterContext(Broker())
+        self.address, client = broker.bootstrap, broker.client()
+        for number in ("17", "20", "30", "100", "40", "50", "60"):
+            client.publish("sales", None, f'{{"n": "{number}"}}', partition=0)
+        self.assertEqual(self.expect(1, "sql 'select max(n) from sales'", "would be greater than '100'").out, "")
+        self.assertEqual(self.columns(0, "sql 'select max(n) a from sales' -s 4", "a"), [("60",)])
 
     def test_names_and_times_that_duckdb_would_misread(self):
         """If this failed, a query would read another field, or a distant time would overflow."""
