@@ -44,6 +44,9 @@ from nebula.wire.errors import TOPIC_AUTHORIZATION_FAILED
 
 IDLE_STATES = ("Empty", "Dead")
 OFFSETS_PER_CALL = 2000
+DORMANT_AFTER_S, DORMANT_PER_ROUND = 60.0, 200
+"""A group is dormant when it has had no members, no change and no difference for so long. A periodic round reads only
+so many of those, in turns, because a source may keep 100,000 abandoned groups."""
 OBSTACLES: Mapping[str, tuple[ObstacleKind, str]] = {
     "members": ("offsets", "groups have members here, so they do not get the source's offsets"),
     "unknown": ("offsets", "groups are ahead of the source, with offsets of unknown origin"),
@@ -86,6 +89,10 @@ class GroupCopy:
         """The groups that may still become share groups at the source, as last read."""
         self._capped: list[str] = []
         """The groups that the latest copy has left at the mirror's end, before their offsets at the source."""
+        self._quiet_since: dict[str, float] = {}
+        """When each group without members last changed or differed, in the order in which the groups were read."""
+        self._partitions: set[TopicPartition] = set()
+        """The mirrored partitions, as of the last round."""
         self._stillness = Stillness("commits", "groups have committed offsets at the source")
 
     async def copy(self, ends: Mapping[TopicPartition, Offset], taken_over: set[str], comparison: Comparison) -> None:
@@ -98,16 +105,21 @@ class GroupCopy:
         if leader != self._cluster.me.node:
             raise NotLeading("the controller of this cluster has changed")
         self._capped = []
-        failed = await self._read(ends, comparison)
+        unread = await self._read(ends, comparison)
         rows = {
             name: [SourceOffset(*tp, *each, ends[tp], tp.topic in taken_over) for tp, each in offsets.items()]
             for name, offsets in self._offsets.items()
-            if name not in failed
+            if name not in unread
         }
         count = sum(row.end != NOT_COPYING for each in rows.values() for row in each)
         total = f"{format_count(count, 'offset')} of {format_count(len(rows), 'group')}"
         moved = []
-        for name, outcome, example in [*await self._apply(rows, failed, term), *await self._apply_queues(ends, term)]:
+        # Until the offsets are applied, no group that was read counts as quiet.
+        quiet = {name: self._quiet_since.pop(name) for name in rows if name in self._quiet_since}
+        findings = [*await self._apply(rows, unread, term), *await self._apply_queues(ends, term)]
+        differing = {name for name, _outcome, _example in findings}
+        self._quiet_since |= {name: since for name, since in quiet.items() if name not in differing}
+        for name, outcome, example in findings:
             if outcome == "moved":
                 moved.append(name)
             elif outcome == "capped":
@@ -134,8 +146,8 @@ class GroupCopy:
             comparison.add("lag", WAITING, name)
 
     async def _read(self, ends: Mapping[TopicPartition, Offset], comparison: Comparison) -> set[str]:
-        """Read the offsets of all matching groups, and find the active ones.
-        Return the groups that could not be read."""
+        """Read the offsets of the matching groups, and find the active ones.
+        Return the groups that were skipped, or could not be read."""
         listing = await self._client.call(self._client.core.groups.of_all_coordinators)
         self._check_listing(comparison)
         matching = [group for group in listing if self._matches(group.name)]
@@ -144,28 +156,48 @@ class GroupCopy:
             comparison.notes.append(f"{text}: {some(others)}")
         await self._read_queues([group for group in matching if group.kind == "share"], ends, comparison)
         groups = [group for group in matching if group.kind != "share"]
+        unread = self._skipped(groups, ends, comparison)
+        current = {name: self._offsets[name] for name in unread if name in self._offsets}
+        groups = [group for group in groups if group.name not in unread]
         self._coordinators = {
             group.name: self._coordinators.get(group.name) or NonMemberCoordinator(self._client.cluster, group.name)
             for group in groups
         }
         self._undecided = set()
         outcomes = await concurrently([partial(self._read_group, group, comparison.is_complete) for group in groups])
-        current = {}
-        failed = set()
+        before, now = self._quiet_since, self._clock.seconds()
+        self._quiet_since = {name: since for name, since in before.items() if name in unread}
         for (name, *_rest), outcome in zip(groups, outcomes, strict=True):
             if isinstance(outcome, Exception):
                 comparison.add(*OBSTACLES["failed"], name, f"{name} ({describe_error(outcome)})")
-                failed.add(name)
+                unread.add(name)
                 current[name] = self._offsets.get(name, {})
-            elif offsets := {tp: each for tp, each in outcome[1].items() if tp in ends and each.offset >= 0}:
+                continue
+            if offsets := {tp: each for tp, each in outcome[1].items() if tp in ends and each.offset >= 0}:
                 current[name] = offsets
                 if outcome[0] not in IDLE_STATES:
                     comparison.add("members", "groups have members at the source", name)
+            if outcome[0] in IDLE_STATES and offsets == self._offsets.get(name, {}):
+                self._quiet_since[name] = before.get(name, now)
         self._offsets = current
         values: dict[str, Hashable] = {name: frozenset(offsets.items()) for name, offsets in current.items()}
         values |= {name: frozenset(states.items()) for name, states in self._queues.items()}
         self._stillness.observe(values, self._clock.seconds(), comparison)
-        return failed
+        return unread
+
+    def _skipped(
+        self, groups: list[GroupRow], ends: Mapping[TopicPartition, Offset], comparison: Comparison
+    ) -> set[str]:
+        """The dormant groups that this round does not read."""
+        partitions, self._partitions = self._partitions, {tp for tp, end in ends.items() if end != NOT_COPYING}
+        if not self._partitions <= partitions:
+            self._quiet_since = {}
+        if comparison.is_complete:
+            return set()
+        empty = {group.name for group in groups if group.state in IDLE_STATES}
+        limit = self._clock.seconds() - DORMANT_AFTER_S
+        dormant = [name for name, since in self._quiet_since.items() if since <= limit and name in empty]
+        return set(dormant[DORMANT_PER_ROUND:])
 
     async def _read_queues(
         self, groups: list[GroupRow], ends: Mapping[TopicPartition, Offset], comparison: Comparison
@@ -249,7 +281,7 @@ class GroupCopy:
             raise MirrorRefused(f"{OFFSETS_TOPIC} does not exist yet")
         return [partition.group for partition in topic.partitions]
 
-    async def _apply(self, rows: Mapping[str, list[SourceOffset]], failed: set[str], term: Term) -> list[OffsetFinding]:
+    async def _apply(self, rows: Mapping[str, list[SourceOffset]], unread: set[str], term: Term) -> list[OffsetFinding]:
         """Send the offsets to their coordinators. :raises NebulaError: one does not respond."""
         shards = self._shards()
         by_shard: list[dict[str, list[SourceOffset]]] = [{} for _ in shards]
@@ -261,7 +293,7 @@ class GroupCopy:
             ask, group, mirror = self._peers.ask_leader, shards[index], self._mirror.name
             copied = await ask(group, list_mirrored_groups, mirror, index)
             deleted: dict[str, list[SourceOffset]] = {
-                name: [] for name in copied if self._matches(name) and name not in failed
+                name: [] for name in copied if self._matches(name) and name not in unread
             }
             for chunk in _chunks(deleted | by_shard[index]):
                 undecided = [name for name, _offsets in chunk if name in self._undecided]

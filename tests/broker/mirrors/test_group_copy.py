@@ -121,6 +121,34 @@ class OffsetTests(GroupCase):
         super().setUp()
         self.source.commit("billing", 2)
 
+    def test_dormant_groups_are_read_in_turns(self):
+        """If this failed, each round would ask the source about all its abandoned groups, or would miss a change."""
+        self.patch(group_copy, "DORMANT_PER_ROUND", 2)
+        self.patch(group_copy, "DORMANT_AFTER_S", 8)
+        names, read, fetch = [f"old{number}" for number in range(9)], [], group_copy.fetch_offset_rows
+        self.patch(group_copy, "fetch_offset_rows", lambda at, *rest: read.append(at.group) or fetch(at, *rest))
+        for name in names:
+            self.source.commit(name, 1)
+        self.follow(groups=".*")
+        self.run_for(20)
+
+        def one_round():
+            read.clear()
+            while not read:
+                self.run_for(0.5)
+            return set(read)
+
+        self.assertEqual(sorted(name for _ in range(5) for name in one_round()), ["billing", *names])
+        self.assert_obstacles()
+        self.source.commit("billing", 1, state="Stable")
+        self.source.commit("old4", 2)
+        for _ in range(5):
+            self.assertIn("billing", one_round())
+        self.assertEqual([self.offset(name) for name in ("billing", "old3", "old4")], [1, 1, 2])
+        read.clear()
+        self.verify()
+        self.assertEqual(set(read), {"billing", *names})
+
     def test_offsets_follow_the_source(self):
         """If this failed, a consumer would continue at another offset, or a mirror would set groups and topics that it
         must not."""
