@@ -14,7 +14,7 @@ class WeeksTests(SynchronousTestCase):
         for seed in seeds:
             with Weeks(seed) as weeks:
                 weeks.live(30)
-            self.assertGreater(weeks.ahead_s, 28 * DAY_S)
+            self.assertGreater(weeks.clock.skipped_s, 28 * DAY_S)
 
     @in_tier("full")
     def test_more_seeds(self):

@@ -12,6 +12,8 @@ class SimulatedClock:
 
     def __init__(self) -> None:
         self.now = 0.0
+        self.skipped_s = 0.0
+        """The time that all wall clocks have jumped forward together. No timer notices it."""
         self._heap: list[tuple[float, int, Callable[[], None]]] = []
         self._serial = 0
 

@@ -186,7 +186,7 @@ class SimulatedCluster:
                 patched.enter_context(mock.patch("nebula.cluster.transactions.delegation.MIN_PARTITIONS", 2))
                 for module in MEASURING:
                     patched.enter_context(mock.patch.object(module, "perf_counter", lambda: self.clock.now))
-                wall_ms = lambda _client: int((EPOCH_S + self.clock.now) * 1000)  # noqa: E731
+                wall_ms = lambda _client: int((EPOCH_S + self.clock.skipped_s + self.clock.now) * 1000)  # noqa: E731
                 patched.enter_context(mock.patch.object(ReactorHost, "wall_ms", wall_ms))
                 patched.enter_context(mock.patch.object(ReactorHost, "random", lambda _client: random.random()))
                 if threading.current_thread() is threading.main_thread() and sys.gettrace() is None:

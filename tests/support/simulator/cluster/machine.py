@@ -154,7 +154,7 @@ class Process:
         return self.clock.now + self.spent
 
     def time(self) -> float:
-        return EPOCH_S + self.clock.now + self.spent + self.machine.wrong_by
+        return EPOCH_S + self.clock.skipped_s + self.clock.now + self.spent + self.machine.wrong_by
 
     def sleep(self, seconds: float) -> None:
         """Everybody else goes on. :raises Ended: the process ends meanwhile."""
@@ -210,7 +210,7 @@ class Machine:
     def new_disk(self) -> None:
         """Put an empty disk in."""
         self.files = SimulatedFiles(random.Random(self.rng.random()), self._spend)
-        self.files.now_ms = lambda: int((EPOCH_S + self.clock.now + self.wrong_by) * 1000)
+        self.files.now_ms = lambda: int((EPOCH_S + self.clock.skipped_s + self.clock.now + self.wrong_by) * 1000)
 
     def _spend(self, seconds: float) -> None:
         if self.process is not None:

@@ -1,8 +1,8 @@
 """A world that checks that input is finished only after its work is.
 
 Programs copy each record with `publish_later`, and never look at the result. Meanwhile the target refuses records,
-times out, and loses nodes, and the programs are killed, or loop again after an exception. In the end each input must
-have a copy.
+times out, and loses nodes, and the programs are killed, or loop again after an exception. Twice all programs stay away
+for over two weeks, with work left. In the end each input must have a copy.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from nebula.errors.client import ClientError
 from tests.support.simulator.cluster.faults import heal
 from tests.support.simulator.cluster.jobs import QUEUES, JobCluster, JobFailed, JobWorker
 from tests.support.simulator.cluster.settled import unsettled
+from tests.support.simulator.cluster.weeks import DAY_S, SETTLE_S
 
 SOURCE, TARGET = QUEUES
 PADDING = "." * 300
@@ -82,7 +83,8 @@ class OutputWorld(JobCluster):
         with self.running():
             for _ in range(2):
                 self._kind(self, 1)
-            for fault in (self._refuse, *self.rng.choices([self._refuse, self._kill_nodes, self._end_program], k=5)):
+            drawn = self.rng.choices([self._refuse, self._kill_nodes, self._end_program], k=5)
+            for fault in (self._refuse, self._stay_away, *drawn, self._stay_away):
                 self.send(SOURCE, ["healthy"] * 40)
                 self.run_for(self.rng.uniform(0.0, 0.5))
                 fault()
@@ -108,6 +110,20 @@ class OutputWorld(JobCluster):
         worker = self.rng.choice(self.workers)
         self.rng.choice([worker.kill, worker.deploy])()
         self.run_for(1.0)
+
+    def _stay_away(self) -> None:
+        """All programs die while their outputs are refused, and return after the default retention has passed."""
+        self.do(self.admin.alter_topic_configs(TARGET, {"max.message.bytes": "200"}))
+        self.send(SOURCE, ["healthy"] * 5)
+        self.run_for(1.0)
+        for worker in list(self.workers):
+            worker.exit("killed")
+        for _ in range(2):  # the first jump closes the segments
+            self.clock.skipped_s += 8 * DAY_S
+            self.run_for(2 * SETTLE_S)
+        self.do(self.admin.alter_topic_configs(TARGET, {"max.message.bytes": None}))
+        for _ in range(2):
+            self._kind(self, 1)
 
     async def _copies(self) -> set[str]:
         return {each.key.decode() async for each in await self.admin.consume(TARGET, until_end=True)}

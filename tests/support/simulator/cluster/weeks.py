@@ -33,7 +33,6 @@ class Weeks(Scene):
         super().__init__(seed)
         for member in self.members.values():
             member.settings = replace(member.settings, offsets_retention_check=1.0)
-        self.ahead_s = 0.0
         self.arrivals: dict[TopicPartition, list[float]] = {tp: [] for tp in PARTITIONS}
         self.positions: dict[str, dict[TopicPartition, int]] = {}
         """The offsets of the consumer groups of "orders"."""
@@ -44,7 +43,7 @@ class Weeks(Scene):
 
     @property
     def now_s(self) -> float:
-        return EPOCH_S + self.clock.now + self.ahead_s
+        return EPOCH_S + self.clock.now + self.clock.skipped_s
 
     def live(self, steps: int) -> None:
         for name in {tp.topic: None for tp in PARTITIONS}:
@@ -109,9 +108,7 @@ class Weeks(Scene):
         self.wait("the cluster is whole", lambda: not unsettled(self), every=10)
 
     def jump(self, days: float = 0) -> None:
-        self.ahead_s += (days or self.rng.choice((1.3, 4.1, 9.2))) * DAY_S
-        for member in self.members.values():
-            member.machine.wrong_by = self.ahead_s
+        self.clock.skipped_s += (days or self.rng.choice((1.3, 4.1, 9.2))) * DAY_S
         nodes = [member.node for member in self.members.values() if member.node is not None]
         self.wait("the nodes agree", lambda: all(node.wall_ms() / 1000 > self.now_s - 5 for node in nodes), every=50)
         self.run_for(SETTLE_S)
