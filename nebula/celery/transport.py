@@ -1,5 +1,15 @@
 """kombu's transport and channel.
-Callbacks run in the thread that drains events, which the client's thread wakes through a socket pair."""
+Callbacks run in the thread that drains events, which the client's thread wakes through a socket pair.
+
+Where the transport differs from AMQP, beyond the settings that the manual lists:
+
+- `basic_get` can take 10 s to return nothing while other consumers hold the messages.
+- A passive `queue_declare` counts the unacknowledged messages, without scheduled ones.
+- `queue_delete` keeps the empty topic, and refuses `if_unused` and `if_empty`.
+- Control and event queues end with their process. A durable event queue needs the default prefix for that. A monitor
+  gets all events since its start, whatever `event_queue_ttl` says.
+- If the caller of `revoke` may not read the queue, a scheduled task is only deleted, and its result stays pending.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,13 @@ It needs the extra `tracing`.
 
 The trace context travels in record headers, in the format of the global propagator.
 A client without tracing never imports this module.
+
+- A `send` span ends with the acknowledgement or the failure. It links to a context that the record already had.
+- A `process` span ends with its handler, or when the loop asks for the next record or its consumer is closed. It is
+  marked as failed if the handler raises, if an exception passes through `dead_letters` or the consumer's `with` block,
+  or if the loop rejects its job.
+- A `poll` span exists only if the call returns records, and links to their `send` spans. Automatic commits have none.
+- The server of a span is its partition's leader, or else the first bootstrap address.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@ fastavro decodes.
 
 The Python libraries refuse schemas that Java accepts, and print them differently.
 The printed text decides a schema's id and GUID.
+
+Unlike Confluent's registry, Nebula refuses a new field whose default is not a symbol of its enum. Both allow `bytes` to
+become a `string`, and a logical type to change, although an old record can then fail.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Confluent's rules for whether one Protobuf schema can read the data of another."""
+"""Confluent's rules for whether one Protobuf schema can read the data of another.
+
+Nebula also refuses these changes, because old records could fail: a packed `repeated` number becomes a single one; a
+field becomes `required`; a group changes incompatibly. Both allow `bytes` to become a `string`, and an integer to
+become narrower.
+"""
 
 from __future__ import annotations
 

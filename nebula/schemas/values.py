@@ -7,6 +7,9 @@ of the message type follows.
 Other data can look like an id: a long of Java's LongSerializer does from 2**24 on. So an id is accepted only if the
 schema consumes all bytes. In data of a long's size, one of the id's subjects must also be able to belong to the topic
 (`may_describe`).
+
+A GUID in a header is always trusted. An Avro time outside the years 1 to 9999, or a `uuid` in another spelling, is
+shown as it was written, and a `duration` as ISO 8601 text. A Protobuf extension becomes a field named `[package.name]`.
 """
 
 from __future__ import annotations

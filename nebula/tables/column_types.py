@@ -2,6 +2,10 @@
 
 During inference a type is a *kind*: None if only nulls were seen, an Arrow type, a `NumberKind`, a list with the kind
 of its items, a map's pair of kinds, or a dict with the kind of each field.
+
+Protobuf's `Timestamp` has microseconds, or nanoseconds if a value needs them. It is text if another value is then
+outside the years 1678 to 2261. Old Avro records get the defaults and the renamed top-level fields of the newest schema.
+A topic without values has the columns of the newest schema of `TOPIC-value`.
 """
 
 from __future__ import annotations

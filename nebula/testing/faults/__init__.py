@@ -20,4 +20,9 @@ Rules:
    process, and only when a fault is requested. So no setting, route or request can enable it, and other
    nodes pay nothing.
 4. Faults are blamed only for a failure that they have repeated, of a test that still passes without them.
+
+The deadline of a run is 50 s plus five times the duration of a run without faults, or pytest-timeout's limit if that is
+shorter. Stalls extend it, and the first run has 600 s. A `RuntimeError` is a wrong result only if the test function
+itself raises it. A test's *input* is a topic that a group commits, and that was written before anything was read. Its
+*output* is the reading of a topic that only later producers write.
 """
