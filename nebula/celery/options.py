@@ -1,4 +1,4 @@
-"""The transport options, and warnings about settings that have no effect. docs/celery.md lists both."""
+"""The transport options, and warnings about settings that have no effect. docs/celery.md has the options."""
 
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ TIER = "full"
 NEEDS = ("java",)
 
 ACCEPTED: dict[str, str] = {}
-"""Story and request → why Nebula answers something else. `docs/groups.md` names those of groups."""
+"""Story and request → why Nebula answers something else."""
 
 
 class StoryTests(SynchronousTestCase):

@@ -1,5 +1,4 @@
-"""Each library logs in by every mechanism that it has, and again when its session ends.
-docs/clients.md has the table."""
+"""Each library logs in by every mechanism that it has, and again when its session ends."""
 
 from __future__ import annotations
 
