@@ -433,10 +433,6 @@ class ClusterAccess:
         """Whether retry topics name their groups. Unlike `level`, this needs no permission."""
         return self._run(lambda deadline: cluster_level(self._core.cluster, deadline)) >= OWNED_RETRIES
 
-    def count_retries(self, group: str) -> int:
-        """The number of jobs that wait in the retry topic which a group owns."""
-        return self._run(lambda deadline: self._core.groups.retries_before(group, None, deadline))
-
     def set_share_offsets(
         self,
         group: str,

@@ -14,8 +14,8 @@ from nebula.cli.output import printable
 from nebula.cli.record_lines import argument_bytes
 
 if TYPE_CHECKING:
+    from nebula.broker.admin.node_plans import NamedNode
     from nebula.client.core.consuming.starts import Start
-    from nebula.operations.nodes import NamedNode
 
 ESCAPES = {"n": "\n", "t": "\t", "r": "\r", "\\": "\\", "0": "\0"}
 as_declared_option = click.option(

@@ -14,20 +14,22 @@ GROUP_BYTES = "nebula.retention.group.bytes"
 
 
 def deletion_warning(
-    before: Configs, after: Configs, expiring: str = "", topic: str = "", keeps_unread: bool = True
+    before: Configs, after: Configs, topic: str = "", keeps_unread: bool = True, expiring: str = "", keyless: str = ""
 ) -> str | None:
     """Describe the records that the configs `after` delete and `before` keep; None if there are none.
     Both have `RETENTION_MS` and `GROUP_BYTES` only if somebody has set them.
 
-    :param expiring: how many records a lower retention.ms deletes, as the end of a sentence.
     :param keeps_unread: whether the cluster's default retention keeps unread records. Kafka's does not.
+    :param expiring: the records that are older than the new retention.ms, in words.
+    :param keyless: the records without a key, in words.
     """
     names = lowered_limits(before, after)
+    expiring = expiring and f": {expiring} so far. {_when_expired_records_go(after)}"
     if keeps_unread and _is_on(after, "nebula.retention.groups") and not {RETENTION_MS, GROUP_BYTES} & after.keys():
         expiring = " once every group of the topic has finished them"
         names = [name for name in names if name != RETENTION_MS or not is_letter_topic(topic, after)]
     sentences = [_describe(name, effective_config(after, name), expiring) for name in names]
-    sentences += _other_deletions(before, after)
+    sentences += _other_deletions(before, after, keyless)
     outlook = "Deleted records cannot be recovered"
     if _is_on(before, "remote.storage.enable"):
         outlook += ", except from the bucket during its grace period, with `nebula backup restore --with-deleted`"
@@ -66,12 +68,21 @@ def _describe(name: str, value: str, expiring: str) -> str:
     return f"A lower {name} deletes more records."
 
 
-def _other_deletions(before: Configs, after: Configs) -> Iterator[str]:
+def _when_expired_records_go(configs: Configs) -> str:
+    held = ", unless an active group holds it back" if _protected_bytes(configs) else ""
+    return f"A record is deleted once all records of its segment have been stored for that long{held}"
+
+
+def starts_compaction(before: Configs, after: Configs) -> bool:
+    return _limit(after, "min.compaction.lag.ms") < _limit(before, "min.compaction.lag.ms") == math.inf
+
+
+def _other_deletions(before: Configs, after: Configs, keyless: str) -> Iterator[str]:
     old_idle, new_idle = (int(effective_config(each, "nebula.retention.group.idle.ms")) for each in (before, after))
     if _protected_bytes(after) < _protected_bytes(before) or new_idle < old_idle:
         yield "This deletes expired records that are kept only because a group has not consumed them."
-    if _limit(after, "min.compaction.lag.ms") < _limit(before, "min.compaction.lag.ms") == math.inf:
-        yield "It also deletes all records without a key."
+    if starts_compaction(before, after):
+        yield f"It also deletes all records without a key{keyless and f': {keyless}'}."
     if _is_on(after, "nebula.retention.consumed") and not _is_on(before, "nebula.retention.consumed"):
         yield "This deletes records as soon as all consumer groups of the topic have consumed them."
     if _is_on(before, "remote.storage.enable") and not _is_on(after, "remote.storage.enable"):

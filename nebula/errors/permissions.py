@@ -57,10 +57,12 @@ def command(principal: str, operation: str, resource: str, name: str) -> str:
     )
 
 
-def denial_message(principal: str, operation: str, resource: str, name: str) -> str:
-    """The message for a denied operation, with the command that grants it."""
-    denied = describe_operation(operation, resource, name)
-    return (
-        f"{user_name(principal)} is not authorized to {denied}. "
-        f"{TO_ALLOW} {command(principal, operation, resource, name)}"
-    )
+def denial_message(principal: str, operation: str, resource: str, name: str, denying_acl: str = "") -> str:
+    """The message for a denied operation, with the command that grants it.
+
+    :param denying_acl: the ACL that denies it, in words. No further ACL would help then.
+    """
+    denial = f"{user_name(principal)} is not authorized to {describe_operation(operation, resource, name)}."
+    if denying_acl:
+        return f"{denial} An administrator can remove this ACL: {denying_acl}."
+    return f"{denial} {TO_ALLOW} {command(principal, operation, resource, name)}"

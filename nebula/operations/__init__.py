@@ -6,6 +6,7 @@ follow the same pattern in `nebula.backup`.
 
 - `feedback` and `errors`: how a procedure reports its progress and its failure.
 - `reports`: fetches the nodes' reports, whose paths and types `report_paths` lists.
+- `core_calls`: runs the plans that the CLI shares with the console (`nebula.broker.admin.plans`).
 - `nodes`: the names and states of the nodes. `groups`: lists all groups.
 - `reassignment`: starts replica moves, and waits for them. `draining`, `balancing` and `topics` plan such moves.
 - `topic_changes`: finds out whether a change of a topic deletes records or moves keys.

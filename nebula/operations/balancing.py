@@ -6,13 +6,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from nebula.broker.admin.node_plans import NamedNode, machines
 from nebula.cluster.placement import plan_balance, plan_replication, spread_over_racks
 from nebula.concurrency import map_concurrently
 from nebula.errors.words import format_count, join_names
 from nebula.operations import report_paths
 from nebula.operations.errors import OperationFailed
 from nebula.operations.feedback import Feedback
-from nebula.operations.nodes import NamedNode, list_nodes, machines, racks
+from nebula.operations.nodes import list_nodes, racks
 from nebula.operations.reassignment import Pacer, WantedReplicas, current_replicas, run_moves, run_paced, verify_moved
 from nebula.operations.reports import fetch_report
 

@@ -7,13 +7,12 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from nebula.cluster.placement import plan_drain
+from nebula.broker.admin.node_plans import NamedNode, check_removable, plan_drain_moves
 from nebula.errors.client import ClientError, NotAuthorised
-from nebula.errors.words import format_count
 from nebula.levels import DRAIN_ORDER
 from nebula.operations.errors import OperationFailed
 from nebula.operations.feedback import Feedback
-from nebula.operations.nodes import NamedNode, machines, racks, send_to_controller
+from nebula.operations.nodes import racks, send_to_controller
 from nebula.operations.reassignment import (
     POLL_S,
     WantedReplicas,
@@ -27,8 +26,6 @@ from nebula.operations.upgrade import upgrade_levels
 if TYPE_CHECKING:
     from nebula.client import NebulaClient
 
-MAX_NAMED_PARTITIONS = 3
-
 
 def drain_node(
     client: NebulaClient, nodes: Sequence[NamedNode], node: NamedNode, feedback: Feedback, *, allow_fewer: bool = False
@@ -36,11 +33,15 @@ def drain_node(
     """Keep new replicas off `node`, move its replicas to the other `nodes`, and wait until it has no vote.
 
     :param allow_fewer: lower the replication factor of the partitions for which no other node is left.
-    :raises OperationFailed: a replica cannot move, or the node cannot be stopped safely.
+    :raises InvalidReplication: a replica cannot move. :raises OperationFailed: the node cannot be stopped safely.
     """
-    _plan_moves(client, nodes, node, allow_fewer)  # refuse before anything changes
+
+    def plan_moves() -> WantedReplicas:
+        return plan_drain_moves(current_replicas(client), nodes, racks(client), node, allow_fewer)
+
+    plan_moves()  # refuse before anything changes
     is_marked = _mark_drained(client, nodes, node, feedback)
-    moves = _plan_moves(client, nodes, node, allow_fewer)  # topics may have been created before the mark
+    moves = plan_moves()  # topics may have been created before the mark
     unreplicated = [tp for tp, goal in moves.items() if len(goal) == 1]
     if unreplicated and not node.up:
         feedback.note(
@@ -67,37 +68,11 @@ def undrain_node(client: NebulaClient, nodes: Sequence[NamedNode], node: NamedNo
         send_to_controller(client, nodes, "undrain", node.name)
 
 
-def count_replicas(client: NebulaClient, node: NamedNode) -> int:
-    """Return the number of replicas that a node will have once the moves in progress have finished."""
-    return sum(node.id in replicas for replicas in current_replicas(client).values())
-
-
 def remove_node(client: NebulaClient, node: NamedNode, *, dry_run: bool = False) -> None:
-    """Remove a node permanently. :raises OperationFailed: it has replicas, or a dry run finds it running."""
-    if count := count_replicas(client, node):
-        raise OperationFailed(
-            f"{node.name} still has replicas of {format_count(count, 'partition')}. "
-            f"First run: nebula members drain {node.name}"
-        )
+    """Remove a node permanently. :raises InvalidRequest: it has replicas, or is running."""
+    check_removable(current_replicas(client), node, dry_run)
     if not dry_run:
-        client.remove_node(node.id)  # the controller refuses to remove a running node
-    elif node.up:
-        raise OperationFailed(f"{node.name} is still running. Stop it first")
-
-
-def _plan_moves(client: NebulaClient, nodes: Sequence[NamedNode], node: NamedNode, allow_fewer: bool) -> WantedReplicas:
-    """Plan the moves that empty a node. :raises OperationFailed: no other node can take some of its replicas."""
-    targets = [each.id for each in nodes if each.accepts_replicas and each != node]
-    moves, stuck = plan_drain(current_replicas(client), node.id, targets, allow_fewer, racks(client), machines(nodes))
-    if stuck:
-        names = ", ".join(map(str, stuck[:MAX_NAMED_PARTITIONS]))
-        more = f" and {len(stuck) - MAX_NAMED_PARTITIONS:,} more" if len(stuck) > MAX_NAMED_PARTITIONS else ""
-        raise OperationFailed(
-            f"{format_count(len(stuck), 'partition')} of {node.name} cannot move, because every other running node is "
-            f"drained or already has a replica: {names}{more}. Start another node first. "
-            "Or add --fewer, which leaves them with one replica less"
-        )
-    return moves
+        client.remove_node(node.id)
 
 
 def _mark_drained(client: NebulaClient, nodes: Sequence[NamedNode], node: NamedNode, feedback: Feedback) -> bool:

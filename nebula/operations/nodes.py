@@ -2,33 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from contextlib import nullcontext
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
+from nebula.broker.admin.node_plans import NamedNode
 from nebula.operations import report_paths
 from nebula.operations.feedback import Feedback
 from nebula.operations.reports import first_report
-from nebula.supervisor.names import machine_of
 
 if TYPE_CHECKING:
     from nebula.client import NebulaClient
 
 ELECTION_S = 4.0
 """How long to wait for a leader before concluding that there is none: longer than an election takes."""
-
-
-class NamedNode(NamedTuple):
-    """A node with its name and state. The name of an Apache Kafka broker is its ID."""
-
-    id: int
-    name: str
-    up: bool
-    drained: bool = False
-
-    @property
-    def accepts_replicas(self) -> bool:
-        return self.up and not self.drained
 
 
 def list_nodes(client: NebulaClient, feedback: Feedback, is_required: bool = False) -> list[NamedNode]:
@@ -52,11 +39,6 @@ def list_nodes(client: NebulaClient, feedback: Feedback, is_required: bool = Fal
 def racks(client: NebulaClient) -> dict[int, str]:
     """Return the rack of each node that has one."""
     return {node.id: node.rack for node in client.nodes() if node.rack}
-
-
-def machines(nodes: Iterable[NamedNode]) -> dict[int, str]:
-    """Return the machine of each node. Only worker nodes share one."""
-    return {node.id: machine_of(node.name) for node in nodes}
 
 
 def send_to_controller(client: NebulaClient, nodes: Sequence[NamedNode], operation: str, subject: str) -> None:

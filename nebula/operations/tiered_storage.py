@@ -9,13 +9,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
+from nebula.broker.admin.node_plans import NamedNode
 from nebula.concurrency import map_concurrently
 from nebula.errors.client import ClientError
 from nebula.errors.words import format_count
 from nebula.operations import report_paths
 from nebula.operations.errors import OperationFailed
 from nebula.operations.feedback import Feedback
-from nebula.operations.nodes import NamedNode, list_nodes
+from nebula.operations.nodes import list_nodes
 from nebula.operations.reports import fetch_report, reports_by_node
 
 if TYPE_CHECKING:

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
-from nebula.cluster.config_deletions import GROUP_BYTES, Configs, deletion_warning, lowered_limits
+from nebula.cluster.config_deletions import GROUP_BYTES, Configs, lowered_limits
 from nebula.cluster.config_edits import topic_defaults
 from nebula.cluster.configs import BUILT_IN_SOURCE, DEFINITIONS, RETENTION_MS, described_values, effective_config
 from nebula.errors.client import ClientError, NotAuthorised
 from nebula.levels import UNREAD_RETENTION
+from nebula.operations.core_calls import run_with_core
 
 if TYPE_CHECKING:
     from nebula.client import Config, NebulaClient
@@ -29,9 +31,15 @@ class ConfigChange(NamedTuple):
 def plan_config_change(
     client: NebulaClient, topic: str, described: Mapping[str, Config], changes: Mapping[str, str | None]
 ) -> ConfigChange:
-    """Predict the effect of these changes on a topic with the `described` configs. None resets a config."""
-    from nebula.backup.cluster_access import ClusterAccess
+    """Predict the effect of these changes on a topic with the `described` configs. None resets a config.
 
+    :raises ClientError: the cluster refuses them.
+    """
+    from nebula.backup.cluster_access import ClusterAccess
+    from nebula.broker.admin.plans import warn_of_config_change
+
+    if changes:
+        run_with_core(client, lambda core, deadline: core.admin.alter_configs(topic, changes, deadline, dry=True))
     before = described_values(described)
     if GROUP_BYTES in before and described[GROUP_BYTES].source == BUILT_IN_SOURCE:
         del before[GROUP_BYTES]
@@ -46,12 +54,9 @@ def plan_config_change(
                 return ConfigChange(before, after, "The cluster's default may delete records. You may not describe it.")
         else:
             after |= {key: defaults[key] for key in known if key in defaults}
-    try:
-        gets_default_age = RETENTION_MS not in after and RETENTION_MS in lowered_limits(before, after)
-        keeps_unread = gets_default_age and _keeps_unread(client)
-        return ConfigChange(before, after, deletion_warning(before, after, topic=topic, keeps_unread=keeps_unread))
-    except ValueError:  # a limit is not a number, so the cluster refuses the change
-        return ConfigChange(before, before, None)
+    gets_default_age = RETENTION_MS not in after and RETENTION_MS in lowered_limits(before, after)
+    warn = partial(warn_of_config_change, topic, before, after, keeps_unread=gets_default_age and _keeps_unread(client))
+    return ConfigChange(before, after, run_with_core(client, warn))
 
 
 def _keeps_unread(client: NebulaClient) -> bool:
@@ -68,17 +73,19 @@ def has_records(client: NebulaClient, topic: str) -> bool:
     return any(low < high or min(low, high) < 0 for low, high in client.offsets(topic).values())
 
 
-def split_warning(client: NebulaClient, topic: str, configs: Configs) -> str | None:
-    """Describe what more partitions do to the keys of a topic that has records. None if the newest have no keys."""
-    if "compact" in effective_config(configs, "cleanup.policy"):
-        return (
-            "Most keys move to another partition, where their new values and tombstones do not replace the old "
-            "values. Copy the records to a new topic instead."
-        )
-    with (
-        suppress(ClientError),  # records that cannot be read may have keys
-        client.consume(topic, offset=-SAMPLED_RECORDS, until_end=True, timeout=SAMPLE_TIMEOUT_S) as records,
-    ):
-        if all(record.key is None for record in records):
-            return None
-    return "Most keys move to another partition, so their new records can be consumed before their old ones."
+def plan_more_partitions(client: NebulaClient, topic: str, total: int, configs: Configs) -> str | None:
+    """Describe what more partitions do to the keys of a topic. None if its newest records have no keys.
+
+    :raises ClientError: the cluster refuses that number.
+    """
+    from nebula.broker.admin.plans import warn_of_more_partitions
+
+    run_with_core(client, lambda core, deadline: core.admin.add_partitions(topic, total, deadline, dry=True))
+    if "compact" not in effective_config(configs, "cleanup.policy"):
+        with (
+            suppress(ClientError),  # records that cannot be read may have keys
+            client.consume(topic, offset=-SAMPLED_RECORDS, until_end=True, timeout=SAMPLE_TIMEOUT_S) as records,
+        ):
+            if all(record.key is None for record in records):
+                return None
+    return warn_of_more_partitions(configs)

@@ -52,13 +52,6 @@ def move_topic(
         raise OperationFailed(f"{topic.name} was deleted during the move")
 
 
-def count_topic_records(client: NebulaClient, topic: str) -> tuple[int | None, bool]:
-    """Return the number of a topic's records, or None, and whether it is exact instead of an upper bound."""
-    from nebula.client.core.administration.record_counts import count_records
-
-    return client._call(lambda deadline: count_records(client._core.cluster, topic, deadline), None)
-
-
 def cancel_moves(client: NebulaClient, topic: str, partition: int | None) -> int:
     """Cancel the moves of one partition or, with None, of a whole topic. Return their number."""
     moving = [tp for tp in client.moving() if tp.topic == topic and partition in (None, tp.partition)]

@@ -12,11 +12,15 @@ from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.admin import plans
 from nebula.cli import cluster, health
-from nebula.cli.commands import groups, topic_admin, transactions
+from nebula.cli.commands import groups, transactions
 from nebula.cli.doctor import cluster_checks, diagnosis, kafka
 from nebula.client import Config, Node, PartitionInfo, TopicInfo, TopicSchedules
-from nebula.errors.client import ConnectionRefused, InvalidGroup, NoSuchTopic
+from nebula.client.blocking import at_once
+from nebula.client.core.administration.record_counts import RecordCount
+from nebula.client.core.membership.commits import CommittedOffset
+from nebula.errors.client import ConnectionRefused, GroupNotEmpty, InvalidGroup, NoSuchTopic
 from nebula.levels import NEWEST
 from nebula.operations import draining, promotion, reassignment, reports, secret_rotation, tiered_storage
 from tests.cli.running import nebula
@@ -81,13 +85,65 @@ class ManualTime:
         assert self.elapsed < 1000, "the command does not end"
 
 
+class FakeCluster:
+    """The part of a core's `Cluster` that plans use."""
+
+    environment = SimpleNamespace(wall_ms=lambda: int(1000 * NOW))
+
+    def __init__(self, client):
+        self.client = client
+
+    async def topic(self, name, _deadline):
+        return self.client.describe_topic(name)
+
+
+class FakeTopicCalls(FakeCluster):
+    """The calls of `core.admin` that plans make. Their dry runs accept everything."""
+
+    async def delete(self, name, _deadline, topic_id):
+        self.client.delete_topic(name)
+
+    async def alter_configs(self, *_arguments, dry):
+        pass
+
+    add_partitions = alter_configs
+
+
+class FakeGroupCalls(FakeCluster):
+    """The calls of `core.groups` that plans make."""
+
+    async def require_empty(self, name, _deadline):
+        if self.client.describe_group(name).members:
+            raise GroupNotEmpty()
+
+    async def offsets(self, name, _deadline):
+        return {tp: CommittedOffset(offset) for tp, offset in self.client.group_offsets(name).items()}
+
+    async def retries_before(self, *_arguments):
+        return self.client.waiting_retries()
+
+    async def reset_targets(self, _topic, _to, partitions, _deadline):
+        found = self.client.reset_group(dry_run=True)
+        return {
+            tp: at for tp, at in found.items() if not partitions or tp.partition in partitions
+        }, found.is_out_of_range
+
+    async def reset_to(self, name, targets, _to, _deadline, dry):
+        return self.client.reset_group(name, targets, dry_run=dry)
+
+    async def delete(self, name, _deadline):
+        self.client.delete_group(name)
+
+
 class FakeClient:
     """A `NebulaClient` whose methods give the scripted `responses`, and record the changes that they are asked for."""
 
-    _core = None
-
     def __init__(self, responses):
         self.responses, self.changes = responses, []
+        self._core = SimpleNamespace(admin=FakeTopicCalls(self), groups=FakeGroupCalls(self), cluster=FakeCluster(self))
+
+    def _call(self, begin, _timeout):
+        return at_once(begin(0.0))
 
     def __enter__(self):
         return self
@@ -151,8 +207,11 @@ class FakeClusterCase(CommandCase):
     def setUp(self):
         super().setUp()
         self.nodes, self.topics, self.configs = {}, {}, {}
-        self.record_count = 25, True
-        self.patch(topic_admin, "count_topic_records", lambda *_: self.record_count)
+        self.count_records = mock.AsyncMock(return_value=RecordCount(25, True))
+        for name in "count_records", "count_older":
+            self.patch(plans, name, self.count_records)
+        for name in "require_on_topic", "require_on_group":
+            self.patch(plans, name, mock.AsyncMock())
         self.moves_finish = True
         """Whether the metadata shows the reassignments that the running command has requested."""
         self.unreachable = {}

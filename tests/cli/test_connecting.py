@@ -7,7 +7,7 @@ from unittest import mock
 from click import UsageError
 
 from nebula.cli import cluster, context_files, main
-from nebula.client import OpenTransaction, User
+from nebula.client import GroupReset, OpenTransaction, User
 from nebula.errors.client import (
     AuthenticationFailed,
     AuthenticationRequired,
@@ -76,6 +76,7 @@ class ExitStatusTests(FakeClusterCase):
         self.levels["finalized"] -= 1
         self.responses |= dict.fromkeys(CHANGES, TimedOut())
         self.responses |= {"users": [User("a", [])], "group_offsets": {}, "schedules": []}
+        self.responses["reset_group"] = lambda *_, dry_run: GroupReset() if dry_run else TimedOut()
         self.responses["open_transactions"] = [OpenTransaction("a", "Ongoing", 7, 0, 0, 0, {})]
         for command in (
             "acl add a read topic a", "acl remove a --yes", "user passwd a --generate", "user remove a --yes",

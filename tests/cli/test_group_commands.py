@@ -42,11 +42,20 @@ class GroupTests(FakeClusterCase):
             "group_lag": [Lag(*FIRST, 0, 9, 9, "", "", 2.0), Lag(*SECOND, -1, 4, -1, "", "", None)],
             "reset_group": reset_result({FIRST: 12, SECOND: 12}, skipped=7, repeated=8, kept=3),
             "remove_group_member": MEMBER,
+            "waiting_retries": 3,
         }
-        self.patch(ClusterAccess, "count_retries", lambda _access, _group: 3)
+
+    def stop_members(self):
+        self.responses["describe_group"] = GroupInfo("billing", "Empty", "consumer", "", [])
+
+    def test_a_dry_run_is_refused_like_its_change(self):
+        """If this failed, a dry run would announce a change that the group's members prevent."""
+        for command in "group delete billing", "group reset billing -t orders --to 12":
+            self.expect(1, command, GroupNotEmpty.code, without=["would"])
 
     def test_delete_needs_yes(self):
         """If this failed, a dry run would delete a group's offsets."""
+        self.stop_members()
         deletion = [("delete_group", "billing")]
         self.expect(0, "group delete billing", "would delete group billing with offsets of 2")
         self.expect(0, "group delete billing", "would give up 3 jobs waiting for a retry")
@@ -62,12 +71,13 @@ class GroupTests(FakeClusterCase):
 
     def test_reset_needs_yes(self):
         """If this failed, a dry run would move offsets, or hide that records are skipped."""
+        self.stop_members()
         reset = "group reset billing -t orders --to 12"
-        self.expect(0, reset, "would skip up to 7 ", "1 active member", "nothing was", without=["range", "new group"])
+        self.expect(0, reset, "would skip up to 7 ", "nothing was", without=["range", "new group"])
         self.expect(0, reset, "would repeat up to 8 records", "keeps 3 later records")
         self.assertEqual(self.columns(0, reset, "from", "to"), [(5, 12), (20, 12)])
-        for option, chosen in (("", None), ("-p 0", [0])):
-            changes = [("reset_group", "billing", "orders", 12, chosen)]
+        for option, chosen in (("", {FIRST: 12, SECOND: 12}), ("-p 0", {FIRST: 12})):
+            changes = [("reset_group", "billing", chosen)]
             self.expect(0, f"{reset} {option} --yes", "skips up to 7 ", without=["nothing", "active"], changes=changes)
         self.responses |= {
             "group_offsets": {},
@@ -77,7 +87,10 @@ class GroupTests(FakeClusterCase):
 
     def test_reset_finds_the_only_topic(self):
         """If this failed, a reset without -t would be refused needlessly, or would guess among several topics."""
-        self.expect(0, "group reset billing --to 12 --yes", changes=[("reset_group", "billing", "orders", 12, None)])
+        self.stop_members()
+        self.expect(
+            0, "group reset billing --to 12 --yes", changes=[("reset_group", "billing", {FIRST: 12, SECOND: 12})]
+        )
         for offsets, phrase in ({}, "no offsets"), ({FIRST: 1, TopicPartition("bills", 0): 1}, "in bills, orders"):
             self.responses["group_offsets"] = offsets
             self.expect(2, "group reset billing --to 12 --yes", phrase)
@@ -85,6 +98,7 @@ class GroupTests(FakeClusterCase):
     def test_reset_of_a_new_queue(self):
         """If this failed, --queue would create a consumer group, or act without --yes."""
         self.patch(ClusterAccess, "set_share_offsets", lambda _access, *change: self.client.changes.append(change))
+        self.stop_members()
         reset = "group reset jobs -t orders --to 12 --queue"
         self.expect(0, reset)
         self.expect(0, f"{reset} --yes", changes=[("jobs", {FIRST: 12, SECOND: 12})])
@@ -171,6 +185,7 @@ class GroupTests(FakeClusterCase):
 
     def test_a_reset_does_not_call_retries_finished(self):
         """If this failed, an operator would believe that jobs have succeeded which wait for a retry."""
+        self.stop_members()
         reset = "group reset billing -t orders --to 12"
         self.expect(0, reset, "8 records that billing has finished\n")
         self.responses["group_offsets"] = {FIRST: 5, TopicPartition("retry.billing", 0): 0}
@@ -205,6 +220,8 @@ class GroupTests(FakeClusterCase):
             "txn list", "txn abort {0}", "explain orders-0", "explain {0}", "group list", "group describe {0}",
             "group remove-member {0} {0}", "group delete {0}", "group reset {0} -t orders --to 0",
         ):  # fmt: skip
+            if command.startswith("group delete"):
+                self.stop_members()
             self.expect(0, command.format(name), r"a\x1bb", without=["\x1b"])
 
 

@@ -8,13 +8,14 @@ from typing import Any
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.admin.node_plans import NamedNode
 from nebula.cli.arguments import parse_node
 from nebula.client import Node
 from nebula.cluster.placement import plan_drain
 from nebula.errors import TimedOut
 from nebula.model import TopicPartition
 from nebula.operations.feedback import Feedback
-from nebula.operations.nodes import NamedNode, list_nodes
+from nebula.operations.nodes import list_nodes
 from nebula.operations.reassignment import Pacer
 from tests.cli.live import Live
 

@@ -4,6 +4,7 @@ import json
 
 from nebula.client import GroupRow, Moving, Resent, TopicPartition
 from nebula.client.core.administration.groups import GROUP_TOPICS
+from nebula.client.core.administration.record_counts import RecordCount
 from nebula.errors.client import GroupNotEmpty, InvalidPartitions, NotAuthorised, TimedOut, TopicExists
 from nebula.records.schedules import schedule_topic
 from tests.cli.fake_cluster import FakeClusterCase, configs, in_turn, partition, schedules
@@ -60,7 +61,7 @@ class DeletionTests(TopicCase):
 
     def test_delete_counts_only_known_records(self):
         """If this failed, a topic without a leader would seem smaller than it is."""
-        for self.record_count, phrase in ((None, False), "some records"), ((9, False), "at most 9 records"):
+        for self.count_records.return_value, phrase in (RecordCount(None), "unknown"), (RecordCount(9), "at most 9 "):
             self.expect(0, "topic delete orders", phrase)
 
     def test_delete_names_pending_schedules(self):
@@ -79,22 +80,22 @@ class DeletionTests(TopicCase):
         """If this failed, a user would rely on the bucket for records that it lacks."""
         for ends, count in (((25, 0), 10), ((4, 5), 20), ((28, 9), 2), ((27, -1), 3)):
             self.upload(*ends)
-            self.expect(0, "topic delete orders", f"the bucket lacks {count} records")
+            self.expect(0, "topic delete orders", f"the bucket lacks at most {count} records")
         self.responses["topic_configs"] = NotAuthorised()
         self.expect(0, "topic delete orders", without=["bucket"])
 
     def test_trim_dry_run(self):
         """If this failed, a dry run would delete records, or miscount them."""
-        for arguments, count in (("orders 0 15", 5), ("orders-0 30", 20), ("orders-0 end", 20), ("orders 0 0", 0)):
-            self.expect(0, f"topic trim {arguments}", f"would delete {count} records of orders-0")
-        self.expect(0, "topic trim orders 1 2", "would delete 2 records of orders-1")
-        self.lose_leader()
-        self.expect(0, "topic trim orders 1 2", "an unknown number")
+        for arguments, end in (("orders 0 15", 15), ("orders-0 30", 30), ("orders-0 end", 30), ("orders 0 0", 0)):
+            self.expect(0, f"topic trim {arguments}", "would delete 25 records of orders-0")
+            self.assertEqual(self.count_records.call_args.args[-1], {0: end})
+        self.configs["orders"] = {"cleanup.policy": "compact"}
+        self.expect(1, "topic trim orders 0 15", "is compacted")
 
     def test_trim_deletes_before_the_offset(self):
         """If this failed, other records would be deleted than those that were named."""
         self.responses["delete_records"] = 3
-        for before, offset in (("3", 3), ("0", 0), ("5", 5), ("end", -1)):
+        for before, offset in (("3", 3), ("0", 0), ("5", 5), ("end", 5)):
             deletion = [("delete_records", "orders", 1, offset)]
             ran = self.expect(0, f"topic trim orders-1 {before} --yes -o json", changes=deletion)
             self.assertEqual(json.loads(ran.out), {"topic": "orders", "partition": 1, "start": 3, "end": 5})

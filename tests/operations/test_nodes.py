@@ -1,12 +1,14 @@
 """Draining, balancing and removing nodes, and moving replicas."""
 
+from nebula.broker.admin.node_plans import NamedNode
 from nebula.client import Quorum, TopicPartition
+from nebula.errors import InvalidRequest
 from nebula.errors.client import ConnectionLost, NoSuchTopic, NotAuthorised, TimedOut
 from nebula.operations.balancing import prepare_balance, run_balance
 from nebula.operations.draining import drain_node, remove_node
 from nebula.operations.errors import OperationFailed
 from nebula.operations.feedback import Feedback
-from nebula.operations.nodes import NamedNode, list_nodes
+from nebula.operations.nodes import list_nodes
 from nebula.operations.reassignment import Pacer, run_paced
 from nebula.operations.topics import move_topic
 from nebula.operations.upgrade import finalize_upgrade
@@ -28,7 +30,7 @@ class DrainTests(ProcedureCase):
     def test_a_node_is_marked_emptied_and_only_then_removed(self):
         """If this failed, a node could get new replicas while it is drained, or be removed with its replicas."""
         third = self.all_nodes[2]
-        self.assertRaises(OperationFailed, remove_node, self.client, third)
+        self.assertRaises(InvalidRequest, remove_node, self.client, third)
         drain_node(self.client, self.all_nodes, third, self.feedback)
         remove_node(self.client, third)
         steps = [("order", 1, "drain", "n3"), ("move_replicas", {ORDERS[0]: [1, 2]}), ("remove_node", 3)]

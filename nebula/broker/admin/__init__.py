@@ -12,6 +12,7 @@ A caller reaches one node only, which takes the cluster's state from `nebula.bro
 - `queues`: the jobs of share groups. `tiers`: the state of tiered storage. `schedules`: scheduled records.
 - `failures`: the dead letters and waiting retries of groups. `jobs`: lists and steers single jobs.
 - `actions`, `record_actions`, `acl_actions`, `node_actions`, `transaction_actions`: state-changing actions.
+- `plans`, `node_plans`: the previews that the actions share with the CLI.
 - `group_resets`: resets a group. `user_clients`: runs the client's core as a user, for all actions.
 - `relay`: carries that core's requests, and those of the HTTP API. `leader_calls`: reads from coordinators and leaders.
 - `chaos`, `injected_faults`: fault injection in development clusters.

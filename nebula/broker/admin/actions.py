@@ -7,7 +7,6 @@ only if that shows the same.
 from __future__ import annotations
 
 import shlex
-import time
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from functools import partial
 
@@ -19,6 +18,15 @@ from nebula.broker.admin.group_resets import discarded_retries, reset
 from nebula.broker.admin.groups import GroupDetails
 from nebula.broker.admin.jobs.actions import JobActions
 from nebula.broker.admin.node_actions import NodeRemoval
+from nebula.broker.admin.plans import (
+    Planner,
+    PlanT,
+    plan_group_deletion,
+    plan_topic_deletion,
+    run_plan,
+    warn_of_config_change,
+    warn_of_more_partitions,
+)
 from nebula.broker.admin.record_actions import RecordActions
 from nebula.broker.admin.responses.access import UsedRuleRow
 from nebula.broker.admin.responses.changes import ActionResponse, ChangedValue
@@ -33,24 +41,16 @@ from nebula.broker.admin.tables import (
 )
 from nebula.broker.admin.topics import existing_topic
 from nebula.broker.admin.transaction_actions import abort
-from nebula.broker.admin.user_clients import UserClients, refusal_of
+from nebula.broker.admin.user_clients import UserClients
 from nebula.broker.health.monitoring.cluster_snapshot import ClusterSnapshot
 from nebula.broker.kafka.connection import Caller
 from nebula.client.core.administration.admin import GROUP, TOPIC
-from nebula.client.core.administration.record_counts import count_records
-from nebula.client.core.client import Core
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
-from nebula.cluster.config_deletions import deletion_warning, lowered_limits
 from nebula.cluster.config_units import plain_number
-from nebula.cluster.configs import DEFINITIONS, DELETION_PROTECTION, BadConfig
-from nebula.cluster.topics import Topic
-from nebula.errors.client import TopicProtected
+from nebula.cluster.configs import DEFINITIONS, BadConfig
 from nebula.errors.words import format_count, format_duration
-from nebula.model import Offset
-from nebula.schemas.store import SCHEMAS_TOPIC
 from nebula.wire.queue_restrictions import RESUME_CHANGES, pause_changes
 
-MAX_COUNTED_PARTITIONS = 200
 MAX_PAUSE_S = 365 * 86_400
 MAX_LISTED_CHANGES = 500
 """The maximum number of changes listed in one response."""
@@ -70,8 +70,6 @@ PARAMETERS: Mapping[str, Collection[str]] = {
 """The parameters of each action, besides `preview` and `plan`. A misspelt one is refused,
 because the action could discard records without it. Other names are ignored, as in all releases.
 """
-AskSpan = Callable[[str, int, int, int], Awaitable[tuple[Offset, Offset, int]]]
-"""Asks where the records of a time range are: topic, partition, from and to in milliseconds."""
 
 
 @define(eq=False, repr=False, slots=False, kw_only=True)
@@ -84,7 +82,6 @@ class Actions:
     _records: RecordActions
     _jobs: JobActions
     _group_details: GroupDetails
-    _span: AskSpan
     _mover: NodeRemoval
     _granter: Granter
     _check: Callable[[Caller, Operation, Resource, str], None]
@@ -94,7 +91,7 @@ class Actions:
         self._by_name: dict[str, Callable[[ActionBody, Caller, bool], Awaitable[ActionOutcome]]] = {
             "publish": self._records.publish,
             "topic-resend": self._records.resend,
-            "transaction-abort": partial(abort, self._clients),
+            "transaction-abort": partial(abort, self._clients, self._check),
             "schedule-cancel": self._records.cancel_schedule,
             "topic-grow": self._grow,
             "topic-create": self._create,
@@ -142,6 +139,9 @@ class Actions:
         self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
         return await self._chaos.act(body, list(self._snapshot.nodes), execute)
 
+    async def _planned(self, planner: Planner[PlanT], reader: Caller, execute: bool) -> PlanT:
+        return await self._clients.run(reader, partial(run_plan, planner, execute))
+
     # ── topics ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
     async def _create(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
@@ -159,15 +159,15 @@ class Actions:
     async def _grow(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
         name, total = text(body, "topic"), body_integer(body, "partitions", 0, (1 << 15) - 1)
         self._check(reader, Operation.ALTER, Resource.TOPIC, name)
-        count = len(existing_topic(name, self._snapshot).partitions)
+        topic = existing_topic(name, self._snapshot)
         await self._clients.run(
             reader, lambda core, deadline: core.admin.add_partitions(name, total, deadline, not execute)
         )
         return ActionOutcome(
             f"{name} {'has' if execute else 'would have'} {format_count(total, 'partition')}.",
             shlex.join(["nebula", "topic", "alter", name, "-p", str(total)]),
-            ({"what": "partitions", "from": count, "to": total},),
-            "New records of a key may go to another partition than its earlier ones. Partitions cannot be removed.",
+            ({"what": "partitions", "from": len(topic.partitions), "to": total},),
+            f"{warn_of_more_partitions(topic.configs)} Partitions cannot be removed.",
         )
 
     async def _configure(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
@@ -179,12 +179,7 @@ class Actions:
         set_before, set_after = {**inherited, **topic.own}, {**inherited, **_edited(topic.own, configs)}
         before, after = built_in | set_before, built_in | set_after
         _check_names(configs, before)
-        expiring = (
-            await self._describe_expiring(topic, int(after["retention.ms"]))
-            if "retention.ms" in lowered_limits(set_before, set_after)
-            else ""
-        )
-        warning = deletion_warning(set_before, set_after, expiring, name)
+        warning = await self._clients.run(reader, partial(warn_of_config_change, name, set_before, set_after))
         if execute:
             await self._alter_configs(TOPIC, name, configs, reader, execute)
         return _config_outcome("topic", name, configs, before, after, execute)._replace(warning=warning)
@@ -196,15 +191,6 @@ class Actions:
             reader, lambda core, deadline: core.admin.alter_configs(name, configs, deadline, kind, not execute)
         )
 
-    async def _describe_expiring(self, topic: Topic, age_ms: float) -> str:
-        """How many records are older than this, as the end of a sentence. Empty if counting would take long."""
-        health = self._snapshot.of_topic(topic)
-        if len(health) > MAX_COUNTED_PARTITIONS or any(each.leader is None for each in health):
-            return ""
-        until_ms = max(0, int(time.time() * 1000 - age_ms))
-        spans = [await self._span(topic.name, index, 0, until_ms) for index in range(len(health))]
-        return f": at most {format_count(sum(end - start for start, end, _size in spans), 'record')} right now"
-
     async def _delete(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
         name = text(body, "topic")
         self._check(reader, Operation.DESCRIBE, Resource.TOPIC, name)
@@ -212,25 +198,14 @@ class Actions:
         self._check(reader, Operation.DELETE, Resource.TOPIC, name)
         if body.get("id", topic.topic_id) != topic.topic_id:
             raise BadRequest(f"{name} has another ID: it was deleted and created again.", "Reload the page.", 409)
-        if topic.configs.get(DELETION_PROTECTION) == "true":
-            raise refusal_of(TopicProtected(f"{name} is protected from deletion by the config {DELETION_PROTECTION}"))
-        count, is_exact = await self._clients.run(
-            reader, lambda core, deadline: count_records(core.cluster, name, deadline)
-        )
-        records = "an unknown number of records"
-        if count is not None:
-            records = f"{'its' if is_exact else 'at most'} {format_count(count, 'record')}"
+        plan = await self._planned(partial(plan_topic_deletion, name, topic.configs), reader, execute)
+        records = f"{'its ' * plan.records.is_exact}{plan.records.describe()}"
         if self._snapshot.state.topics.schedules_of(name) is not None:
             records += " and pending schedules"
-        if execute:
-            await self._clients.run(
-                reader, lambda core, deadline: core.admin.delete(name, deadline, bytes.fromhex(topic.topic_id))
-            )
-        warning = "This deletes all schemas of the registry. Records that use them can then no longer be decoded."
         return ActionOutcome(
             f"{name} and {records} {'were' if execute else 'would be'} deleted.",
             shlex.join(["nebula", "topic", "delete", name]),
-            warning=warning if name == SCHEMAS_TOPIC else None,
+            warning=plan.warning,
             identity=topic.topic_id,
         )
 
@@ -276,16 +251,7 @@ class Actions:
     async def _delete_group(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
         group = text(body, "group")
         self._check(reader, Operation.DELETE, Resource.GROUP, group)
-
-        async def run(core: Core, deadline: float) -> int:
-            await core.groups.require_empty(group, deadline)
-            retries = await core.groups.retries_before(group, None, deadline) if has_retries else 0
-            if execute:
-                await core.groups.delete(group, deadline)
-            return retries
-
-        has_retries = self._snapshot.state.topics.retries_of(group) is not None
-        retries = await self._clients.run(reader, run)
+        retries = (await self._planned(partial(plan_group_deletion, group), reader, execute)).retries
         command = shlex.join(["nebula", "group", "delete", group])
         summary = f"The group {group} and its offsets {'were' if execute else 'would be'} deleted."
         return ActionOutcome(summary + discarded_retries(retries, execute), command, identity=retries)

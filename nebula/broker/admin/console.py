@@ -82,7 +82,7 @@ from nebula.broker.admin.timelines import (
 )
 from nebula.broker.admin.topics import TopicHandlers, no_topic
 from nebula.broker.admin.transactions import transactions
-from nebula.broker.admin.user_clients import UserClients
+from nebula.broker.admin.user_clients import UserClients, refusal_of
 from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.links import Links
@@ -108,7 +108,8 @@ from nebula.broker.settings import NodeSettings
 from nebula.broker.tiers.service import TierStatus
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.topics import INTERNAL
-from nebula.model import NebulaError, NodeName, Offset
+from nebula.errors.client import ClientError
+from nebula.model import NebulaError, NodeName
 
 T = TypeVar("T")
 MAX_SEARCHES = 4
@@ -224,7 +225,6 @@ class Console(NodeService):
             records=records,
             jobs=jobs,
             group_details=group_details,
-            span=self._span,
             mover=NodeRemoval(snapshot, clients, self._hand_over, check),
             granter=Granter(snapshot, clients, check),
             check=check,
@@ -234,17 +234,6 @@ class Console(NodeService):
 
     def _hand_over(self, name: NodeName) -> Awaitable[object]:
         return with_retries(self._clock, lambda: self._calls.ask(name, transfer_leaderships))
-
-    def _span(self, topic: str, index: int, from_ms: int, to_ms: int) -> Awaitable[tuple[Offset, Offset, int]]:
-        """Ask a partition's leader for the offsets of a time range, and the average size of a record."""
-        cluster = self._cluster
-
-        def ask() -> Deferred[tuple[Offset, Offset, int]]:
-            known = cluster.topic(topic)
-            leader = cluster.live_leader(known.partitions[index].group)[0] if known is not None else None
-            return self._calls.ask(leader or cluster.me.node, find_time_range, topic, index, from_ms, to_ms)
-
-        return with_retries(self._clock, ask)
 
     def _permissions_of(self, reader: Caller) -> ConsolePermissions:
         """The reader's permissions in the console."""
@@ -384,9 +373,10 @@ class Console(NodeService):
         try:
             with self._readers.without_suggestions(reader):
                 response = await self._actions.act(name, body, reader)
-        except BadRequest as refused:
+        except (BadRequest, ClientError) as error:
+            refused = error if isinstance(error, BadRequest) else refusal_of(error)
             refused.code = refused.action_code or refused.code
-            raise
+            raise refused from None
         except NebulaError as error:  # a node that the action needs has failed
             raise BadRequest(str(error), "Check the result, and run `nebula doctor`.", 503, error.code) from error
         if response["done"]:

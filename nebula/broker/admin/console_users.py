@@ -14,13 +14,12 @@ from twisted.python.failure import Failure
 
 from nebula.broker.admin.tables import BadRequest, not_caught_up
 from nebula.broker.kafka.auth.authentication import Authenticator
-from nebula.broker.kafka.auth.authorizer import Authorizer, requester
+from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.auth.exchange import AuthenticatedUser, CredentialsRejected, Reply
 from nebula.broker.kafka.connection import ANONYMOUS, Caller, KafkaConnection, RefusedBatches
 from nebula.broker.replicas.commit_budget import BudgetAccount
-from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource, describe_rule
+from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.errors.client import NotAuthorised
-from nebula.errors.permissions import TO_ALLOW
 
 PLAIN = "PLAIN"
 """The SASL mechanism that corresponds to HTTP's Basic authentication."""
@@ -159,13 +158,8 @@ class ConsoleUsers:
 
     def check(self, reader: Caller, operation: Operation, resource: Resource, name: str) -> None:
         """:raises BadRequest: the reader lacks this permission."""
-        if self._authorizer.may(reader, operation, resource, name):
-            return
-        text = self._authorizer.denied(reader, operation, resource, name)
-        rule = self._authorizer.verdict(requester(reader), operation, resource, name).rule
-        if rule is not None and not rule.allow:  # no further ACL would help
-            text = f"{text.partition(TO_ALLOW)[0]}An administrator can remove this ACL: {describe_rule(rule)}."
-        raise BadRequest(text, "", 403, NotAuthorised.code)
+        if not self._authorizer.may(reader, operation, resource, name):
+            raise BadRequest(self._authorizer.denied(reader, operation, resource, name), "", 403, NotAuthorised.code)
 
     @contextmanager
     def without_suggestions(self, reader: Caller) -> Iterator[None]:

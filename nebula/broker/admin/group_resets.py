@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Mapping
-from contextlib import suppress
+from functools import partial
 
+from nebula.broker.admin.plans import plan_reset, run_plan
 from nebula.broker.admin.responses.changes import ChangedValue
 from nebula.broker.admin.tables import ActionBody, ActionOutcome, BadRequest, body_integer, planned_offsets
 from nebula.client.core.administration.groups import GroupReset
 from nebula.client.core.administration.record_counts import find_records
 from nebula.client.core.client import Core
 from nebula.cluster.topics import Topic
-from nebula.errors.client import InvalidGroup
 from nebula.errors.words import format_count
 from nebula.model import Offset, TopicPartition
 from nebula.records.group_resets import MAX_OFFSET
@@ -26,22 +26,14 @@ async def reset(
 ) -> ActionOutcome:
     """Reset a group, to the offsets of the plan if there is one."""
     only = body_integer(body, "partition", -1, len(topic.partitions) - 1)
-    to, groups = _position(body.get("to"), topic, only), core.groups
+    to = _position(body.get("to"), topic, only)
     partitions = None if only < 0 or isinstance(body["to"], Mapping) else [only]
-    with suppress(InvalidGroup):  # a reset creates the group
-        await groups.require_empty(group, deadline)
-    before = {tp: each.offset for tp, each in (await groups.offsets(group, deadline)).items()}
     if to == NEXT:
-        tp = TopicPartition(topic.name, only)
-        to = f"{only}:{await _after_next_record(core, tp, before.get(tp, 0), deadline)}"
-    targets, is_out_of_range = await groups.reset_targets(topic.name, to, partitions, deadline)
-    if (planned := planned_offsets(body)) is not None:
-        targets = {tp: planned.get(str(tp), offset) for tp, offset in targets.items()}
-    result = await groups.reset_to(group, targets, to, deadline, dry=True)
-    if execute:
-        await groups.reset_to(group, targets, to, deadline, dry=False)
+        to = f"{only}:{await _after_next_record(core, group, TopicPartition(topic.name, only), deadline)}"
+    planner = partial(plan_reset, group, topic.name, to, partitions, previewed=planned_offsets(body))
+    before, targets, result, _apply = await run_plan(planner, execute, core, deadline)
     summary = f"{group} {_effects(topic.name, result, execute)}{discarded_retries(result.discarded_retries, execute)}"
-    if is_out_of_range:
+    if result.is_out_of_range:
         summary += " Some offsets are out of range, so the nearest valid ones are used."
     options = [word for index in partitions or () for word in ("-p", str(index))]
     return ActionOutcome(
@@ -71,7 +63,9 @@ def _position(to: object, topic: Topic, partition: int) -> str:
     )
 
 
-async def _after_next_record(core: Core, tp: TopicPartition, offset: Offset, deadline: float) -> Offset:
+async def _after_next_record(core: Core, group: str, tp: TopicPartition, deadline: float) -> Offset:
+    committed = (await core.groups.offsets(group, deadline)).get(tp)
+    offset = 0 if committed is None else committed.offset
     runs = (await find_records(core.cluster, {tp: range(offset, MAX_OFFSET)}, deadline, 1))[tp].runs
     if not runs:
         raise BadRequest(f"No record to skip was found in {tp}.", "Choose an offset instead.", 409)

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
+from operator import attrgetter
 
 from attrs import define
 
+from nebula.broker.admin.node_plans import NamedNode, Placement, check_removable, plan_drain_moves
 from nebula.broker.admin.responses.changes import ChangedValue
 from nebula.broker.admin.tables import ActionBody, ActionOutcome, BadRequest, suggest_name, text
 from nebula.broker.admin.user_clients import UserClients
@@ -15,10 +17,9 @@ from nebula.broker.kafka.connection import Caller
 from nebula.client.core.administration.admin import reassign, unregister
 from nebula.client.core.client import Core
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
-from nebula.cluster.placement import plan_drain
+from nebula.cluster.topics import PartitionPlacement
 from nebula.errors.words import format_count
 from nebula.model import NodeName, TopicPartition
-from nebula.supervisor.names import machine_of
 
 
 @define(eq=False, repr=False, slots=False)
@@ -49,40 +50,38 @@ class NodeRemoval:
         verb = "transfers" if execute else "would transfer"
         return ActionOutcome(f"{name} {verb} the leadership of {partitions_in_words(led)} to other nodes.")
 
-    async def drain(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
-        """Move all of a node's replicas to the other nodes."""
-        name, state = self._node(body, reader), self._snapshot.state
-        partitions = {
-            (topic.name, index): info.goal
-            for topic in state.topics.topics.values()
+    def _nodes(self) -> dict[NodeName, NamedNode]:
+        snapshot = self._snapshot
+        return {
+            name: NamedNode(snapshot.id_of(name), name, name in snapshot.reporting, name in snapshot.state.drained)
+            for name in snapshot.nodes
+        }
+
+    def _placement(self, nodes_of: Callable[[PartitionPlacement], Iterable[NodeName]]) -> Placement:
+        return {
+            TopicPartition(topic.name, index): [*map(self._snapshot.id_of, nodes_of(info))]
+            for topic in self._snapshot.state.topics.topics.values()
             for index, info in enumerate(topic.partitions)
         }
-        others = [
-            other
-            for other in self._snapshot.nodes
-            if other != name and other in self._snapshot.reporting - state.drained
-        ]
-        machines = {each: machine_of(each) for each in self._snapshot.nodes}
-        moves, stuck = plan_drain(partitions, name, others, bool(body.get("fewer")), state.racks, machines)
-        if stuck:
-            names = ", ".join(f"{topic}-{index}" for topic, index in stuck[:3])
-            problem = f"No other node can take the replicas of {names}{' and others' if len(stuck) > 3 else ''}."
-            raise BadRequest(
-                problem,
-                "Start another node first, or allow fewer replicas for these partitions.",
-                409,
-            )
-        id_of = self._snapshot.id_of
+
+    async def drain(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
+        """Move all of a node's replicas to the other nodes."""
+        name, nodes, placement = self._node(body, reader), self._nodes(), self._placement(attrgetter("goal"))
+        racks = {nodes[each].id: rack for each, rack in self._snapshot.state.racks.items()}
+        moves = plan_drain_moves(placement, [*nodes.values()], racks, nodes[name], bool(body.get("fewer")))
+        names = {each.id: each.name for each in nodes.values()}
 
         async def start(core: Core, deadline: float) -> None:
-            await core.admin.order(id_of(self._snapshot.me), "drain", name, deadline)
-            await reassign(core.cluster, {TopicPartition(*tp): [*map(id_of, to)] for tp, to in moves.items()}, deadline)
+            await core.admin.order(nodes[self._snapshot.me].id, "drain", name, deadline)
+            await reassign(core.cluster, moves, deadline)
+
+        def listed(ids: Iterable[int]) -> str:
+            return ", ".join(names[each] for each in ids)
 
         if execute:
             await self._clients.run(reader, start)
         changes = tuple[ChangedValue, ...](
-            {"what": f"{topic}-{index}", "from": ", ".join(partitions[topic, index]), "to": ", ".join(replicas)}
-            for (topic, index), replicas in moves.items()
+            {"what": str(tp), "from": listed(placement[tp]), "to": listed(to)} for tp, to in moves.items()
         )
         count = format_count(len(moves), "replica")
         return ActionOutcome(
@@ -91,26 +90,13 @@ class NodeRemoval:
             changes,
         )
 
-    def _check_removable(self, name: NodeName) -> None:
-        """:raises BadRequest: the node cannot be removed yet."""
-        partitions = (info for topic in self._snapshot.state.topics.topics.values() for info in topic.partitions)
-        copies = sum(name in info.listed for info in partitions)
-        if copies:
-            raise BadRequest(
-                f"{name} has replicas of {format_count(copies, 'partition')}.", "Drain it first, then stop it.", 409
-            )
-        if name in self._snapshot.reporting:
-            raise BadRequest(f"{name} is still running.", "Stop it first.", 409)
-
     async def remove(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
         """Unregister a node that was drained and stopped."""
-        name = self._node(body, reader)
-        if not execute:
-            self._check_removable(name)
-        else:
-            node = self._snapshot.id_of(name)
-            await self._clients.run(reader, lambda core, deadline: unregister(core.cluster, node, deadline))
+        node = self._nodes()[self._node(body, reader)]
+        check_removable(self._placement(attrgetter("listed")), node, not execute)
+        if execute:
+            await self._clients.run(reader, lambda core, deadline: unregister(core.cluster, node.id, deadline))
         return ActionOutcome(
-            f"{name} {'was' if execute else 'would be'} removed from the cluster.",
-            f"nebula members remove {name} --yes",
+            f"{node.name} {'was' if execute else 'would be'} removed from the cluster.",
+            f"nebula members remove {node.name} --yes",
         )

@@ -127,8 +127,6 @@ class RecordActions:
             sent.update(result.topics)
             offsets |= {f"{name}-{index}": end for index, end in resend.ends.items()}
             left, has_more = left + result.left, has_more or resend.has_more
-        for name in () if execute else sent:
-            self._check(reader, Operation.WRITE, Resource.TOPIC, name)
         verb = "went" if execute else "would be sent"
         sentences = [f"{format_count(count, 'record')} {verb} back to {name}." for name, count in sorted(sent.items())]
         if not sent:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import Callable
 
 from nebula.broker.admin.tables import ActionBody, ActionOutcome, text
 from nebula.broker.admin.user_clients import UserClients
@@ -14,13 +15,24 @@ from nebula.client.core.administration.open_transactions import (
     select_for_abort,
 )
 from nebula.client.core.client import Core
+from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 
 
-async def abort(clients: UserClients, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
+async def abort(
+    clients: UserClients,
+    check: Callable[[Caller, Operation, Resource, str], None],
+    body: ActionBody,
+    reader: Caller,
+    execute: bool,
+) -> ActionOutcome:
     name = text(body, "transaction")
 
     async def run(core: Core, deadline: float) -> list[OpenTransaction]:
         selected = select_for_abort(await open_transactions(core.cluster, deadline), name)
+        if selected[0].name:
+            check(reader, Operation.WRITE, Resource.TRANSACTIONAL_ID, name)
+        else:
+            check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
         for each in selected if execute else ():
             await abort_transaction(core.cluster, each, deadline)
         return selected

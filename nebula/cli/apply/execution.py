@@ -8,6 +8,7 @@ from itertools import groupby
 from typing import Any
 
 from nebula.backup.cluster_access import ClusterAccess, is_transient, raise_first, send_concurrently
+from nebula.broker.admin.node_plans import machines
 from nebula.cli.apply.declaration import Mistake
 from nebula.cli.apply.plan import ClusterChange, Step
 from nebula.cli.terminal import TERMINAL
@@ -16,7 +17,7 @@ from nebula.client.core.administration.admin import BROKER, GROUP, TOPIC
 from nebula.cluster.placement import plan_replication
 from nebula.errors import ClientError, NotAuthorised
 from nebula.errors.words import format_count
-from nebula.operations.nodes import list_nodes, machines, racks
+from nebula.operations.nodes import list_nodes, racks
 from nebula.operations.reassignment import WantedReplicas, current_replicas, start_moves
 
 CONFIGURED = {

@@ -7,6 +7,7 @@ import sys
 import time
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -22,6 +23,7 @@ from nebula.cli.running import UNHEALTHY
 from nebula.cli.terminal import TERMINAL
 from nebula.errors.client import InvalidRequest
 from nebula.operations import report_paths
+from nebula.operations.core_calls import run_with_core
 from nebula.operations.groups import list_groups
 from nebula.operations.reports import fetch_report_rows
 from nebula.wire.errors import POLICY_VIOLATION
@@ -354,6 +356,7 @@ def reset(
     A reset to a later offset or time keeps the records that workers have finished. Any other reset repeats all records
     from the target on. The waiting retries of a queue's jobs before the target become dead letters.
     """
+    from nebula.broker.admin.plans import plan_reset, run_plan
     from nebula.cli.arguments import parse_start
     from nebula.records.retries import retry_topic
 
@@ -366,12 +369,12 @@ def reset(
                 raise click.UsageError(f"{printable(name)} has {description}: name a topic with -t")
             [topic] = topics
         is_new_queue = queue and not (before and client.describe_group(name).protocol == "share")
-        after = client.reset_group(name, topic, start, list(partitions) or None, dry_run=is_new_queue or not yes)
+        planner = partial(plan_reset, name, topic, start, list(partitions) or None)
+        before, _targets, after, _apply = run_with_core(client, partial(run_plan, planner, yes and not is_new_queue))
         if is_new_queue and yes:
             from nebula.backup.cluster_access import ClusterAccess
 
             ClusterAccess(client).set_share_offsets(name, after)
-        members = len(client.describe_group(name).members) if before and not yes else 0
     rows = [
         {"topic": tp.topic, "partition": tp.partition, "from": before.get(tp), "to": offset}
         for tp, offset in sorted(after.items())
@@ -386,10 +389,6 @@ def reset(
         click.echo(f"{name} is a new group: it had no offsets", err=True)
     for line in _effects(name, after, yes, has_retries):
         click.echo(line, err=True)
-    if members:
-        click.echo(
-            f"{name} has {format_count(members, 'active member')}; a reset is refused until they are stopped", err=True
-        )
     if not yes:
         click.echo("nothing was changed; add --yes to reset the offsets", err=True)
 
@@ -420,14 +419,13 @@ def _effects(name: str, reset: GroupReset, is_done: bool, has_retries: bool) -> 
 def delete(name: str, yes: bool, brokers: BrokerList) -> None:
     """Delete the group NAME and its committed offsets. Stop its members first.
     A queue's waiting retries become dead letters."""
-    from nebula.backup.cluster_access import ClusterAccess
+    from nebula.broker.admin.plans import plan_group_deletion
 
     with connect(brokers) as client:
-        offsets = client.group_offsets(name)
-        retries = ClusterAccess(client).count_retries(name)
+        partitions, retries, apply = run_with_core(client, partial(plan_group_deletion, name))
         try:
             if yes:
-                client.delete_group(name)
+                run_with_core(client, lambda _core, deadline: apply(deadline))
         except InvalidRequest as refused:
             if not retries or refused.kafka_code != POLICY_VIOLATION:
                 raise
@@ -437,7 +435,7 @@ def delete(name: str, yes: bool, brokers: BrokerList) -> None:
             ) from None
     if retries:
         click.echo(_discards(retries, yes), err=True)
-    what = f"group {printable(name)} with offsets of {format_count(len(offsets), 'partition')}"
+    what = f"group {printable(name)} with offsets of {format_count(partitions, 'partition')}"
     click.echo(f"deleted {what}" if yes else f"would delete {what}; add --yes to do it", err=True)
 
 

@@ -10,6 +10,7 @@ import click
 from click.core import ParameterSource
 
 from nebula.addresses import text_of
+from nebula.broker.admin.node_plans import count_replicas
 from nebula.cli import names
 from nebula.cli.arguments import parse_node
 from nebula.cli.cluster import BrokerList, brokers_option, connect, parse_partition, unreachable_reason
@@ -23,9 +24,9 @@ from nebula.concurrency import map_concurrently
 from nebula.errors.client import ClientError
 from nebula.errors.words import join_names
 from nebula.operations.balancing import BalancePlan, prepare_balance, run_balance, spread_replicas
-from nebula.operations.draining import count_replicas, drain_node, remove_node, undrain_node
+from nebula.operations.draining import drain_node, remove_node, undrain_node
 from nebula.operations.nodes import ELECTION_S, list_nodes
-from nebula.operations.reassignment import Pacer
+from nebula.operations.reassignment import Pacer, current_replicas
 
 AT = "nebula.cli.commands.members:"
 COMMANDS = {
@@ -275,7 +276,7 @@ def _expel(node: str, yes: bool, brokers: BrokerList) -> int:
 
     with connect(brokers) as client:
         chosen = parse_node(node, list_nodes(client, TERMINAL))
-        has_replicas = count_replicas(client, chosen) > 0
+        has_replicas = count_replicas(current_replicas(client), chosen) > 0
     if not yes:
         click.echo(f"would expel {chosen.name}; add --yes to do it", err=True)
         return 0

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -22,16 +23,17 @@ from nebula.cli.running import FAILED, UNHEALTHY
 from nebula.cli.terminal import TERMINAL
 from nebula.cluster.config_deletions import lowered_limits
 from nebula.cluster.config_units import in_words
-from nebula.cluster.configs import DELETION_PROTECTION, BadConfig, find_definition
-from nebula.errors.client import ClientError, NotAuthorised, OffsetOutOfRange, TopicExists, TopicProtected
+from nebula.cluster.configs import BadConfig, find_definition
+from nebula.errors.client import ClientError, NotAuthorised, OffsetOutOfRange, TopicExists
 from nebula.errors.words import format_duration
+from nebula.model import TopicPartition
 from nebula.operations import report_paths
+from nebula.operations.core_calls import run_with_core
 from nebula.operations.nodes import list_nodes
 from nebula.operations.reports import fetch_report_rows
-from nebula.operations.topic_changes import has_records, plan_config_change, split_warning
+from nebula.operations.topic_changes import has_records, plan_config_change, plan_more_partitions
 from nebula.operations.topics import (
     cancel_moves,
-    count_topic_records,
     find_lost_partitions,
     move_topic,
     recreate_partitions,
@@ -255,7 +257,11 @@ def alter(
         count = len(client.describe_topic(name, offsets=False).partitions) if partitions else 0
         is_growing = partitions is not None and partitions > count
         is_at_risk = bool(change.warning or is_growing) and not yes and has_records(client, name)
-        split = split_warning(client, name, change.after) if is_growing and is_at_risk else None
+        split = (
+            plan_more_partitions(client, name, partitions, change.after)
+            if partitions and is_growing and is_at_risk
+            else None
+        )
         for warning in filter(None, (change.warning, split)):
             click.echo(f"warning: {warning}", err=True)
         if is_at_risk and (change.warning or split):
@@ -295,33 +301,30 @@ def _configs_to_change(client: NebulaClient, name: str, unset: Collection[str], 
 @brokers_option
 def delete(name: str, yes: bool, brokers: BrokerList) -> None:
     """Permanently delete the topic NAME, with all its records and pending schedules."""
+    from nebula.broker.admin.plans import plan_topic_deletion, run_plan
+
     with connect(brokers) as client:
         info = client.describe_topic(name)
-        row, pending, not_uploaded = (
-            _topic_row(info, {}),
-            pending_counts(client, name),
-            _count_not_uploaded(client, info),
-        )
-        found, is_exact = count_topic_records(client, name)
-        if yes:
-            client.delete_topic(name)
-        elif _is_protected(client, name):
-            raise TopicProtected(f"{name} is protected from deletion by the config {DELETION_PROTECTION}")
-    records = "some records" if found is None else f"{'' if is_exact else 'at most '}{format_count(found, 'record')}"
-    what = f"{name}: {format_count(row['partitions'], 'partition')}, {records}"
+        pending, not_uploaded = pending_counts(client, name), _count_not_uploaded(client, info)
+        planner = partial(plan_topic_deletion, name, _known_configs(client, name))
+        plan = run_with_core(client, partial(run_plan, planner, yes))
+    if plan.warning:
+        click.echo(f"warning: {plan.warning}", err=True)
+    what = f"{name}: {format_count(len(info.partitions), 'partition')}, {plan.records.describe()}"
     for count in pending.values():
         what += f", {'its pending schedules' if count is None else format_count(count, 'pending schedule')}"
     click.echo(f"deleted {what}" if yes else f"would delete {what}; add --yes to do it", err=True)
     if not_uploaded:
-        click.echo(f"the bucket lacks {format_count(not_uploaded, 'record')}, which no restore from it has", err=True)
+        click.echo(
+            f"the bucket lacks at most {format_count(not_uploaded, 'record')}, which no restore from it has", err=True
+        )
 
 
-def _is_protected(client: NebulaClient, name: str) -> bool:
-    """Whether a topic is known to be protected from deletion."""
-    with suppress(ClientError):  # deleting a topic needs no permission to read its configs
-        config = client.topic_configs(name).get(DELETION_PROTECTION)
-        return config is not None and config.value == "true"
-    return False
+def _known_configs(client: NebulaClient, name: str) -> dict[str, str]:
+    """A topic's configs. Empty if they cannot be read, which a deletion does not require."""
+    with suppress(ClientError):
+        return {key: each.value for key, each in client.topic_configs(name).items() if each.value is not None}
+    return {}
 
 
 def _count_not_uploaded(client: NebulaClient, info: TopicInfo) -> int:
@@ -345,6 +348,8 @@ def trim(name: str, partition: str, before: str | None, yes: bool, brokers: Brok
 
     `orders-0 1500` is the same as `orders 0 1500`.
     """
+    from nebula.broker.admin.plans import plan_trim
+
     if before is None:
         name, _, number = name.rpartition("-")
         partition, before = number, partition
@@ -368,16 +373,14 @@ def trim(name: str, partition: str, before: str | None, yes: bool, brokers: Brok
                 low=low,
                 high=high,
             )
+        new_start = high if new_start < 0 else new_start  # records that arrive from now on stay
+        tp = TopicPartition(name, index)
+        records = run_with_core(client, partial(plan_trim, tp, new_start, _known_configs(client, name))).describe()
         if not yes:
-            count = max(0, (high if new_start < 0 else new_start) - low)
-            amount = (
-                format_count(count, "record")
-                if min(low, high) >= 0
-                else "an unknown number of records (no leader responds)"
-            )
-            click.echo(f"would delete {amount} of {name}-{index}; add --yes to do it", err=True)
+            click.echo(f"would delete {records} of {tp}; add --yes to do it", err=True)
             return
         low = client.delete_records(name, index, new_start)
+    click.echo(f"deleted {records} of {tp}", err=True)
     show_one({"topic": name, "partition": index, "start": low, "end": high}, output)
 
 

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from shlex import quote
 from typing import TYPE_CHECKING
 
+from nebula.broker.admin.node_plans import NamedNode
 from nebula.broker.health.problem_kinds import ProblemKind
 from nebula.cli.doctor import older_reports
 from nebula.cli.doctor.failures import failure_findings
@@ -23,7 +24,6 @@ from nebula.errors.client import ClientError
 from nebula.errors.words import NEXT_UPGRADE_STEP, format_duration, join_names, upgrade_in_progress
 from nebula.operations import report_paths
 from nebula.operations.balancing import balancing_moves
-from nebula.operations.nodes import NamedNode
 from nebula.operations.reassignment import current_replicas
 from nebula.operations.reports import REPORT_TIMEOUT_S, fetch_report, reporter_id
 from nebula.operations.upgrade import older_and_unreachable

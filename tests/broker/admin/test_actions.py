@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import time
 from functools import partial
-from types import SimpleNamespace
+from unittest import mock
 
 from nebula.broker.admin.tables import BadRequest
-from nebula.broker.health.monitoring.cluster_snapshot import ClusterSnapshot
+from nebula.client.core.administration import record_counts
 from nebula.client.core.membership.commits import CommittedOffset
 from nebula.cluster.access.acls import AddRules, Operation, Pattern, Resource
-from nebula.errors import RecordRefused, RecordTooLarge, TopicProtected
+from nebula.errors import NotLeader, RecordRefused, RecordTooLarge, TopicProtected
 from nebula.model import TopicPartition
 from nebula.records.committed_progress import metadata_of
 from nebula.records.schedules import schedule_topic
@@ -18,6 +17,7 @@ from tests.broker.admin.test_console import ConsoleCase
 from tests.broker.http.nodes import ROOT, SECURED, InterceptedCalls, acl, append, end_transaction, finish, stored
 
 TIER = "quick"
+TWO_DAYS_MS = 2 * 86_400_000
 LIMIT = "share.delivery.count.limit"
 READ = {"user": "alice", "do": "read", "kind": "topic", "name": "orders"}
 
@@ -97,13 +97,14 @@ class EffectTests(ConsoleCase):
 
     def test_counts_and_offsets_after_a_deletion(self):
         """If this failed, a dialog would understate what is deleted, or a group be reset to a deleted offset."""
-        append(self.node, "orders", b"new", time_ms=int(time.time() * 1000))
+        append(self.node, "orders", b"new", time_ms=TWO_DAYS_MS)
+        self.patch(self.node.clock, "wall_ms", lambda: TWO_DAYS_MS)
         topics = [{"name": "orders", "partitions": [{"partition_index": 0, "offset": 2}]}]
         self.wait(self.node.ask("DeleteRecords", 1, {"topics": topics, "timeout_ms": 1000}, ROOT.principal))
         self.node.step_on(2)
         self.assertIn("its 2 records would", self.act("topic-delete", topic="orders", preview=True)["text"])
         self.assertIn(
-            ": at most 1 record right now",
+            ": 1 record so far",
             self.act("topic-configure", topic="orders", configs={"retention.ms": "1d"}, preview=True)["warning"],
         )
         for to, offset in ({"0": 0}, 2), (1, 2), (1 << 39, 4), ("earliest", 2):
@@ -190,6 +191,26 @@ class EffectTests(ConsoleCase):
         self.node.create("_schemas", cleanup_policy="compact")
         self.assertIn("all schemas", self.act("topic-delete", topic="_schemas", preview=True)["warning"])
 
+    def test_a_preview_counts_the_records_that_a_config_deletes(self):
+        """If this failed, a dialog would hide that compaction deletes records without keys, or count markers."""
+        append(self.node, "orders", b"v", b"v", key=b"k")
+        append(self.node, "orders", b"aborted", producer=1)
+        end_transaction(self.node, "orders", 1, committed=False)
+        self.patch(self.node.clock, "wall_ms", lambda: TWO_DAYS_MS)
+        append(self.node, "orders", b"new", key=b"k", time_ms=TWO_DAYS_MS)
+        for configs, expected in (
+            ({"cleanup.policy": "compact"}, "all records without a key: 3 records."),
+            ({"retention.ms": "1d"}, "older than 1 day: 5 records so far. A record is deleted once all records of its"),
+        ):
+            self.assertIn(
+                expected, self.act("topic-configure", topic="orders", configs=configs, preview=True)["warning"]
+            )
+
+    def test_a_refused_number_of_partitions_has_its_reason(self):
+        """If this failed, a dialog would refer to a reason that it does not show."""
+        for name, topic in ("topic-create", "wide"), ("topic-grow", "orders"):
+            self.assertRegex(str(self.refused(name, topic=topic, partitions=30_000, preview=True)), r": .*10,?000")
+
     def test_a_forward_reset_keeps_finished_records(self):
         """If this failed, "Skip one record" would run finished records again, or a preview would not count them."""
         append(self.node, "orders", *[b"v"] * 7)
@@ -264,16 +285,16 @@ class EffectTests(ConsoleCase):
         """If this failed, a dialog would understate a deletion, or not warn when a cluster default takes effect."""
         append(self.node, "orders", b"v", partition=2)
         self.act("topic-configure", topic="orders", configs={"retention.ms": "2d"})
+        self.patch(self.node.clock, "wall_ms", lambda: TWO_DAYS_MS)
         self.patch(self.state.topics, "defaults", {"retention.ms": "1000"})
 
         def previews():
             unset = self.act("topic-configure", topic="orders", configs={"retention.ms": None}, preview=True)
             return unset["warning"] + self.act("topic-delete", topic="orders", preview=True)["text"]
 
-        self.assertRegex(previews(), "1 second: at most 4 records right now.* its 4 records")
-        of_topic, leaderless = ClusterSnapshot.of_topic, SimpleNamespace(leader=None, commit=None, start=None)
-        self.patch(ClusterSnapshot, "of_topic", lambda *arguments: [*of_topic(*arguments)[:2], leaderless])
-        self.assertRegex(previews(), "1 second[^:]")
+        self.assertRegex(previews(), "1 second: 4 records so far.* its 4 records")
+        self.patch(record_counts, "list_offsets", mock.AsyncMock(side_effect=NotLeader()))
+        self.assertRegex(previews(), "1 second: an unknown number.* and an unknown number of records")
 
     def test_a_reset_moves_only_the_named_partitions(self):
         """If this failed, a group would skip or repeat the records of a partition that was not named."""

@@ -124,7 +124,7 @@ class ConsoleCase(SynchronousTestCase):
             settings=node.settings,
             authorizer=node.broker.authorizer,
             turns=node.broker.turns,
-            wall_ms=node.broker.wall_ms,
+            wall_ms=lambda: node.clock.wall_ms(),
             hand_over=node.replicas.hand_over,
             past=self.memory.past,
             chaos=Chaos(str),
@@ -572,12 +572,13 @@ class ActionTests(ConsoleCase):
         """If this fails, a config deletes records without a warning,
         or harmless changes warn so that nobody reads the warnings."""
         self.act("publish", topic="orders", key="k", value="v")
+        self.patch(self.node.clock, "wall_ms", lambda: 60_000)
 
         def warning(**configs: object) -> str:
             configs_by_name = {name.replace("_", "."): value for name, value in configs.items()}
             return self.act("topic-configure", topic="orders", configs=configs_by_name, preview=True)["warning"] or ""
 
-        self.assertIn("deletes records older than 1 second: at most 1 record right now", warning(retention_ms="1s"))
+        self.assertIn("deletes records older than 1 second: 1 record so far", warning(retention_ms="1s"))
         self.assertIn("have consumed them", warning(nebula_retention_consumed="true"))
         self.assertIn("has not consumed them", warning(nebula_retention_groups="false"))
         self.assertIn("oldest segments", warning(nebula_retention_segments=2))

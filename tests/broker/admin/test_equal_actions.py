@@ -25,12 +25,18 @@ TIER = "gate"
 ALSO_TESTS = ("cli",)
 
 ACL = {"user": "eve", "do": "read", "kind": "topic", "name": "@"}
+PROTECTED = {"nebula.deletion.protection": "true"}
 TABLE = (
     ("topic-create", {"topic": "@-new", "partitions": 2}, "topic create @-new -p 2"),
     ("topic-create", {"topic": "@"}, "topic create @"),
     ("publish", {"topic": "@", "key": "k", "value": "v"}, "topic produce @ -k k -m v"),
     ("topic-configure", {"topic": "@", "configs": {"retention.ms": -1}}, "topic alter @ -c retention.ms=-1"),
     ("topic-configure", {"topic": "@", "configs": {"cleanup.policy": "x"}}, "topic alter @ -c cleanup.policy=x"),
+    ("topic-configure", {"topic": "@-new", "configs": PROTECTED},
+     "topic alter @-new -c nebula.deletion.protection=true"),
+    ("topic-delete", {"topic": "@-new"}, "topic delete @-new --yes"),
+    ("topic-configure", {"topic": "@-new", "configs": dict.fromkeys(PROTECTED)},
+     "topic alter @-new --unset nebula.deletion.protection"),
     ("topic-grow", {"topic": "@-new", "partitions": 3}, "topic alter @-new -p 3"),
     ("schedule-cancel", {"topic": "@", "id": "later"}, "schedule cancel @ later"),
     ("group-configure", {"group": "@-q", "configs": {"share.delivery.count.limit": 7}},
@@ -50,6 +56,9 @@ TABLE = (
     ("transaction-abort", {"transaction": "@-txn"}, "txn abort @-txn --yes"),
     ("topic-delete", {"topic": "@-new"}, "topic delete @-new --yes"),
     ("topic-delete", {"topic": "@-new"}, "topic delete @-new --yes"),
+    ("group-delete", {"group": "@-g"}, "group delete @-g --yes"),
+    ("node-drain", {"node": "n3"}, "members drain 3"),
+    ("node-remove", {"node": "n3"}, "members remove 3 --yes"),
 )  # fmt: skip
 """An action, its parameters and its command. `@` is `viaweb` in the console, and `viacli` in the command."""
 
@@ -136,13 +145,21 @@ class EqualityTests(SynchronousTestCase):
         return response.get("error", {}).get("code")
 
     def in_cli(self, user, line):
+        """The code of the refusal, or None. A command with --yes has a dry run first."""
+        is_previewed = line.endswith(" --yes") and not line.startswith("acl ")
+        code = self.run_command(user, line.removesuffix(" --yes") if is_previewed else line)
+        if is_previewed:
+            self.assertEqual(self.run_command(user, line), code, f"the dry run differs: {line}")
+        return code
+
+    def run_command(self, user, line):
         with mock.patch.dict(os.environ, NEBULA_USER=user, NEBULA_PASSWORD_FILE=str(self.password)):
             ran = nebula(*shlex.split(line.replace("@", "viacli")), "-b", self.broker.bootstrap)
         return (re.findall(r"NEB-\d+", ran.err) or [ran])[-1] if ran.code else None
 
     def test_each_action(self):
         """If this failed, the console would do something else than its command, or refuse for another reason."""
-        others = {"node-yield", "node-drain", "node-remove", "chaos"}
+        others = {"node-yield", "chaos"}  # they have no command
         self.assertEqual({action for action, *_ in TABLE} | others, ACTIONS.keys())
         refusals = []
         for action, body, line in TABLE:
@@ -152,7 +169,9 @@ class EqualityTests(SynchronousTestCase):
             refusals.append(self.in_console("admin", action, body))
             self.assertEqual((refusals[-1], line), (self.in_cli("admin", line), line))
             eventually(f"the same state after {line}", self.has_equal_states)
-        self.assertEqual([*filter(None, refusals)], ["NEB-1104", "NEB-1102", "NEB-1405", "NEB-1420", "NEB-1107"])
+        self.assertEqual(
+            " ".join(filter(None, refusals)).replace("NEB-", ""), "1104 1102 1113 1405 1420 1107 1405 1106 3102"
+        )
 
 
 class PreviewTests(SynchronousTestCase):
@@ -203,9 +222,25 @@ class PreviewTests(SynchronousTestCase):
             if seed % 2:
                 eventually("the compaction", lambda: self.offsets(topic)[0] > 0)
             self.check_resets(topic, rng)
+            self.check_commands(topic, rng, is_compacted=seed % 2)
             count = len(self.offsets(topic))
             self.assertRegex(self.confirm("topic-delete", list, topic=topic), f"its {count} records?( and| would)")
             self.assertRaises(ClientError, self.client.describe_topic, topic)
+
+    def command(self, line):
+        """The number of records in a dry run's message. The command with --yes must print the same number."""
+        texts = [nebula(*f"{line}{yes}".split(), "-b", self.broker.bootstrap).err for yes in ("", " --yes")]
+        preview, result = (re.findall(r"(?:skips?|deleted?) (\d+) record", text) for text in texts)
+        self.assertEqual(preview, result, texts)
+        return sum(map(int, preview))
+
+    def check_commands(self, topic, rng, is_compacted):
+        before, end = self.offsets(topic), rng.randrange(self.client.offsets(topic)[0][1])
+        count = sum(each < end for each in before)
+        self.assertEqual(self.command(f"group reset {topic}-new -t {topic} --to {end}"), count)
+        if not is_compacted:
+            self.assertEqual(self.command(f"topic trim {topic} 0 {end}"), count)
+            self.assertEqual(self.offsets(topic), before[count:])
 
     def check_resets(self, topic, rng):
         group, position = f"{topic}-readers", 0

@@ -8,6 +8,7 @@ from twisted.internet.defer import succeed
 
 from nebula.broker.admin import node_actions
 from nebula.cluster.commands import Reassign, RegisterNode
+from nebula.errors import InvalidReplication, InvalidRequest
 from tests.broker.admin.reported import ReportedCase
 from tests.broker.http.nodes import ROOT
 
@@ -44,17 +45,20 @@ class NodeActionTests(ReportedCase):
         """If this failed, replicas would move to a drained or stopped node, or be dropped without consent."""
         self.create("a", "n1 n2")
         self.state.drained.add("n3")
-        self.assertEqual(self.refusal(self.actions.drain(N2, ROOT, True)).status, 409)
+        self.failureResultOf(self.actions.drain(N2, ROOT, True), InvalidReplication)
         self.state.drained.clear()
         self.stop("n3")
-        self.assertEqual((self.refusal(self.actions.drain(N2, ROOT, True)).status, self.requests), (409, []))
+        self.failureResultOf(self.actions.drain(N2, ROOT, True), InvalidReplication)
+        self.assertEqual(self.requests, [])
         self.assertEqual(
             self.successResultOf(self.actions.drain(N2 | {"fewer": True}, ROOT, True)).changes[0]["to"], "n1"
         )
 
     def test_only_an_empty_stopped_node_can_be_removed(self):
         """If this failed, a preview would promise a removal that is refused, or another node would be removed."""
-        self.assertIn("still running", str(self.refusal(self.actions.remove(N2, ROOT, False))))
+        self.assertIn(
+            "still running", str(self.failureResultOf(self.actions.remove(N2, ROOT, False), InvalidRequest).value)
+        )
         self.stop("n2")
         for doing in False, True:
             self.successResultOf(self.actions.remove(N2, ROOT, doing))
@@ -62,7 +66,10 @@ class NodeActionTests(ReportedCase):
         self.create("a", "n2", "n1", "n1")
         self.state.carry_out(Reassign("a", 0, ("n1",)))
         self.state.carry_out(Reassign("a", 1, ("n2",)))
-        self.assertIn("replicas of 2 partitions", str(self.refusal(self.actions.remove(N2, ROOT, False))))
+        self.assertIn(
+            "replicas of 2 partitions",
+            str(self.failureResultOf(self.actions.remove(N2, ROOT, False), InvalidRequest).value),
+        )
         self.assertEqual(self.refusal(self.actions.remove({"node": "n9"}, ROOT, True)).status, 404)
 
     def test_transferring_leaderships(self):
@@ -88,7 +95,7 @@ class NodeActionTests(ReportedCase):
         """If this failed, an empty node would get new replicas, or a partial drain would be reported as a whole."""
         self.successResultOf(self.actions.drain(N2, ROOT, True))
         self.create("a", "n2", "n1 n2 n3")
-        self.assertEqual(self.refusal(self.actions.drain(N2 | {"fewer": False}, ROOT, True)).status, 409)
+        self.failureResultOf(self.actions.drain(N2 | {"fewer": False}, ROOT, True), InvalidReplication)
         self.assertEqual([api for api, *_ in self.requests], ["order", "reassign"])
 
     def test_a_drain_keeps_replicas_in_different_racks(self):

@@ -88,7 +88,7 @@ class TopicApi:
             return self.CREATED.refuse_all(body, errors.POLICY_VIOLATION, text)
         if sum(map(self._requested_partitions, body["topics"])) > MAX_PARTITIONS:
             return self.CREATED.refuse_all(
-                body, errors.POLICY_VIOLATION, "Excessively large number of partitions per request."
+                body, errors.POLICY_VIOLATION, f"One request can create at most {MAX_PARTITIONS:,} partitions."
             )
         load = count_leaderships(state)
         described = cache(lambda *own: list(topic_configs(dict(own), state.cluster_configs)))

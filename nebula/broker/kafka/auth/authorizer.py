@@ -21,6 +21,7 @@ from nebula.cluster.access.acls import (
     Resource,
     Rule,
     decide_access,
+    describe_rule,
 )
 from nebula.cluster.access.letter_topics import decide_for_topic, unreadable_topics
 from nebula.cluster.access.retry_topics import decide_by_owner
@@ -144,11 +145,12 @@ class Authorizer:
     def denied(self, caller: Caller, operation: Operation, resource: Resource, name: str) -> str:
         """Write a denial to the audit log, and return the error message for the client."""
         self.audit.denied(caller, operation.name, f"{resource.name}:{name}")
-        name = self._acl_name(resource, name)
+        rule, name = self.verdict(requester(caller), operation, resource, name).rule, self._acl_name(resource, name)
         if operation is Operation.READ and resource is Resource.TOPIC and (topic := self.cluster.topic(name)):
             decide = partial(decide_access, self.cluster.state.access.acls, self.super_users, requester(caller))
             name = next(unreadable_topics(name, topic.own, decide), name)
-        return denial_message(caller.principal, operation.name, resource.name, name)
+        denying_acl = describe_rule(rule) if rule is not None and not rule.allow else ""
+        return denial_message(caller.principal, operation.name, resource.name, name, denying_acl)
 
     def require(self, caller: Caller, operation: Operation, resource: Resource, *names: str) -> None:
         """Require the operation on all named resources.

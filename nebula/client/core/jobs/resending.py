@@ -18,6 +18,7 @@ from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
 from nebula.client.core.administration.acls import AclFilter
+from nebula.client.core.administration.authorized_operations import require_on_topic
 from nebula.client.core.administration.jobs import JobCalls
 from nebula.client.core.client import Consume, Core
 from nebula.client.core.consuming.consumer import Consumer
@@ -186,6 +187,8 @@ class Resend:
                 await self._next_letters(reader, dry)
             self.ends = {tp.partition: max(0, each.handed) for tp, each in reader.positions.items()}
             self.has_more = not reader.at_end
+            for target in filter(None, self._sent) if dry else ():
+                await require_on_topic(self._core.cluster, "WRITE", target, self._deadline)
             if self._sent and not dry:
                 await self._wait_until_readable()
         finally:

@@ -1,0 +1,146 @@
+"""Plans the changes that the console and the CLI both preview. The CLI imports this module, so it needs no reactor.
+
+A planner changes nothing, and raises the error with which the change would be refused. Its plan has the effects to
+show, and `apply` makes exactly that change: to those offsets, or to the topic with that ID.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any, NamedTuple, Protocol, TypeVar
+
+from nebula.client.core.administration.authorized_operations import require_on_group, require_on_topic
+from nebula.client.core.administration.groups import GroupReset
+from nebula.client.core.administration.record_counts import RecordCount, count_older, count_records
+from nebula.client.core.client import Core
+from nebula.client.core.consuming.starts import Start
+from nebula.cluster.config_deletions import Configs, deletion_warning, lowered_limits, starts_compaction
+from nebula.cluster.configs import DELETION_PROTECTION, RETENTION_MS, effective_config
+from nebula.errors.client import InvalidGroup, InvalidRequest, TopicProtected
+from nebula.model import Offset, TopicPartition
+from nebula.records.group_resets import MAX_OFFSET
+from nebula.schemas.store import SCHEMAS_TOPIC
+
+Apply = Callable[[float], Coroutine[Any, Any, object]]
+"""Makes a planned change. It takes a deadline."""
+SCHEMAS_WARNING = "This deletes all schemas of the registry. Records that use them can then no longer be decoded."
+
+
+class Plan(Protocol):
+    @property
+    def apply(self) -> Apply: ...
+
+
+PlanT = TypeVar("PlanT", bound=Plan)
+Planner = Callable[[Core, float], Coroutine[Any, Any, PlanT]]
+
+
+async def run_plan(planner: Planner[PlanT], execute: bool, core: Core, deadline: float) -> PlanT:
+    """Make a plan and, with `execute`, apply it. So a change is reported with the figures of its preview."""
+    plan = await planner(core, deadline)
+    if execute:
+        await plan.apply(deadline)
+    return plan
+
+
+class ResetPlan(NamedTuple):
+    before: dict[TopicPartition, Offset]
+    """The group's offsets in all its topics."""
+    targets: dict[TopicPartition, Offset]
+    """The offsets of the position. `after` has later ones where the group has finished the records in between."""
+    after: GroupReset
+    apply: Apply
+
+
+async def plan_reset(
+    group: str,
+    topic: str,
+    to: Start,
+    partitions: Sequence[int] | None,
+    core: Core,
+    deadline: float,
+    previewed: Mapping[str, Offset] | None = None,
+) -> ResetPlan:
+    """Plan to reset a group's offsets. :param previewed: the targets of an earlier plan, by their partitions' names."""
+    groups = core.groups
+    await require_on_group(core.cluster, "READ", group, deadline)
+    await require_on_topic(core.cluster, "READ", topic, deadline)
+    with suppress(InvalidGroup):  # a reset creates the group
+        await groups.require_empty(group, deadline)
+    before = {tp: each.offset for tp, each in (await groups.offsets(group, deadline)).items()}
+    targets, is_out_of_range = await groups.reset_targets(topic, to, partitions, deadline)
+    targets = {tp: (previewed or {}).get(str(tp), offset) for tp, offset in targets.items()}
+    after = await groups.reset_to(group, targets, to, deadline, dry=True)
+    after.is_out_of_range = is_out_of_range
+    return ResetPlan(before, targets, after, partial(groups.reset_to, group, targets, to, dry=False))
+
+
+class GroupDeletion(NamedTuple):
+    partitions: int
+    """The partitions in which the group has an offset."""
+    retries: int
+    """The jobs that wait in its retry topic."""
+    apply: Apply
+
+
+async def plan_group_deletion(group: str, core: Core, deadline: float) -> GroupDeletion:
+    groups = core.groups
+    await require_on_group(core.cluster, "DELETE", group, deadline)
+    await groups.require_empty(group, deadline)
+    offsets, retries = await groups.offsets(group, deadline), await groups.retries_before(group, None, deadline)
+    return GroupDeletion(len(offsets), retries, partial(groups.delete, group))
+
+
+class TopicDeletion(NamedTuple):
+    records: RecordCount
+    warning: str | None
+    apply: Apply
+
+
+async def plan_topic_deletion(topic: str, configs: Configs, core: Core, deadline: float) -> TopicDeletion:
+    """:param configs: the topic's configs, as far as they are known."""
+    await require_on_topic(core.cluster, "DELETE", topic, deadline)
+    if configs.get(DELETION_PROTECTION) == "true":
+        raise TopicProtected(f"{topic} is protected from deletion by the config {DELETION_PROTECTION}")
+    topic_id = (await core.cluster.topic(topic, deadline)).id
+    return TopicDeletion(
+        await count_records(core.cluster, topic, deadline),
+        SCHEMAS_WARNING if topic == SCHEMAS_TOPIC else None,
+        partial(core.admin.delete, topic, topic_id=topic_id),
+    )
+
+
+async def plan_trim(tp: TopicPartition, before: Offset, configs: Configs, core: Core, deadline: float) -> RecordCount:
+    """Count the records that a partition loses if it begins at an offset or, with -1, at its end.
+
+    :param configs: the topic's configs, as far as they are known.
+    """
+    await require_on_topic(core.cluster, "DELETE", tp.topic, deadline)
+    if "delete" not in effective_config(configs, "cleanup.policy"):
+        raise InvalidRequest(f"records of {tp} cannot be deleted: its topic is compacted")
+    return await count_records(core.cluster, tp.topic, deadline, {tp.partition: before if before >= 0 else MAX_OFFSET})
+
+
+async def warn_of_config_change(
+    topic: str, before: Configs, after: Configs, core: Core, deadline: float, keeps_unread: bool = True
+) -> str | None:
+    """The `deletion_warning` for a topic, with the numbers of the records that it concerns."""
+    cluster, expiring, keyless = core.cluster, "", ""
+    if RETENTION_MS in lowered_limits(before, after):
+        until_ms = cluster.environment.wall_ms() - int(effective_config(after, RETENTION_MS))
+        expiring = (await count_older(cluster, topic, until_ms, deadline)).describe()
+    if starts_compaction(before, after):
+        keyless = (await count_records(cluster, topic, deadline, is_counted=lambda each: each.key is None)).describe()
+    return deletion_warning(before, after, topic, keeps_unread, expiring, keyless)
+
+
+def warn_of_more_partitions(configs: Configs) -> str:
+    """Describe what more partitions do to the keys of a topic."""
+    if "compact" in effective_config(configs, "cleanup.policy"):
+        return (
+            "Most keys move to another partition, where their new values and tombstones do not replace the old "
+            "values. Copy the records to a new topic instead."
+        )
+    return "Most keys move to another partition, so their new records can be consumed before their old ones."
