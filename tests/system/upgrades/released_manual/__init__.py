@@ -3,7 +3,8 @@
 - Programs and commands run as `tests.system.manual.manual` describes, and so do the commands of ``bash`` blocks.
 - A program must print the same lines as under the release, in any order.
   A command whose output is for programs must print what the page shows. Wording for people is not compared.
-- A command that needs other machines is only parsed, and a fragment of Python is checked against the signatures.
+- A command that starts a node by hand must get as far as listening, in a network namespace of its own.
+  Any other that needs other machines is only parsed, and a fragment of Python is checked against the signatures.
 
 The modules:
 

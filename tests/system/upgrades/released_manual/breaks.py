@@ -26,6 +26,12 @@ BREAKS: list[Break] = [
         "Topics without a `retention.ms` keep their records until every group has finished them",
     ),
     Break(
+        "docs/security.md",
+        "twistd -n nebula --id n1 --host 10.0.0.1\n",
+        "nebula init data_n1\ntwistd -n nebula --id n1 --host 10.0.0.1\n",
+        "A node without `--peers` founds a new secured cluster only after `nebula init DATA_DIR`",
+    ),
+    Break(
         "docs/examples.md",
         "send_mail=send_mail, retry_for=timedelta(seconds=1)",
         "send_mail=send_mail, retry_for=timedelta(minutes=1)",

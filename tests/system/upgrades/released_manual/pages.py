@@ -22,7 +22,7 @@ from tests.support import ROOT
 from tests.system.manual.manual import PLAYED, Block, Terminal, blocks, commands, missing
 from tests.system.manual.test_names import COMMAND, unknown_in_command
 from tests.system.upgrades.released_manual.breaks import Break
-from tests.system.upgrades.released_manual.scenes import SCENES, one_node, own_nodes
+from tests.system.upgrades.released_manual.scenes import SCENES, one_node, own_nodes, start_alone
 from tests.system.upgrades.releases import RELEASES
 
 RELEASE = RELEASES[-1]
@@ -35,6 +35,8 @@ ONLY_PARSED = re.compile(
     r"\b(10\.0\.0|192\.0\.2)\.\d|twistd |nebula (node|secret rotate|members remove|members drain n1\.w|topic recreate)"
 )
 """Commands that name other machines, start a node by hand, or need a cluster in which a node is gone."""
+STARTS_NODE = re.compile(r"(twistd -n nebula|nebula node) (?!.*--join )")
+"""Commands among those that start a node, and need no token of a running cluster."""
 FOR_PROGRAMS = re.compile(r"nebula (topic )?consume |nebula schema |curl .*/topics/|kcat |examples/(publish|consume)")
 """Commands whose output is compared."""
 VARIABLE = re.compile(r"\d{4}-\d\d-\d\d \S+|127\.0\.0\.1:\d+|\bn\d\b|^[┌│╞├└].*")
@@ -86,6 +88,9 @@ def play_page(name: str, text: str, folder: Path, code: Path = ROOT, examples: P
             assert old in text, f"the scene replaces {old!r}, which the page does not have"
             text = text.replace(old, new)
         for block in _playable(text):
+            if block.kind == "node":
+                start_alone(terminal, block.text)
+                continue
             terminal.serve_if_needed(block)
             output = terminal.play(block)
             if block.kind == "python":
@@ -113,6 +118,8 @@ def _commands(rows: Iterable[tuple[str, list[str]]]) -> Iterator[Block]:
         if ONLY_PARSED.search(command):
             unknown = [name for found in COMMAND.findall(command) for name in unknown_in_command(*found)]
             assert not unknown, f"{command}: there is no {unknown}"
+            if STARTS_NODE.match(command):
+                yield Block("node", command)
         else:
             yield Block("console", "\n".join([f"$ {command}", *(shown if FOR_PROGRAMS.search(command) else ())]))
 

@@ -6,6 +6,10 @@ machines. After the page it can run what the page only describes. A page without
 
 from __future__ import annotations
 
+import re
+import secrets
+import shlex
+import shutil
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -71,6 +75,18 @@ def running(terminal: Terminal, command: str) -> Iterator[Callable[[str], None]]
     finally:
         process.terminate()
         process.wait(START_S)
+
+
+def start_alone(terminal: Terminal, command: str) -> None:
+    """Start a node in a network namespace that has only its address, and delete its data when it listens."""
+    host = re.search(r"--host (\S+)", command)
+    network = "ip link set lo up" + (f"; ip address add {host[1]} dev lo" if host else "")
+    private_file(terminal, "secret", secrets.token_hex(32))
+    with running(terminal, shlex.join(["unshare", "-rn", "sh", "-c", f"{network}; exec {command}"])) as wait_for:
+        wait_for(" is starting: ")
+    (terminal.folder / "background.log").unlink()
+    for path in terminal.folder.glob("data_*"):
+        shutil.rmtree(path)
 
 
 def one_node(terminal: Terminal) -> Edits:

@@ -15,7 +15,7 @@ from tests.system.upgrades.released_manual.scenes import SCENES
 from tests.system.upgrades.releases import RELEASES
 
 TIER = "gate"
-NEEDS = ("curl", "git", "kcat", "pg_createcluster", "s3", "systemd-analyze")
+NEEDS = ("curl", "git", "ip", "kcat", "pg_createcluster", "s3", "systemd-analyze")
 ALSO_TESTS = ("client", "cli")
 
 
