@@ -110,10 +110,7 @@ class SingleNodeTests(LifecycleCase):
         self.cluster.wait("the disk hangs", self.node.fitness.findings)
         self.assertIn("hangs", self.result(client.report("ready"))["missing"][0])
         now = self.result(self.node.reports.reporter.report("", 0, 0, 0, 0))["now"]
-        self.assertEqual(
-            [[problem["kind"] for problem in now[key]] for key in ("troubles", "minor_troubles", "lost_jobs")],
-            [["fitness", "mirror"], ["file_system"], ["lost_jobs"]],
-        )
+        self.assertEqual([each["kind"] for each in now["troubles"]], ["fitness", "mirror", "file_system", "lost_jobs"])
         self.assertEqual((now["disk_full"], now["limits"]), (False, self.node.fitness.limits))
         samples = list(self.node.observer.samples())
         for sample in (

@@ -7,9 +7,6 @@ from typing import Annotated, Literal, TypedDict
 from nebula.broker.health.problem_kinds import PROBLEM_DEFINITIONS, ProblemKind
 
 VerdictStatus = Literal["ok", "warn", "bad"]
-KNOWN_AS_MINOR = ("group", "turn", "file_system", "lost_jobs")
-"""The kinds that 0.6.0 knows to be minor. Problems of later kinds have the field `minor`, for nodes of 0.6.0."""
-
 
 HoldReason = Literal["active_group", "idle_group", "dead_letters", "no_group"]
 """Why records are kept beyond their age. If several reasons apply to a topic, the first is reported."""
@@ -48,7 +45,7 @@ def health_problem(kind: ProblemKind, about: str, text: str, todo: str, bad: boo
     definition = PROBLEM_DEFINITIONS[kind]
     status: VerdictStatus = "bad" if bad or definition.fails_clients else "warn"
     problem: HealthProblem = {"kind": definition.name, "about": about, "status": status, "text": text, "todo": todo}
-    if not definition.affects_status and kind not in KNOWN_AS_MINOR:
+    if not definition.affects_status:
         problem["minor"] = True
     return problem
 

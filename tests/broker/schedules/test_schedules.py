@@ -235,7 +235,7 @@ class ScheduleTopicTests(ScheduleTopicCase):
         self.assertIn("0 records, 1 pending schedule;", nebula("topic", "delete", "jobs", *brokers).err)
         client.delete_topic("jobs")
         self.assertNotIn(SCHEDULES, client.topics(internal=True))
-        client.delete_topic(SCHEDULES)  # as the manual of 0.4.0 advises
+        client.delete_topic(SCHEDULES)  # as a tool does that deletes all listed topics
         client.create_topic("jobs", 1)
         self.assertEqual(status(client).pending, 0)
 

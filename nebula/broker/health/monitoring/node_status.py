@@ -12,11 +12,9 @@ from nebula import __version__, native
 from nebula.addresses import text_of
 from nebula.broker.control.view import ClusterView
 from nebula.broker.disk.data_directory import DataDirectory
-from nebula.broker.health.fitness.checks import FILE_SYSTEM
 from nebula.broker.health.fitness.service import NodeFitness
 from nebula.broker.health.monitoring.health_checks import HealthChecks
 from nebula.broker.health.monitoring.report_types import NodeFacts, NodeGauges
-from nebula.broker.health.problem_kinds import ProblemKind
 from nebula.broker.network.gossip import GossipProtocol
 from nebula.broker.network.peers import Peers
 from nebula.broker.process.counters import Histogram, Stalls
@@ -89,8 +87,6 @@ class Gauges:
     def read(self) -> NodeGauges:
         disk, turns = self._data.disk.usage(self._data.path), self._health_checks.turns.recent()
         longest = max(turns, key=lambda turn: turn.seconds, default=None)
-        problems = self._health_checks.all()
-        lost_jobs = [each for each in problems if each["kind"] == ProblemKind.LOST_JOBS or each.get("minor")]
         return {
             "at": round(time.time(), 3),
             "ready": self._cluster.caught_up,
@@ -103,9 +99,7 @@ class Gauges:
             "histograms": {"sync": list(self._data.log_syncs.timing.counts), "ack": list(self._acks.counts)},
             "links": self._links(),
             "limits": self._fitness.limits,
-            "troubles": [each for each in problems if each["kind"] != FILE_SYSTEM.kind and each not in lost_jobs],
-            "minor_troubles": [each for each in problems if each["kind"] == FILE_SYSTEM.kind],
-            "lost_jobs": lost_jobs,
+            "troubles": self._health_checks.all(),
             "cut": self._fitness.links.cut,
             "overdue": self._fitness.suspected_peers,
             "long_turns": (len(turns), f"{longest.seconds * 1000:.0f} ms in {longest.doing}" if longest else None),

@@ -79,9 +79,8 @@ class NodeGauges(TypedDict):
     """The peers whose response to a probe is overdue."""
     troubles: NotRequired[list[HealthProblem]]
     minor_troubles: NotRequired[list[HealthProblem]]
-    """Health problems that do not change the cluster's status."""
     lost_jobs: NotRequired[list[HealthProblem]]
-    """Health problems about lost jobs, which do not change the cluster's status."""
+    """Nodes of 0.7.0 report their minor problems in these two fields, and not in `troubles`."""
     long_turns: NotRequired[tuple[int, str | None]]
     """The number of recent event-loop stalls, and a description of the longest. Earlier releases report neither these
     nor health problems.

@@ -67,11 +67,11 @@ class ProblemKindTests(SynchronousTestCase):
         return [" ".join(problem) for problem in problems]
 
     def test_the_definition_decides_the_status(self):
-        """If this failed, a kind would have another effect than it declares, here or on a node of 0.6.0."""
+        """If this failed, a kind would have another effect than it declares."""
         for kind, expected in (
             (ProblemKind.CLOCK, ("warn", False, None)),
             (ProblemKind.STORE, ("bad", False, None)),
-            (ProblemKind.GROUP, ("warn", True, None)),
+            (ProblemKind.GROUP, ("warn", True, True)),
             (ProblemKind.LAG, ("warn", True, True)),
             (ProblemKind.BACKLOG, ("warn", True, True)),
         ):
@@ -106,7 +106,7 @@ class ProblemKindTests(SynchronousTestCase):
 
     def test_stalls(self):
         """If this failed, a stalled event loop or group would go unreported, or a short pause would be reported."""
-        for seconds, expected in ((0.49, []), (0.5, ["turn n1 warn"])):
+        for seconds, expected in ((0.49, []), (0.5, ["turn n1 minor"])):
             self.assertEqual(self.problems_of(recent=listing(Mock(seconds=0.1), Mock(seconds=seconds))), expected)
         shard = Mock(groups={"billing": Mock(members={}, since_ms=0, offsets={})})
         for seconds, expected in ((UNREAD_S - 1, []), (UNREAD_S, ["group billing warn"])):
