@@ -125,7 +125,8 @@ class PlannedTopic(NamedTuple):
 
 
 class Rescue:
-    """One rescue. `notes` collects warnings for the user, and `missing` lists what is not rescued."""
+    """Copies a surviving node's data to a new cluster.
+    `notes` collects warnings for the user, and `missing` lists what is not rescued."""
 
     def __init__(
         self,

@@ -50,7 +50,7 @@ class Identity:
         be requested.
         """
         self.cluster_requires_auth = False
-        """What the cluster's state said last, for the time until a restarted node has caught up.
+        """The last known value of the cluster's state, which applies until a restarted node has caught up.
         No setting overrides it."""
         self.token = ""
         """The id of the token by which the node has joined."""

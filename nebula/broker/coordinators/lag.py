@@ -312,7 +312,7 @@ class LagWatch:
         return 0 if topic is None else len(topic.partitions)
 
     async def empty_topics(self, names: Collection[str]) -> set[str] | None:
-        """Those of these topics that do not exist, or whose leaders all report no records.
+        """The topics among `names` that do not exist, or whose leaders all report no records.
         None if this node's cluster state may be outdated."""
         if not await self._cluster.confirm_state():
             return None

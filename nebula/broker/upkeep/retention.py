@@ -75,7 +75,7 @@ class GroupNeeds(Protocol):
 
 @define
 class RoundResult:
-    """What a check has found."""
+    """The result of one retention check."""
 
     arrivals: list[Arrival] = Factory(list)
     holds: dict[GroupID, TopicHold] = Factory(dict)

@@ -91,7 +91,7 @@ class OwnCertificates:
         self._presented: dict[str, _CertifiedKey] = {}
         """The certificates in use, by host name; "" is the default one."""
         self._by_name: dict[str, CertificateOptions] = {}
-        """Their TLS options."""
+        """The TLS options of each certificate in use, by host name."""
         self.ends: dict[x509.Certificate, datetime] = {}
         """The effective expiry of each certificate, which may be that of an earlier-expiring one in its chain."""
         self._retry_at: datetime | None = None

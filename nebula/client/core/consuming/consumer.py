@@ -87,7 +87,7 @@ class Consumer:
         self.batch: Sequence[Message] = ()
         """The records that the program has last polled."""
         self.outputs = CollectedOutputs()
-        """What the program has published since it got its current record or batch. It stays empty without a group."""
+        """The records that the program has published since it got its current input. Empty without a group."""
         self.is_interrupted = False
         """Whether the program must look at a failed output before it gets further records."""
         self.closed: ClientError | None = None
