@@ -31,6 +31,9 @@ CALENDAR_S = range(-62_135_596_800, 253_402_300_800)
 DAYS_IN_400_YEARS = 146_097
 _encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
 """Writes a result of `plain_cells` as JSON."""
+_encode_as_lines = json.JSONEncoder(ensure_ascii=False, separators=("\n", ":")).encode
+"""Writes a list of scalars with a line for each."""
+TEXT = pa.large_string()
 
 
 def plain(value: Any) -> Any:
@@ -84,6 +87,39 @@ def _nested_cells(column: pa.Array) -> list[Any]:
         return [None if each is None else {str(k): v for k, v in map(dict.values, each)} for each in entries]
     items = iter(plain_cells(column.flatten()))
     return [None if size is None else list(islice(items, size)) for size in pc.list_value_length(column).to_pylist()]
+
+
+def json_cells(column: pa.Array | pa.ChunkedArray) -> pa.Array:
+    """The JSON text of each of `plain_cells`. Arrow assembles objects and arrays from the texts of their members."""
+    kind = column.type
+    if not len(column):
+        return pa.array([], TEXT)
+    if isinstance(column, pa.ChunkedArray):
+        return pa.concat_arrays(list(map(json_cells, column.chunks)))
+    if pa.types.is_struct(kind):
+        texts = _json_objects([each.name for each in kind], column.flatten(), len(column))
+    elif pa.types.is_nested(kind) and not pa.types.is_map(kind) and not pa.types.is_union(kind):
+        ends = pc.cumulative_sum(pc.list_value_length(column).cast(pa.int64()).fill_null(0))
+        items = pa.LargeListArray.from_arrays(pa.concat_arrays([pa.array([0]), ends]), json_cells(column.flatten()))
+        texts = _concatenated("[", pc.binary_join(items, pa.scalar(",", TEXT)), "]")
+    elif pa.types.is_nested(kind) or pa.types.is_dictionary(kind):
+        return pa.array(map(_encode, plain_cells(column)), TEXT)
+    else:
+        return pc.split_pattern(pa.array([_encode_as_lines(plain_cells(column))[1:-1]], TEXT), "\n").flatten()
+    return pc.if_else(column.is_valid(), texts, pa.scalar("null", TEXT)) if column.null_count else texts
+
+
+def _json_objects(names: Sequence[str], columns: Sequence[Any], count: int, end: str = "") -> pa.Array:
+    """A JSON object for each of `count` rows, followed by `end`."""
+    parts: list[Any] = [pa.repeat(pa.scalar("{", TEXT), count)]
+    for at, (name, column) in enumerate(dict(zip(names, columns, strict=True)).items()):
+        parts += f"{',' if at else ''}{_encode(name)}:", json_cells(column)
+    return _concatenated(*parts, "}" + end)
+
+
+def _concatenated(*parts: str | pa.Array) -> pa.Array:
+    texts = [pa.scalar(each, TEXT) if isinstance(each, str) else each for each in (*parts, "")]
+    return pc.binary_join_element_wise(*texts)
 
 
 def _time_format(kind: pa.DataType) -> Callable[[int], str]:
@@ -191,9 +227,8 @@ class TableWriter:
     def write(self, table: pa.Table) -> bytes:
         """Add a table, and return the file's next bytes. Some of the table may be buffered for a later call."""
         if self._form == "ndjson":
-            rows = zip(*map(plain_cells, table.columns), strict=True)
-            names = table.column_names
-            return "".join(_encode(dict(zip(names, row, strict=True))) + "\n" for row in rows).encode()
+            lines = _json_objects(table.column_names, table.columns, len(table), "\n")
+            return b"".join(lines.cast(pa.large_binary()).to_pylist())
         if self._form == "csv":
             self._write_csv(pa.table(list(map(self._csv_column, table.columns)), table.column_names), header=False)
             return self._take_output()
@@ -221,8 +256,8 @@ class TableWriter:
         """Lists and objects as JSON, and other cells that Arrow's writer cannot format as text."""
         if _can_arrow_format(column):
             return column
-        if pa.types.is_list(column.type) and not column.null_count and not len(pc.list_flatten(column)):
-            return pa.repeat("[]", len(column))  # most records have no headers
+        if pa.types.is_nested(column.type) and not pa.types.is_union(column.type):  # no bracket starts a formula
+            return pc.if_else(column.is_valid(), json_cells(column), None)
         if not pa.types.is_string(column.type):
             cells = [each if each is None or isinstance(each, str) else _encode(each) for each in plain_cells(column)]
             is_number = pa.types.is_temporal(column.type) or pa.types.is_decimal(column.type)

@@ -1,0 +1,34 @@
+"""Nested cells as JSON, in CSV and in JSON lines."""
+
+import json
+
+import pyarrow as pa
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.tables.writing import TableWriter, json_cells, plain_cells
+
+TIER = "quick"
+ITEM = pa.struct({'say "a"': pa.string(), "sums": pa.list_(pa.float64()), "by": pa.map_(pa.int8(), pa.binary())})
+ITEMS = [
+    [{'say "a"': "skipped"}],
+    [{'say "a"': 'two\nlines, "ö"', "sums": [1.0, None, 1e-7, float("nan")], "by": [(1, b"\xff")]}, None, {"sums": []}],
+    None,
+    [],
+]
+
+
+class NestedCellTests(SynchronousTestCase):
+    def test_cells_are_what_json_writes(self):
+        """If this failed, an export would have invalid JSON, or a cell would get the items of another row."""
+        cells = pa.array(ITEMS, pa.list_(ITEM))
+        column = pa.chunked_array([cells[1:], cells[:0], cells])
+        expected = [json.dumps(each, ensure_ascii=False, separators=(",", ":")) for each in plain_cells(column)]
+        self.assertEqual(json_cells(column).to_pylist(), expected)
+
+    def test_a_missing_cell(self):
+        """If this failed, a missing list would be the text null in CSV, or be left out of a JSON line."""
+        table = pa.table({"n": [1, 2], "tags": [["=a"], None]})
+        self.assertEqual(
+            [TableWriter(form, table.schema).write(table) for form in ("csv", "ndjson")],
+            [b'"n","tags"\n1,"[""=a""]"\n2,\n', b'{"n":1,"tags":["=a"]}\n{"n":2,"tags":null}\n'],
+        )
