@@ -10,7 +10,7 @@ import json
 import math
 import re
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import fields, is_dataclass
 from datetime import date, datetime
 from decimal import Decimal
@@ -25,7 +25,8 @@ from nebula.client.serialization.text_forms import as_text
 
 MASK = "**********"
 ROOT_MODEL = "pydantic.root_model", "RootModel"
-NUMBERS = int, float, bool
+NUMBERS = frozenset((int, float, bool))
+ARRAYS = list, tuple
 PLAIN_TYPES = *NUMBERS, str, NoneType, Decimal, UUID, date, datetime
 _find_converted_key = re.compile(r'":(?:(?<=[0-9]":)|(?<="true":)|(?<="false":)|(?<="null":))').search
 """Finds a name in compact JSON that may have been a number, a bool or None."""
@@ -60,15 +61,29 @@ _decode_names = json.JSONDecoder(object_pairs_hook=_check_pairs, parse_float=len
 
 def check_dump(value: Any, dumped: Any, path: str = "value") -> None:
     """:raises ValueError: pydantic's dump of a value lacks a part of it."""
-    if (layout := layout_of(value.__class__)) is not None:
-        layout.check(value, dumped, path)
-    elif isinstance(dumped, list | tuple):
-        for at, (item, each) in enumerate(zip(value, dumped, strict=False) if isinstance(value, Collection) else ()):
+    _check_for(value.__class__)(value, dumped, path)
+
+
+@lru_cache(maxsize=CACHED_CLASSES)
+def _check_for(cls: type) -> Callable[[Any, Any, str], None]:
+    if (layout := layout_of(cls)) is not None:
+        return layout.check
+    return _check_collection if issubclass(cls, Collection) else _check_scalar
+
+
+def _check_collection(value: Any, dumped: Any, path: str) -> None:
+    if isinstance(dumped, ARRAYS):
+        for at, (item, each) in enumerate(zip(value, dumped)):  # noqa: B905  # a keyword takes longer than the loop
             if each.__class__ not in NUMBERS:
-                check_dump(item, each, f"{path}[{at}]")
+                _check_for(item.__class__)(item, each, f"{path}[{at}]")
     elif isinstance(dumped, dict) and isinstance(value, Mapping):
         _check_entries(value, dumped, path)
-    elif dumped is None and isinstance(value, float) and not math.isfinite(value):
+    else:
+        _check_scalar(value, dumped, path)
+
+
+def _check_scalar(value: Any, dumped: Any, path: str) -> None:
+    if dumped is None and isinstance(value, float) and not math.isfinite(value):
         raise ValueError(f"{path} is {value}, which JSON does not have; use None")
     elif hasattr(value, "get_secret_value") and dumped in (MASK, str(value)) and dumped != value.get_secret_value():
         raise ValueError(
@@ -118,7 +133,8 @@ class Layout:
             is_by_position = self._is_dataclass and len(dumped) == self._count  # only pydantic knows its aliases
             for key, name in zip(dumped, self.attributes, strict=True) if is_by_position else self._to_check:
                 if key in dumped:
-                    check_dump(getattr(value, name, None), dumped[key], f"{path}.{key}")
+                    item: Any = getattr(value, name, None)
+                    _check_for(item.__class__)(item, dumped[key], f"{path}.{key}")
             if self._has_extras:
                 for key, item in value.model_extra.items():
                     check_dump(item, dumped.get(key, ()), f"{path}.{key}")

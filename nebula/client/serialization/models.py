@@ -14,6 +14,7 @@ from functools import lru_cache, partial
 from typing import Any
 
 from nebula.client.serialization.dump_checks import (
+    ARRAYS,
     check_dump,
     check_keys,
     check_names,
@@ -23,7 +24,6 @@ from nebula.client.serialization.dump_checks import (
 from nebula.client.serialization.pydantic_models import CACHED_CLASSES, Slot, is_pydantic_dataclass, reader_of
 from nebula.client.serialization.text_forms import as_text
 
-ARRAYS = list, tuple
 NESTED = frozenset((dict, *ARRAYS))
 
 
@@ -104,12 +104,14 @@ def json_bytes(value: Any, by_alias: bool = False) -> bytes:
     :raises TypeError, ValueError: it has no form in JSON.
     :param by_alias: see `json_default`.
     """
+    is_model = not isinstance(value, (dict, list)) and hasattr(value, "model_fields_set")
     try:
-        text = ENCODERS[by_alias].encode(value)
+        text = ENCODERS[by_alias].encode(json_default(value, by_alias) if is_model else value)
     except TypeError:  # `default` is not called for keys
         encoder = _encoder(default=lambda each: _with_text_keys(json_default(each, by_alias)))
         text = encoder.encode(_with_text_keys(value))
-    check_names(text)
+    if not is_model:  # a model's dump has only text as names, and `check_dump` has compared them
+        check_names(text)
     return text.encode()
 
 
