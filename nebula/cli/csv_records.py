@@ -11,7 +11,8 @@ from itertools import chain
 
 from nebula.cli.output import format_count, printable
 from nebula.cli.record_lines import NumberedRecords, origin_names
-from nebula.records.lines import FIELDS, ORIGIN_FIELDS, RecordLine, foreign_fields, parse_fields
+from nebula.records.json_text import Member
+from nebula.records.lines import FIELDS, NULL, ORIGIN_FIELDS, RecordLine, foreign_fields, parse_fields
 from nebula.text_files import SAVE, UnclearText
 
 SEPARATORS = ",;\t"
@@ -128,6 +129,7 @@ class Columns:
         if cells and not whole_rows and not self._are_fields:
             notify("the columns are not just a record's value, key and so on, so each row is published as JSON")
         self._key = next((name for name in ("key", "Key", "KEY") if name in self._names), "")
+        self._other_fields = [name for name in self._names if name not in ("", "key", "value")]
         self._has_unnamed = "" in self._names
         self._rows = self._row_number = 0
 
@@ -148,15 +150,18 @@ class Columns:
             self._check_cells(cells, line)
         row = dict(zip(self._names, cells, strict=False))
         row.pop("", None)
+        fields: dict[str, Member] = {}
         if self._are_fields:  # empty cells are omitted
-            sources = {name: _to_json(cell.strip()) for name, cell in row.items() if cell.strip()}
-            sources["value"] = "null" if null and not row["value"] else _to_json(row["value"])
+            for name in self._other_fields:
+                if cell := row[name].strip():
+                    fields[name] = _to_json(cell), cell
+            fields["value"] = NULL if null and not row["value"] else ("", row["value"])
         else:
-            sources = {"value": _to_json(row)}
+            fields["value"] = _to_json(row), None
         if row.get(self._key):
-            sources["key"] = _to_json(row[self._key])
+            fields["key"] = "", row[self._key]
         try:
-            return parse_fields(sources)
+            return parse_fields(fields)
         except ValueError as error:
             raise UnclearText(f"line {line:,} is not a record: {printable(error)}") from error
 

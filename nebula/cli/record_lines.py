@@ -10,7 +10,7 @@ from typing import BinaryIO
 
 from nebula.cli.output import printable
 from nebula.platforms import input_is_ready
-from nebula.records.lines import FIELDS, ORIGIN_FIELDS, LineHeaders, RecordLine, parse_line
+from nebula.records.lines import FIELDS, ORIGIN_FIELDS, LineHeaders, RecordLine, parse_line, record_line
 from nebula.text_files import UnclearText, lines_as_utf8
 
 MAX_LINE_BYTES = 128 << 20
@@ -66,10 +66,13 @@ def text_records(
     :param key: the key of texts without the delimiter.
     :param null: empty values are null.
     """
+    own_key: bytes | None
+    empty = None if null else b""
     for number, text in enumerate(texts, 1):
         own_key, found, value = text.partition(delimiter) if delimiter else (b"", b"", b"")
-        value = value if found else text
-        yield number, RecordLine(own_key if found else key, value or (None if null else b""), headers, None, None)
+        if not found:
+            own_key, value = key, text
+        yield number, record_line((own_key, value or empty, headers, None, None, ()))
 
 
 def origin_names(names: Collection[str], noun: str) -> str:

@@ -14,10 +14,14 @@ from typing import Any, Self
 
 WHITESPACE = " \t\r\n"
 _SPACE = re.compile(r"[ \t\r\n]*")
-_match_next_name = re.compile(r'[ \t\r\n]*,[ \t\r\n]*"([^"\\\x00-\x1f]*)"[ \t\r\n]*:[ \t\r\n]*').match
-"""Matches everything between two values of an object, if the name has no escapes."""
-_skip_value = json.JSONDecoder(parse_float=len, parse_int=len).raw_decode
+_PLAIN_NAME = r'"([^"\\\x00-\x1f]*)"[ \t\r\n]*:[ \t\r\n]*'
+_match_first_name = re.compile(r"[ \t\r\n]*\{[ \t\r\n]*" + _PLAIN_NAME).match
+_match_next_name = re.compile(r"[ \t\r\n]*,[ \t\r\n]*" + _PLAIN_NAME).match
+"""These two match everything before a value of an object, if its name has no escapes."""
+_scan_value: Callable[[str, int], tuple[Any, int]] = vars(json.JSONDecoder(parse_float=len, parse_int=len))["scan_once"]
 """Validates a value and finds its end. Numbers are not converted, so they may have any length."""
+Member = tuple[str, str | None]
+"""A value's source text, and its content if it is a string."""
 
 
 class JsonNumber(float):
@@ -67,29 +71,33 @@ def dumps(value: Any, separators: tuple[str, str] = (",", ":"), convert: Callabl
 _encode = json.JSONEncoder(ensure_ascii=False).encode
 
 
-def members(text: str) -> Iterator[tuple[str, str]]:
-    """The name and source text of each member of a JSON object or array, in order.
+def members(text: str) -> Iterator[tuple[str, Member]]:
+    """The name and the value of each member of a JSON object or array, in order.
     The items of an array have empty names.
 
     :raises ValueError: the text is not a JSON object or array. :raises RecursionError: it is nested too deeply.
     """
-    at = _after_space(text, 0)
-    closing = {"{": "}", "[": "]"}.get(text[at : at + 1])
-    if closing is None:
-        raise json.JSONDecodeError("Expecting an object or array", text, at)
+    if plain := _match_first_name(text):
+        closing, name, at, has_more = "}", plain[1], plain.end(), True
+    else:
+        at = _after_space(text, 0)
+        if not (closing := {"{": "}", "[": "]"}.get(text[at : at + 1], "")):
+            raise json.JSONDecodeError("Expecting an object or array", text, at)
+        has_more = not text.startswith(closing, at := _after_space(text, at + 1))
+        name, at = _member_start(text, at, has_more and closing == "}")
     is_object = closing == "}"
-    at = _after_space(text, at + 1)
-    has_more = not text.startswith(closing, at)
-    name, at = _member_start(text, at, is_object) if has_more else ("", at)
     while has_more:
-        end = _skip_value(text, at)[1]
-        yield name, text[at:end]
+        try:
+            value, end = _scan_value(text, at)
+        except StopIteration as missing:
+            raise json.JSONDecodeError("Expecting value", text, missing.value) from None
+        yield name, (text[at:end], value if value.__class__ is str else None)
         if is_object and (plain := _match_next_name(text, end)):
             name, at = plain[1], plain.end()
         elif has_more := text.startswith(",", at := _after_space(text, end)):
             name, at = _member_start(text, _after_space(text, at + 1), is_object)
-    _expect(closing, text, at)
-    if _after_space(text, at + 1) < len(text):
+    if text[at:].rstrip(WHITESPACE) != closing:
+        _expect(closing, text, at)
         raise json.JSONDecodeError("Extra data", text, at + 1)
 
 
@@ -98,7 +106,7 @@ def _member_start(text: str, at: int, has_name: bool) -> tuple[str, int]:
     if not has_name:
         return "", at
     _expect('"', text, at, "a name in double quotes")
-    name, at = _skip_value(text, at)
+    name, at = _scan_value(text, at)
     _expect(":", text, at := _after_space(text, at))
     return name, _after_space(text, at + 1)
 

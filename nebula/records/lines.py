@@ -13,17 +13,18 @@ from __future__ import annotations
 import base64
 import json
 import re
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
+from functools import partial
 from itertools import islice
 from json.encoder import encode_basestring_ascii as _quote
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from nebula.model import Buffer
-from nebula.records.json_text import WHITESPACE, members
+from nebula.records.json_text import WHITESPACE, Member, members
 from nebula.records.record import RECENT_SECONDS
 
 BASE64 = "base64:"
@@ -40,7 +41,7 @@ NUMBER = re.compile(r"-?[0-9]{1,19}(\.[0-9]{1,30})?([eE][+-]?[0-9]{1,2})?")
 LONG_NUMBER = re.compile(r"[0-9]{9}")
 """The start of a text that is a number of milliseconds. Python would read some of those as dates in the year 1701."""
 LineHeaders = tuple[tuple[str, bytes | None], ...]
-_decode_string = json.JSONDecoder().raw_decode
+NULL: Member = "null", None
 
 
 class RecordLine(NamedTuple):
@@ -53,8 +54,12 @@ class RecordLine(NamedTuple):
     """The record's timestamp; None for the current time."""
     partition: int | None
     """The partition; None if the key selects it."""
-    fields: Collection[str] = ()
+    fields: Collection[str]
     """The names in the line."""
+
+
+record_line: Callable[[tuple[Any, ...]], RecordLine] = partial(tuple.__new__, RecordLine)
+"""Makes a `RecordLine` from all its fields, in half the time of its constructor."""
 
 
 def as_text(data: Buffer | None) -> str | None:
@@ -115,7 +120,7 @@ def foreign_fields(names: AbstractSet[str]) -> AbstractSet[str]:
 def unknown_fields(line: bytes) -> AbstractSet[str] | None:
     """The fields of a line that records do not have. None if the line is not an object that has a value."""
     with suppress(ValueError, RecursionError):
-        names = {name for name, _source in members(_decode_line(line))}
+        names = {name for name, _value in members(_decode_line(line))}
         return names - FIELDS if "value" in names else None
     return None
 
@@ -128,28 +133,31 @@ def parse_line(line: bytes) -> RecordLine | None:
     if not line or line.isspace():
         return None
     try:
-        sources = _field_sources(_decode_line(line))
+        fields = _fields_in(_decode_line(line))
     except (json.JSONDecodeError, RecursionError) as error:
         raise _invalid_json(error) from None
-    if foreign := foreign_fields(sources.keys()):
+    if foreign := foreign_fields(fields.keys()):
         raise ValueError(f"a record has no field {min(foreign)[:50]!r}; move it into the value or the headers")
-    return parse_fields(sources)
+    return parse_fields(fields)
 
 
-def parse_fields(sources: Mapping[str, str]) -> RecordLine:
-    """The record whose fields have these JSON texts. :raises ValueError: one is invalid."""
+def parse_fields(fields: Mapping[str, Member]) -> RecordLine:
+    """The record that has these fields. A key or value that is a string needs no source text.
+
+    :raises ValueError: a field is invalid.
+    """
     headers: LineHeaders = ()
-    if (source := sources.get("headers", "[]")) != "[]":
+    if "headers" in fields and fields["headers"][0] != "[]":
         try:
-            headers = tuple(islice(_parse_headers(source), MAX_HEADERS + 1))
+            headers = tuple(islice(_parse_headers(_unquoted(fields["headers"])), MAX_HEADERS + 1))
         except (json.JSONDecodeError, RecursionError) as error:
             raise _invalid_json(error) from None
         if len(headers) > MAX_HEADERS:
             raise ValueError(f"it has more than {MAX_HEADERS:,} headers")
-    key, value = _field_bytes(sources.get("key", "null")), _field_bytes(sources["value"])
-    partition = _parse_partition(sources.get("partition", "null"))
-    timestamp = _parse_timestamp(sources.get("timestamp", "null"), "offset" in sources)
-    return RecordLine(key, value, headers, timestamp, partition, tuple(sources))
+    key, value = _field_bytes(fields.get("key", NULL)), _field_bytes(fields["value"])
+    partition = _parse_partition(fields["partition"]) if "partition" in fields else None
+    timestamp = _parse_timestamp(fields["timestamp"], "offset" in fields) if "timestamp" in fields else None
+    return record_line((key, value, headers, timestamp, partition, tuple(fields)))
 
 
 def _invalid_json(error: json.JSONDecodeError | RecursionError) -> ValueError:
@@ -171,35 +179,34 @@ def _decode_line(line: bytes) -> str:
         raise ValueError("it is not UTF-8, and may be in a legacy code page; save the file as UTF-8") from None
 
 
-def _field_sources(text: str) -> dict[str, str]:
-    """The source text of each field."""
+def _fields_in(text: str) -> dict[str, Member]:
     start = text.lstrip(WHITESPACE)[:1]
     if start == "[":
         raise ValueError("it has no value, because it is an array; `jq -c '.[]'` turns an array into lines")
     if start != "{":
         json.loads(text)  # a syntax error is the better explanation
         raise ValueError("it has no value, because it is not a JSON object")
-    row: dict[str, str] = {}
-    for name, source in members(text):
+    row: dict[str, Member] = {}
+    for name, value in members(text):
         if name in row:
             raise ValueError(f"it has the field {name[:50]!r} twice")
-        row[name] = source
+        row[name] = value
     if "value" not in row:
         raise ValueError("it has no value")
     return row
 
 
-def _unquote(source: str) -> str:
+def _unquoted(member: Member) -> str:
     """The content of a JSON string, or the source text of any other value."""
-    return _decode_string(source)[0] if source.startswith('"') else source
+    source, text = member
+    return source if text is None else text
 
 
-def _field_bytes(source: str) -> bytes | None:
-    if source == "null":
-        return None
-    if source.startswith('"'):
-        return from_text(_decode_string(source)[0])
-    return source.encode()
+def _field_bytes(member: Member) -> bytes | None:
+    source, text = member
+    if text is not None:
+        return from_text(text)
+    return None if source == "null" else source.encode()
 
 
 def _utf8(text: str) -> bytes:
@@ -211,62 +218,63 @@ def _utf8(text: str) -> bytes:
 
 def _parse_headers(source: str) -> Iterator[tuple[str, bytes | None]]:
     """Headers from an object or an array of pairs. Either may be inside a string, as in a cell of a CSV file."""
-    source = _unquote(source).strip(WHITESPACE)
+    source = source.strip(WHITESPACE)
     if source in ("null", ""):
         return
     if not source.startswith(("{", "[")):
         raise ValueError("its headers are neither an object nor a list of [name, value] pairs")
     for name, value in members(source):
         if source.startswith("["):
-            name, value = _header_pair(value)
+            name, value = _header_pair(value[0])
         if len(_utf8(name)) > MAX_HEADER_NAME_BYTES:
             raise ValueError(f"a header name is longer than {MAX_HEADER_NAME_BYTES:,} bytes")
         yield name, _field_bytes(value)
 
 
-def _header_pair(source: str) -> tuple[str, str]:
-    """The name and the value's source text from `[name, value]`, or from a table's `{"name": …, "value": …}`."""
+def _header_pair(source: str) -> tuple[str, Member]:
+    """The name and the value from `[name, value]`, or from a table's `{"name": …, "value": …}`."""
     match list(islice(members(source), 3)) if source.startswith(("{", "[")) else None:
         case [("", name), ("", value)] | [("name", name), ("value", value)] | [("value", value), ("name", name)]:
-            if name != "null" and not name.startswith(("{", "[")):
-                return _unquote(name), value
+            if name != NULL and not name[0].startswith(("{", "[")):
+                return _unquoted(name), value
     raise ValueError(f"its headers contain {source[:40]!r}, which is not a [name, value] pair")
 
 
-def _parse_number(source: str) -> Decimal | int | None:
+def _parse_number(member: Member) -> Decimal | int | None:
     """A number, also one that is quoted or written as 3.0: pandas does that in columns with gaps."""
-    if len(source) < 20 and source.isdigit():
+    if len(source := member[0]) < 20 and source.isdigit():
         return int(source)
-    text = _unquote(source)
+    text = _unquoted(member)
     return Decimal(text) if NUMBER.fullmatch(text) else None
 
 
-def _parse_partition(source: str) -> int | None:
-    if source == "null":
+def _parse_partition(member: Member) -> int | None:
+    if (source := member[0]) == "null":
         return None
-    number = _parse_number(source)
+    number = _parse_number(member)
     if number is None or not 0 <= number < 1 << 31 or number != int(number):
         raise ValueError(f"its partition is {source[:40]!r}, which is not a partition number")
     return int(number)
 
 
-def _parse_timestamp(source: str, is_copy: bool) -> int | None:
+def _parse_timestamp(member: Member, is_copy: bool) -> int | None:
     """Milliseconds from a number or an ISO 8601 date. -1 means none.
 
     :param is_copy: the line has an offset, so it is a copy of a stored record,
         and keeps a time that looks like seconds.
     """
+    source, text = member
     if source == "null":
         return None
-    date = _date_ms(_unquote(source)) if source.startswith('"') else None
+    date = None if text is None else _date_ms(text)
     if date is not None:
         if date < 0:
             raise ValueError(f"its timestamp is {source[:40]}, before 1970")
         return date
-    number = _parse_number(source)
+    number = _parse_number(member)
     if number == -1:
         return None
-    if number is not None and int(number) in RECENT_SECONDS and not is_copy:
+    if number is not None and not is_copy and int(number) in RECENT_SECONDS:
         raise ValueError(f"its timestamp is {number}, in seconds; give milliseconds ({int(number * 1000)}) or a date")
     if number is None or not 0 <= number < 1 << 62 or number != int(number):
         raise ValueError(f"its timestamp is {source[:40]!r}, which is neither whole milliseconds nor an ISO 8601 date")
