@@ -109,7 +109,7 @@ class ProblemKindTests(SynchronousTestCase):
         for seconds, expected in ((0.49, []), (0.5, ["turn n1 minor"])):
             self.assertEqual(self.problems_of(recent=listing(Mock(seconds=0.1), Mock(seconds=seconds))), expected)
         shard = Mock(groups={"billing": Mock(members={}, since_ms=0, offsets={})})
-        for seconds, expected in ((UNREAD_S - 1, []), (UNREAD_S, ["group billing warn"])):
+        for seconds, expected in ((UNREAD_S - 1, []), (UNREAD_S, ["group billing minor"])):
             self.assertEqual(
                 self.problems_of(
                     shards=listing(shard), by_group=lags_of(PartitionLag("billing", "orders", 0, 1, 2, seconds))
