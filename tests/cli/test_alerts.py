@@ -273,6 +273,7 @@ class AlertTests(SynchronousTestCase):
             kinds -= {"retention", "group_memory"}  # and so were these
             kinds.remove("share_state")  # it would hold back the dead letters, so its series is added below
             kinds.remove("lost_jobs")  # retention deletes no job
+            kinds.remove("oauth")  # the cluster has no identity provider
             kinds.remove("lag")  # it takes 250,000 offsets
             kinds.remove("backlog")  # it takes a quarter of an hour
             for kind in kinds:
@@ -286,6 +287,7 @@ class AlertTests(SynchronousTestCase):
             filling['nebula_backup_age_seconds{job="nebula",instance="n1"}'] = f"100000+60x{MINUTES}"
             filling['nebula_trouble{job="nebula",instance="n1",kind="share_state",about="jobs"}'] = f"1+0x{MINUTES}"
             filling['nebula_trouble{job="nebula",instance="n1",kind="lost_jobs",about="jobs"}'] = f"1+0x{MINUTES}"
+            filling['nebula_trouble{job="nebula",instance="n1",kind="oauth",about="n1"}'] = f"1+0x{MINUTES}"
             filling['nebula_trouble{job="nebula",instance="n1",kind="lag",about="n1"}'] = f"1+0x{MINUTES}"
             filling['nebula_trouble{job="nebula",instance="n1",kind="backlog",about="n1"}'] = f"1+0x{MINUTES}"
             for name in ("dead_letters", "waiting_retries"):
@@ -298,7 +300,7 @@ class AlertTests(SynchronousTestCase):
                 "NebulaDeadLettersBlocked", "NebulaObjectStoreFails", "NebulaTierProblem", "NebulaTierDiskFillsUp",
                 "NebulaMirrorProblem", "NebulaPeerRejected", "NebulaSchedulesLate", "NebulaBackupOld",
                 "NebulaShareStateUnwritable", "NebulaJobsLost", "NebulaDeadLetters", "NebulaManyRetries",
-                "NebulaGroupLagUnknown", "NebulaBacklogGrows",
+                "NebulaGroupLagUnknown", "NebulaBacklogGrows", "NebulaOAuthKeysUnavailable",
             ])  # fmt: skip
             code, said = eventually("doctor names the group", lambda: self.doctor_with("The group billing"))
         self.assertEqual(code, 10, said)

@@ -15,7 +15,7 @@ from twisted.python.failure import Failure
 from nebula.broker.admin.tables import BadRequest, not_caught_up
 from nebula.broker.kafka.auth.authentication import Authenticator
 from nebula.broker.kafka.auth.authorizer import Authorizer
-from nebula.broker.kafka.auth.exchange import AuthenticatedUser, CredentialsRejected, Reply
+from nebula.broker.kafka.auth.exchange import AuthenticatedUser, CredentialsRejected, CredentialsUnverifiable, Reply
 from nebula.broker.kafka.connection import ANONYMOUS, Caller, KafkaConnection, RefusedBatches
 from nebula.broker.replicas.commit_budget import BudgetAccount
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
@@ -68,6 +68,12 @@ def _digest(authorization: str) -> bytes:
     return sha256(authorization.encode()).digest()
 
 
+def _bearer_token(authorization: str) -> str | None:
+    """The token of an Authorization header; None if it has other credentials."""
+    kind, _, token = authorization.partition(" ")
+    return token.strip() if kind.lower() == "bearer" else None
+
+
 class CredentialsRequired(BadRequest):
     """The request has no credentials, or wrong ones."""
 
@@ -101,12 +107,12 @@ class ConsoleUsers:
                 self._authenticator.succeeded(host, HTTP, reply.proved.user)
 
         def failed(failure: Failure) -> None:
-            failure.trap(CredentialsRejected)
-            self._authenticator.failed(host, HTTP, cast(CredentialsRejected, failure.value))
+            if failure.trap(CredentialsRejected, CredentialsUnverifiable) is CredentialsRejected:
+                self._authenticator.failed(host, HTTP, cast(CredentialsRejected, failure.value))
 
+        if (token := _bearer_token(authorization)) is not None:
+            return Deferred.fromCoroutine(self._authenticator.by_bearer(token)).addCallbacks(proved, failed)
         kind, _, header = authorization.partition(" ")
-        if kind.lower() == "bearer":
-            return maybeDeferred(self._authenticator.by_bearer, header.strip()).addCallbacks(proved, failed)
         try:
             user, _, password = base64.b64decode(header, validate=True).decode().partition(":")
         except ValueError:
@@ -129,13 +135,18 @@ class ConsoleUsers:
 
         :raises CredentialsRequired: authentication is required and the credentials are invalid,
             or `prove` was not called.
-        :raises BadRequest: this node has just started, so it may not know the user yet.
+        :raises BadRequest: this node has just started, so it may not know the user yet, or it cannot verify
+            the token at present.
         """
         if not self._authorizer.enabled:
             return http_caller(ANONYMOUS, host)
         proved = self._cached_user(authorization)
         if proved is None and authorization and self._authenticator.lacks_acls:
             raise not_caught_up()
+        if proved is None and (token := _bearer_token(authorization)) and self._authenticator.is_unverifiable(token):
+            raise BadRequest(
+                "This node cannot fetch the identity provider's keys.", "Retry, or run `nebula doctor`.", 503
+            )
         if proved is None:
             raise CredentialsRequired(
                 "Sign in as a user of this cluster.", "`nebula user` adds users and sets passwords.", 401

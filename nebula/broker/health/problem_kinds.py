@@ -142,6 +142,18 @@ class ProblemKind(StrEnum):
             per_node=True,
         ),
     )
+    OAUTH = ProblemDefinition(
+        "oauth",
+        "A node cannot fetch the identity provider's keys",
+        ProblemAlert(
+            "NebulaOAuthKeysUnavailable",
+            "5m",
+            "warning",
+            "{{ $labels.about }} cannot fetch the identity provider's keys, so it cannot verify new ones. "
+            "Run `nebula doctor` for the cause.",
+            per_node=True,
+        ),
+    )
     RESTORE = ProblemDefinition(
         "restore",
         "A topic is waiting for its restore to finish",

@@ -57,6 +57,10 @@ class OneKey:
     """A provider's."""
 
     key = jwt.PyJWK(json.loads(jwt.algorithms.ECAlgorithm.to_jwk(KEY.public_key())), "ES256")
+    error = ""
+
+    def reloaded(self) -> Deferred[None]:
+        return succeed(None)
 
     def get(self, key_id: str) -> jwt.PyJWK | None:
         """Return the key with the ID "k"."""
@@ -72,12 +76,17 @@ class Scram:
 
     def answer(self, token: bytes) -> bytes:
         """Return the response to the client. :raises CredentialsRejected: there is none."""
-        replies: list[Reply] = []
-        failures: list[Failure] = []
-        maybeDeferred(self._exchange.answer, token).addCallbacks(replies.append, failures.append)
-        for failure in failures:
-            failure.raiseException()
-        return replies[0].token
+        return _result(maybeDeferred(self._exchange.answer, token)).token
+
+
+def _result(reply: Deferred[Reply]) -> Reply:
+    """Return or raise the result of a reply that has not had to wait."""
+    replies: list[Reply] = []
+    failures: list[Failure] = []
+    reply.addCallbacks(replies.append, failures.append)
+    for failure in failures:
+        failure.raiseException()
+    return replies[0]
 
 
 def _scram(data: bytes) -> None:
@@ -104,7 +113,9 @@ def _plain(data: bytes) -> None:
 def _bearer() -> Parser:
     verifier = Verifier(OneKey(), "i", "a")
     token = jwt.encode({"sub": "alice", "iss": "i", "aud": "a", "exp": time.time() + 1e6}, KEY, "ES256", {"kid": "k"})
-    return Parser(lambda data: BearerExchange(verifier).answer(data), [f"n,,\1auth=Bearer {token}\1\1".encode()])
+    return Parser(
+        lambda data: _result(BearerExchange(verifier).answer(data)), [f"n,,\1auth=Bearer {token}\1\1".encode()]
+    )
 
 
 def _seal() -> Callable[[bytes], object]:

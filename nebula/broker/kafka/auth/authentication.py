@@ -22,8 +22,15 @@ from twisted.python.failure import Failure
 from nebula import wire
 from nebula.broker.control.cluster_listener import ClusterListener
 from nebula.broker.control.view import ClusterView
+from nebula.broker.health.problems import HealthProblem
 from nebula.broker.kafka.auth.authorizer import Authorizer
-from nebula.broker.kafka.auth.exchange import AuthenticatedUser, CredentialsRejected, Exchange, Reply
+from nebula.broker.kafka.auth.exchange import (
+    AuthenticatedUser,
+    CredentialsRejected,
+    CredentialsUnverifiable,
+    Exchange,
+    Reply,
+)
 from nebula.broker.kafka.auth.passwords import credential, fits
 from nebula.broker.kafka.auth.plain import Checks, PlainExchange
 from nebula.broker.kafka.auth.tokens import TokenKeys
@@ -38,7 +45,7 @@ from nebula.wire import bodies, errors
 from nebula.wire.scram import HASHES, ITERATIONS
 
 if TYPE_CHECKING:
-    from nebula.broker.kafka.auth.bearer import Verifier
+    from nebula.broker.kafka.auth.bearer import Provider, Verifier
     from nebula.broker.process.clock import Timer
 
 CATCH_UP_TIMEOUT_S = 5.0
@@ -85,6 +92,7 @@ class Authenticator(ClusterListener):
         """The sessions of connected, authenticated clients."""
         self.client_ca_version = 0
         """How often a certificate authority was removed from `client_ca`."""
+        self._provider: Provider | None = None
         self._verifier = self._create_verifier(fetches)
         self._rules = parse_rules(self._settings.certificate_users)
         self.wall_ms = wall_ms
@@ -172,8 +180,15 @@ class Authenticator(ClusterListener):
         # PyJWT takes long to import, and few nodes need it.
         from nebula.broker.kafka.auth.bearer import Provider, Verifier
 
-        provider = Provider(settings.oauth_keys, fetches, self.clock.seconds, self.credentials_changed)
-        return Verifier(provider, settings.oauth_issuer, settings.oauth_audience)
+        self._provider = Provider(settings.oauth_keys, fetches, self.clock.seconds, self.credentials_changed)
+        return Verifier(self._provider, settings.oauth_issuer, settings.oauth_audience)
+
+    def tick(self) -> None:
+        if self._provider is not None:
+            self._provider.tick()
+
+    def problems(self) -> Iterable[HealthProblem]:
+        return self._provider.problems(self._cluster.me.node) if self._provider is not None else ()
 
     def mechanisms(self, connection: KafkaConnection) -> dict[str, Callable[[], Exchange]]:
         """The mechanisms that a connection may use, by name. Those that send a password or token itself require TLS."""
@@ -207,11 +222,15 @@ class Authenticator(ClusterListener):
             return Reply(b"", self._tokens.proved(user))
         return self.plain(address).answer(f"\0{user}\0{password}".encode())
 
-    def by_bearer(self, token: str) -> Reply:
-        """Authenticate an HTTP client by a bearer token. :raises CredentialsRejected: the token is invalid."""
+    async def by_bearer(self, token: str) -> Reply:
+        """Authenticate an HTTP client by a bearer token. It fails as `Verifier.verify` does."""
         if self._verifier is None:
             raise CredentialsRejected("this node does not accept bearer tokens")
-        return Reply(b"", self._verifier.verify(token))
+        return Reply(b"", await self._verifier.verify(token))
+
+    def is_unverifiable(self, token: str) -> bool:
+        """Whether a bearer token can be neither accepted nor refused at present."""
+        return self._verifier is not None and self._verifier.is_unverifiable(token)
 
     def _bearer_exchange(self, verifier: Verifier) -> Exchange:
         from nebula.broker.kafka.auth.bearer import BearerExchange
@@ -432,6 +451,7 @@ FAILURE_MESSAGE = (
     "After repeated failures, wait a minute before retrying."
 )
 """One message for all causes, so that an unauthenticated client cannot learn which users exist."""
+BEARER_FAILURE_MESSAGE = "The token is invalid or has expired. The node's log names the cause."
 MAX_SESSION_S = 30 * 86_400.0
 """The session lifetime of a client with a certificate, unless the certificate expires sooner."""
 CERTIFICATE = "certificate"
@@ -478,7 +498,7 @@ class AuthenticationSession:
         self._stage = AuthenticationStage.NEW
         self._exchange: Exchange | None = None
         self._reply: Deferred[Reply] | None = None
-        """The latest reply that had to wait for a password check."""
+        """The latest reply that had to wait for a password check or for the identity provider."""
         self._mechanism = ""
         self._identity: _SessionIdentity | None = None
         """The user and mechanism of the first authentication."""
@@ -574,7 +594,8 @@ class AuthenticationSession:
         try:
             reply = await self._answer(token)
         except (CredentialsRejected, CancelledError):  # a check is cancelled only when its connection has closed
-            return answer(errors.SASL_AUTHENTICATION_FAILED, FAILURE_MESSAGE)
+            text = BEARER_FAILURE_MESSAGE if self._mechanism == "OAUTHBEARER" else FAILURE_MESSAGE
+            return answer(errors.SASL_AUTHENTICATION_FAILED, text)
         return answer(0, None, reply.token, self._session_lifetime_ms if reply.proved is not None else 0)
 
     def _send_token(self, reply: Reply) -> None:
@@ -641,6 +662,9 @@ class AuthenticationSession:
         """Fail the authentication, and close the connection soon. The client sees no difference between the causes."""
         self._exchange, self._stage = None, AuthenticationStage.FAILED
         self._connection.gate = self
+        if failure.check(CredentialsUnverifiable):
+            self._refuse(f"cannot authenticate now, because {failure.value}")
+            return Deferred()  # no response, because clients reconnect only if they get no error
         self._set_timer(DISCONNECT_DELAY_S, self._connection.end)
         failure.trap(CredentialsRejected)
         error = failure.value

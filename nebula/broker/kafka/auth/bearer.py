@@ -2,6 +2,10 @@
 
 A token is accepted only if it is signed by one of the provider's published keys with an algorithm in ALGORITHMS, names
 that key and the configured issuer and audience, and has not expired.
+
+Clients treat a refusal as final, and a provider may sign with a key as soon as it has published it. So a token with an
+unknown key waits for a fetch of the keys that begins after its arrival. If that fails, it is neither accepted nor
+refused (`CredentialsUnverifiable`).
 """
 
 from __future__ import annotations
@@ -9,20 +13,27 @@ from __future__ import annotations
 import json
 import os
 import urllib.request
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any, Protocol
 
 import jwt
 from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
+from jwt.algorithms import RSAAlgorithm
+from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
 from nebula import __version__
-from nebula.broker.kafka.auth.exchange import AuthenticatedUser, CredentialsRejected, Reply
+from nebula.broker.health.problem_kinds import ProblemKind
+from nebula.broker.health.problems import HealthProblem, health_problem
+from nebula.broker.kafka.auth.exchange import AuthenticatedUser, CredentialsRejected, CredentialsUnverifiable, Reply
 from nebula.broker.process.jobs import Job, JobRunner
-from nebula.model import StartRefused
+from nebula.broker.process.turns import WaitList
+from nebula.model import NodeName, StartRefused
 from nebula.text_files import decode_text
 
-ALGORITHMS = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512")
+RSA_ALGORITHMS = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512")
+ALGORITHMS = (*RSA_ALGORITHMS, "ES256", "ES384", "ES512")
 """The accepted signature algorithms, all asymmetric.
 `none` and HMAC are excluded: a public key could be misused as the HMAC secret."""
 SKEW_S = 30
@@ -31,8 +42,14 @@ INVALID_TOKEN_REPLY = json.dumps({"status": "invalid_token"}).encode()
 
 
 class ProviderKeys(Protocol):
-    def get(self, key_id: str) -> Any:
-        """The key with this ID, in a form that PyJWT accepts; None if it is unknown or not fetched yet."""
+    error: str
+    """The reason why the latest fetch has failed; empty if it has not."""
+
+    def get(self, key_id: str) -> Key | None:
+        """The key with this ID; None if it is unknown."""
+
+    def reloaded(self) -> Deferred[None]:
+        """Fires at the end of a fetch that begins after this call."""
 
 
 class Verifier:
@@ -43,14 +60,25 @@ class Verifier:
         self._issuer = issuer
         self._audience = audience
 
-    def verify(self, token: str) -> AuthenticatedUser:
-        """Return the token's user and expiry. :raises CredentialsRejected: the token is invalid."""
+    async def verify(self, token: str) -> AuthenticatedUser:
+        """Return the token's user and expiry.
+
+        :raises CredentialsRejected: the token is invalid.
+        :raises CredentialsUnverifiable: its key is unknown, and the provider's keys cannot be fetched.
+        """
+        if self._names_unknown_key(token):
+            await self._keys.reloaded()
+            if self.is_unverifiable(token):
+                raise CredentialsUnverifiable(f"the identity provider's keys cannot be fetched: {self._keys.error}")
         try:
             header = jwt.get_unverified_header(token)
             key_id = str(header.get("kid", ""))
             key = self._keys.get(key_id)
             if key is None:
                 raise CredentialsRejected(f"the token refers to an unknown key: {str(header.get('kid'))[:80]!r}")
+            if isinstance(key, RSAPublicKey):
+                algorithm = header["alg"] if header.get("alg") in RSA_ALGORITHMS else RSA_ALGORITHMS[0]
+                key = jwt.PyJWK(RSAAlgorithm.to_jwk(key, as_dict=True), algorithm)
             claims: dict[str, Any] = jwt.decode(
                 token,
                 key,
@@ -67,6 +95,17 @@ class Verifier:
             raise CredentialsRejected("the token has no user name")
         return AuthenticatedUser(user, int(claims["exp"]) * 1000, key_id=key_id)
 
+    def is_unverifiable(self, token: str) -> bool:
+        """Whether the token's key is unknown while the provider's keys cannot be fetched."""
+        return bool(self._keys.error) and self._names_unknown_key(token)
+
+    def _names_unknown_key(self, token: str) -> bool:
+        try:
+            key_id = jwt.get_unverified_header(token).get("kid")
+        except (jwt.PyJWTError, ValueError):
+            return False
+        return key_id is not None and self._keys.get(str(key_id)) is None
+
     def public_key(self, key_id: str) -> object:
         """Return the provider's current key with this id, or None if the provider has withdrawn it."""
         key = self._keys.get(key_id)
@@ -81,15 +120,15 @@ class BearerExchange:
         self._verifier = verifier
         self._refused: CredentialsRejected | None = None
 
-    def answer(self, token: bytes) -> Reply:
-        """Handle the client's token, or its acknowledgement of an error.
+    def answer(self, token: bytes) -> Deferred[Reply]:
+        """Handle the client's token, or its acknowledgement of an error. It fails as `Verifier.verify` does."""
+        return Deferred.fromCoroutine(self._answer(token))
 
-        :raises CredentialsRejected: authentication has failed.
-        """
+    async def _answer(self, token: bytes) -> Reply:
         if self._refused is not None:
             raise self._refused
         try:
-            proved = self._verifier.verify(_extract_token(token))
+            proved = await self._verifier.verify(_extract_token(token))
         except CredentialsRejected as refused:
             self._refused = refused
             return Reply(INVALID_TOKEN_REPLY)
@@ -109,11 +148,10 @@ def _extract_token(message: bytes) -> str:
     raise CredentialsRejected("the client sent no bearer token")
 
 
-AGAIN_S = 60.0
-"""The minimum interval between key fetches. An unknown key triggers a fetch, since providers rotate keys, but anyone
-can send such tokens.
-"""
-RENEWED_S = 3600.0
+AGAIN_S = 2.0
+"""The minimum interval between key fetches, because anyone can send a token with an unknown key."""
+RETRY_S, RENEWED_S = 5.0, 3600.0
+"""Seconds after which a failed fetch is repeated, and a successful one."""
 REQUEST_TIMEOUT_S = 10.0
 """The timeout of requests to the provider."""
 MAX_RESPONSE_BYTES = 1 << 20
@@ -144,7 +182,8 @@ def parse(text: str | bytes) -> dict[str, Key]:
 
 
 class Provider:
-    """The public keys of an identity provider, from a file or an https address in the node's settings."""
+    """The public keys of an identity provider, from a file or an https address in the node's settings.
+    Implements `ProviderKeys`."""
 
     log = Logger()
 
@@ -158,37 +197,51 @@ class Provider:
         self._jobs = jobs
         self._seconds = seconds
         self._keys = first_keys(location)
+        self.error = ""
         self._fetched_at = float("-inf")
-        self._reload_keys()
+        self._is_fetching = False
+        self._waiting: WaitList[None] = WaitList()
+        """The authentications that wait for the next fetch."""
+        self.tick()
 
     def get(self, key_id: str) -> Key | None:
-        """Return the key with this ID.
-        If it is unknown or the keys are stale, refresh them for later authentications."""
-        found = self._keys.get(key_id)
-        age = self._seconds() - self._fetched_at
-        if age >= (AGAIN_S if found is None else RENEWED_S):
-            self._reload_keys()
-        return found
+        return self._keys.get(key_id)
 
-    def _reload_keys(self) -> None:
-        self._fetched_at = self._seconds()
+    def reloaded(self) -> Deferred[None]:
+        done = self._waiting.add()
+        self.tick()
+        return done
+
+    def tick(self) -> None:
+        """Fetch the keys if that is due."""
+        interval_s = AGAIN_S if self._waiting else RETRY_S if self.error else RENEWED_S
+        if self._is_fetching or self._seconds() - self._fetched_at < interval_s:
+            return
+        self._is_fetching, self._fetched_at = True, self._seconds()
+        waiting, self._waiting = self._waiting, WaitList()
 
         def read() -> Job[dict[str, Key]]:
             yield
             return parse(_read(self._location))
 
-        self._jobs.run(read(), self._on_fetched)
+        self._jobs.run(read(), partial(self._on_fetched, waiting))
 
-    def _on_fetched(self, keys: dict[str, Key] | None, error: BaseException | None) -> None:
+    def _on_fetched(self, waiting: WaitList[None], keys: dict[str, Key] | None, error: BaseException | None) -> None:
+        had_failed, self._is_fetching = bool(self.error), False
+        self.error = "" if keys else str(error or "it contains no keys") or repr(error)
         if keys:
             self._keys = keys
             self._refreshed()
-        else:
-            text = (
-                "cannot fetch keys from {place}: {error}. "
-                "OAuth authentication continues with the previously loaded keys"
-            )
-            self.log.warn(text, place=self._location, error=error or "it contains no keys")
+        elif not had_failed:
+            self.log.warn("cannot fetch the OAuth keys from {place}: {error}", place=self._location, error=self.error)
+        waiting.fire(None)
+
+    def problems(self, node: NodeName) -> Iterator[HealthProblem]:
+        if self.error:
+            effect = "tokens of new keys" if self._keys else "any token"
+            text = f"{node} cannot fetch the OAuth keys from {self._location}, so it cannot verify {effect}"
+            todo = f"Check the identity provider and `oauth_keys`. The node retries every {RETRY_S:g} s."
+            yield health_problem(ProblemKind.OAUTH, node, f"{text}: {self.error}.", todo, bad=not self._keys)
 
 
 def first_keys(location: str) -> dict[str, Key]:

@@ -23,6 +23,10 @@ class CredentialsRejected(Exception):
         """Returns whether the client has proved that it knows the password of a given stored key."""
 
 
+class CredentialsUnverifiable(Exception):
+    """The node cannot tell at present whether the credentials are valid, so the client must try again."""
+
+
 class AuthenticatedUser(NamedTuple):
     """The authenticated identity of a client."""
 
@@ -48,4 +52,5 @@ class Exchange(Protocol):
         """Reply to the client's next token.
 
         :raises CredentialsRejected: (possibly through the Deferred) authentication has failed.
+        :raises CredentialsUnverifiable: (through the Deferred) it has neither failed nor succeeded.
         """

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 
 from twisted.internet.defer import Deferred
@@ -12,6 +12,7 @@ from nebula.broker.control.identity import Identity
 from nebula.broker.control.view import ClusterView
 from nebula.broker.disk.system import StoppableJobRunner
 from nebula.broker.health.monitoring.restricted_queues import RestrictedQueuesReport, restricted_queues
+from nebula.broker.health.problems import HealthProblem
 from nebula.broker.kafka.auth.cluster_auth import ClusterAuth
 from nebula.broker.kafka.connection import ANONYMOUS
 from nebula.broker.kafka.connection_limits import close_connections
@@ -94,6 +95,7 @@ class ClientService(NodeService):
 
     def tick(self) -> None:
         self.broker.expire()
+        self.broker.authenticator.tick()
         self.cluster_auth.tick()
 
     def disk_failed(self) -> None:
@@ -114,6 +116,9 @@ class ClientService(NodeService):
         for thread in self._threads:
             thread.stop()
         return self._listeners.close_clients()
+
+    def problems(self) -> Iterable[HealthProblem]:
+        return self.broker.authenticator.problems()
 
     def operations(self) -> Iterator[AdminOperation]:
         yield AdminReport("restricted-queues", ReportAcl.BY_CONTENT, self._report_restricted_queues)

@@ -14,7 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.auth import authentication, bearer
 from nebula.broker.kafka.auth.authorizer import requester
-from nebula.broker.kafka.auth.exchange import CredentialsRejected
+from nebula.broker.kafka.auth.exchange import CredentialsRejected, CredentialsUnverifiable
 from nebula.broker.kafka.auth.passwords import StartRefused, read_password
 from nebula.broker.kafka.auth.scram import ScramExchange
 from nebula.broker.kafka.connection import Caller
@@ -29,6 +29,8 @@ from tests.broker.kafka.auth.test_tokens import SECRET
 from tests.support.simulator.threads import JobsAtOnce
 
 TIER = "quick"
+
+CLAIMS = {"exp": 2**33, "iss": "i", "aud": "a", "sub": "u"}
 
 
 class AuthenticatorTests(ApiTestCase):
@@ -58,7 +60,7 @@ class AuthenticatorTests(ApiTestCase):
         self.failureResultOf(self.authenticator.by_password("host", "id", password[:-1]), CredentialsRejected)
         self.now_ms = 2000
         self.failureResultOf(self.authenticator.by_password("host", "id", password), CredentialsRejected)
-        self.assertRaises(CredentialsRejected, self.authenticator.by_bearer, "token")
+        self.failureResultOf(self.authenticator.by_bearer("token"), CredentialsRejected)
 
     def test_a_decision_applies_only_to_its_own_question(self):
         """If this failed, a cached permission would be granted to another user, address, operation or resource."""
@@ -168,42 +170,68 @@ class ProviderTests(SynchronousTestCase):
 
     def knows(self, key_id, after_s):
         self.clock.advance(after_s)
-        self.provider.get(key_id)  # a refresh serves only later calls
+        self.provider.tick()
         return self.provider.get(key_id) is not None
+
+    def verify(self, key_id, claims=CLAIMS):
+        token = jwt.encode(claims, self.key, "ES256", {"kid": key_id})
+        return Deferred.fromCoroutine(bearer.Verifier(self.provider, "i", "a").verify(token))
 
     def test_keys_are_refreshed(self):
         """If this failed, a withdrawn key would stay valid, or an outage of the provider would lock all clients out."""
-        self.publish("new")
-        self.assertEqual([self.knows("hmac", 0), self.knows("new", 59), self.knows("new", 1)], [False, False, True])
         self.path.unlink()
-        self.assertTrue(self.knows("new", bearer.RENEWED_S))
+        self.assertEqual([self.knows("hmac", 0), self.knows("old", bearer.RENEWED_S)], [False, True])
+        self.assertEqual([each["status"] for each in self.provider.problems("n1")], ["warn"])
+        self.publish("new")
+        self.assertTrue(self.knows("new", bearer.RETRY_S))
+        self.assertEqual(list(self.provider.problems("n1")), [])
         self.publish("third")
         self.assertEqual([self.knows("new", bearer.RENEWED_S - 1), self.knows("new", 1)], [True, False])
 
+    def test_an_unknown_key_waits_for_a_later_fetch(self):
+        """If this failed, the first token of a new key would be refused, or each token would cause a fetch."""
+        fetches = []
+        self.patch(JobsAtOnce, "run", lambda *call, run=JobsAtOnce.run: fetches.append(lambda: run(*call)))
+        self.clock.advance(bearer.AGAIN_S)
+        forged = self.verify("forged")
+        early, other = self.verify("new"), self.verify("forged")
+        fetches.pop()()
+        self.failureResultOf(forged, CredentialsRejected)
+        self.publish("new")
+        self.assertFalse(self.knows("new", bearer.AGAIN_S / 2) or fetches or early.called)
+        self.knows("new", bearer.AGAIN_S / 2)
+        fetches.pop()()
+        self.assertEqual((self.successResultOf(early).user, fetches), ("u", []))
+        self.failureResultOf(other, CredentialsRejected)
+
+    def test_a_node_without_keys(self):
+        """If this failed, a node that starts during an outage would refuse valid tokens, and `doctor` not say why."""
+        self.patch(bearer, "_read", lambda _location: b"<html>")
+        self.provider = bearer.Provider("https://127.0.0.1/keys", JobsAtOnce(), self.clock.seconds)
+        self.clock.advance(bearer.AGAIN_S)
+        self.failureResultOf(self.verify("old"), CredentialsUnverifiable)
+        self.assertEqual([(each["kind"], each["status"]) for each in self.provider.problems("n1")], [("oauth", "bad")])
+        self.patch(bearer, "_read", lambda _location: self.path.read_bytes())
+        self.assertTrue(self.knows("old", bearer.RETRY_S))
+
     def test_all_claims_are_required(self):
         """If this failed, a token without an expiry, an issuer, an audience or a usable name would be accepted."""
-
-        def verify(claims):
-            return bearer.Verifier(self.provider, "i", "a").verify(
-                jwt.encode(claims, self.key, "ES256", {"kid": "old"})
-            )
-
-        valid = {"exp": 2**33, "iss": "i", "aud": "a", "sub": "u"}
-        self.assertEqual(verify(valid)[:2], ("u", 1000 * 2**33))
-        for name in valid:
-            self.assertRaises(CredentialsRejected, verify, {key: valid[key] for key in valid.keys() - {name}})
+        self.assertEqual(self.successResultOf(self.verify("old"))[:2], ("u", 1000 * 2**33))
+        for name in CLAIMS:
+            claims = {key: CLAIMS[key] for key in CLAIMS.keys() - {name}}
+            self.failureResultOf(self.verify("old", claims), CredentialsRejected)
         for user in ("", "a\nb"):
-            self.assertRaises(CredentialsRejected, verify, {**valid, "sub": user})
+            self.failureResultOf(self.verify("old", {**CLAIMS, "sub": user}), CredentialsRejected)
 
     def test_a_bearer_exchange_has_one_attempt_for_the_tokens_own_user(self):
         """If this failed, a client could name another user, or try tokens without a failure being counted."""
-        token = jwt.encode({"exp": 2**33, "iss": "i", "aud": "a", "sub": "u"}, self.key, "ES256", {"kid": "old"})
+        token = jwt.encode(CLAIMS, self.key, "ES256", {"kid": "old"})
         valid, verifier = f"n,,\1auth=Bearer {token}\1\1".encode(), bearer.Verifier(self.provider, "i", "a")
-        self.assertEqual(bearer.BearerExchange(verifier).answer(valid).proved.user, "u")
+        self.assertEqual(self.successResultOf(bearer.BearerExchange(verifier).answer(valid)).proved.user, "u")
         for right, wrong in ((b"n,,", b"n,a=admin,"), (b"Bearer", b"Basic"), (b"auth=", b"other=")):
             exchange = bearer.BearerExchange(verifier)
-            self.assertIsNone(exchange.answer(valid.replace(right, wrong)).proved)
-            self.assertRaises(CredentialsRejected, exchange.answer, valid)
+            self.assertIsNone(self.successResultOf(exchange.answer(valid.replace(right, wrong))).proved)
+            self.failureResultOf(exchange.answer(valid), CredentialsRejected)
 
     def test_keys_are_accepted_only_over_https(self):
         """If this failed, a redirect could supply keys that were replaced in transit."""

@@ -224,13 +224,17 @@ class TokenTests(SynchronousTestCase):
 
     def test_a_provider_that_names_no_algorithm(self) -> None:
         """If this failed, nobody could log in whose provider leaves `alg` out of its keys and signs
-        otherwise than by RS256."""
+        otherwise than by RS256, or PyJWT 3 would refuse the plain key."""
+        used_keys, decode = [], jwt.decode
+        self.patch(jwt, "decode", lambda *given, **more: used_keys.append(given[1]) or decode(*given, **more))
         with open(self.path, "rb") as file:
             keys = parse(b"\xef\xbb\xbf" + file.read())
         good = {**CLAIMS, "exp": time.time() + 600}
         for algorithm in ("RS256", "RS512", "PS384"):
             token = jwt.encode(good, KEY, algorithm, {"kid": "k1"})
-            self.assertEqual(Verifier(keys, CLAIMS["iss"], CLAIMS["aud"]).verify(token).user, "alice")
+            verified = Verifier(keys, CLAIMS["iss"], CLAIMS["aud"]).verify(token)
+            self.assertEqual(self.successResultOf(verified).user, "alice")
+        self.assertEqual({type(key) for key in used_keys}, {jwt.PyJWK})
 
     def test_the_request_to_the_identity_provider(self) -> None:
         """If this failed, firewalls that refuse Python's own name would leave the node without keys."""

@@ -19,7 +19,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.admin.console_users import ConsoleUsers
 from nebula.broker.http.server import HttpServer
-from nebula.broker.kafka.auth.bearer import RENEWED_S
+from nebula.broker.kafka.auth.bearer import AGAIN_S, RENEWED_S
 from nebula.broker.kafka.auth.passwords import credential
 from nebula.broker.security.trust.secret import Secret
 from nebula.client.core.connections.apis import FIND_COORDINATOR
@@ -78,7 +78,7 @@ class Deployment:
         """Publish a key, and wait until the node has read it."""
         self.publish_key(key_id, key)
         self.node.step_on(LIFETIME_S / 2 + 1)
-        self.get("/metrics", "Bearer " + jwt.encode({}, key, "ES256", {"kid": key_id}))
+        self.node.broker.authenticator.tick()
 
     def use_secrets(self, *secrets: Secret) -> None:
         self.node.broker.tokens.secrets = lambda: secrets
@@ -216,6 +216,22 @@ class RevocationTests(SynchronousTestCase):
             deployment.node.cluster.caught_up = caught_up
             response = deployment.get("/metrics", "Basic " + b64encode(b"bob:secret").decode())
             self.assertEqual(response.value().split()[1], status)
+
+    def test_a_new_signing_key(self) -> None:
+        """If this failed, a rotation of the provider's keys, or its outage, would stop clients with valid tokens."""
+        deployment = Deployment(self.keys)
+        deployment.bearer = jwt.encode({**CLAIMS, "exp": 2**33}, NEXT_KEY, "ES256", {"kid": "k2"})
+        self.keys.unlink()
+        client = LoginClient(deployment.node, tls=True)
+        client.choose("OAUTHBEARER")
+        self.assertEqual(
+            (client.token(f"n,,\1auth=Bearer {deployment.bearer}\1\1".encode()), client.closed), ({}, True)
+        )
+        deployment.node.step_on(AGAIN_S)
+        self.assertEqual(deployment.get("/metrics", deployment.header("bearer")).value().split()[1], b"503")
+        deployment.publish_key("k2", NEXT_KEY)
+        deployment.node.step_on(AGAIN_S)
+        self.assertEqual(deployment.connect("bearer").connection.principal, "User:alice")
 
     def test_revoked_during_authentication(self) -> None:
         """If this failed, a client that delays its last message, or its first,
