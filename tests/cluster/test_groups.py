@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.coordinators.shard import coordinating_partition
 from nebula.cluster.groups import Cause, Committed, GroupError, JoinResult, SyncResult, restore_group
 from nebula.cluster.groups import records as formats
-from nebula.cluster.groups.classic.member import short_name
+from nebula.cluster.groups.classic.member import JoinRequest, short_name
 from nebula.model import DecodeError
 from nebula.wire import errors
 from tests.cluster.group_story import Story
@@ -228,6 +228,20 @@ class RefusalTests(Story):
                 self.group.check_commit(member, None, generation, self.now)
             self.assertEqual(caught.exception.kafka_code, expected)
         self.group.check_commit(first.member_id, None, 1, self.now)
+
+    def test_the_commit_of_an_abandoned_member(self) -> None:
+        """If this failed, a group would wait a second session for the ID that librdkafka has given up,
+        or the commits of a client on another connection would not keep it in the group."""
+        old, other = self.stable(2)
+        lines = SimpleNamespace(open=True), SimpleNamespace(open=True)
+        self.later(8)
+        for member, line in zip((old, other), lines, strict=True):
+            self.group.check_commit(member.member_id, None, member.generation, self.now, line=line)
+        self.joined_with(
+            JoinRequest("", None, "c", "/h", 10_000, 60_000, "consumer", (("range", b"m"),), True, line=lines[0])
+        )
+        self.later(3)
+        self.assertEqual([each.member_id in self.group.members for each in (old, other)], [False, True])
 
     def test_no_commit_while_the_assignment_is_made(self) -> None:
         """If this fails, an offset is committed by a member that does not own the partition any more."""

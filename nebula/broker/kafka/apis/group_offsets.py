@@ -95,10 +95,10 @@ class OffsetApi:
     ) -> bodies.OffsetCommitResponse:
         """Handle OffsetCommit. The response waits until a majority has the offsets."""
         if version < BY_ID:
-            return {"topics": await self._commit(body, version, await self._validate_offsets(body, caller))}
+            return {"topics": await self._commit(body, version, caller, await self._validate_offsets(body, caller))}
         known, unknown = self._resolve_topic_ids(body["topics"])
         body = {**body, "topics": known}
-        rows = await self._commit(body, version, await self._validate_offsets(body, caller))
+        rows = await self._commit(body, version, caller, await self._validate_offsets(body, caller))
         return {
             "topics": self._with_topic_ids(rows)
             + [partition_errors()(topic, errors.UNKNOWN_TOPIC_ID, None) for topic in unknown]
@@ -167,6 +167,7 @@ class OffsetApi:
         self,
         body: bodies.OffsetCommitRequest,
         version: int,
+        caller: Caller,
         checked: CheckedOffsets,
         producer: ProducerEpoch | None = None,
     ) -> list[bodies.OffsetCommitResponseTopics]:
@@ -176,7 +177,7 @@ class OffsetApi:
         try:
             shard = self.groups.shard(body["group_id"], nameless=True)
             group, member = _committing_group(
-                shard, body, version, self.groups.now(), in_transaction=producer is not None
+                shard, body, version, caller, self.groups.now(), in_transaction=producer is not None
             )
         except GroupError as refused:
             return self._error_rows(body, code_of(refused))
@@ -463,11 +464,17 @@ class OffsetApi:
             if code == errors.PRODUCER_FENCED:  # clients do not expect this code from this API
                 code = errors.INVALID_PRODUCER_EPOCH
             return self._error_rows(named, known_code("TxnOffsetCommit", version, code))
-        return await self._commit(named, BY_ID if version >= TXN_BY_ID else BEFORE_IDS, checked, producer)
+        return await self._commit(named, BY_ID if version >= TXN_BY_ID else BEFORE_IDS, caller, checked, producer)
 
 
 def _committing_group(
-    shard: GroupShard, body: bodies.OffsetCommitRequest, version: int, now: float, *, in_transaction: bool
+    shard: GroupShard,
+    body: bodies.OffsetCommitRequest,
+    version: int,
+    caller: Caller,
+    now: float,
+    *,
+    in_transaction: bool,
 ) -> tuple[AnyGroup, AssignedMember[Any] | None]:
     """Return the group of an offset commit, and its member if the group has server-side assignment. Only a non-member
     creates a group.
@@ -481,7 +488,9 @@ def _committing_group(
     if not group.commits:
         raise GroupError(errors.GROUP_ID_NOT_FOUND, f"Group {group.name} is not a consumer group.")
     if isinstance(group, Group):
-        group.check_commit(member_id, instance_id, generation, now, in_transaction=in_transaction)
+        group.check_commit(
+            member_id, instance_id, generation, now, in_transaction=in_transaction, line=caller.connection
+        )
         return group, None
     try:
         return group, committing_member(

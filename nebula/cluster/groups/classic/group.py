@@ -12,6 +12,7 @@ from nebula.cluster.groups.classic.member import (
     GroupMember,
     JoinRequest,
     JoinResult,
+    MemberConnection,
     SyncResult,
     short_name,
     topics_of,
@@ -132,6 +133,7 @@ class Group(OffsetsOwner):
         if known is not None:
             self._replace(known, member_id, request, now, reply)
             return
+        self._discount_commits(request.line, now)
         if len(self.roster) + len(self.roster.pending) >= self._settings.max_size:
             raise GroupError(errors.GROUP_MAX_SIZE_REACHED)
         if request.require_id and request.instance_id is None:
@@ -140,6 +142,14 @@ class Group(OffsetsOwner):
             self._wake_by(min(until, self._ids_until))
             raise GroupError(errors.MEMBER_ID_REQUIRED, member_id=member_id)
         self._add(member_id, request, now, reply)
+
+    def _discount_commits(self, line: MemberConnection | None, now: float) -> None:
+        """Let the commits of a connection that joins without an ID renew no session. After its coordinator has hung,
+        librdkafka gives its ID up, but still sends a pending commit with it."""
+        for member in self.roster if line is not None else ():
+            if member.commit_line is line:
+                member.committed_at = 0.0
+                self._wake_by(max(now, member.expires_at))
 
     def _rejoin(self, request: JoinRequest, now: float, reply: GroupReply[JoinResult]) -> None:
         if request.member_id in self.roster.pending:
@@ -523,7 +533,14 @@ class Group(OffsetsOwner):
     # ── offsets ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def check_commit(
-        self, member_id: str, instance_id: str | None, generation: int, now: float, *, in_transaction: bool = False
+        self,
+        member_id: str,
+        instance_id: str | None,
+        generation: int,
+        now: float,
+        *,
+        in_transaction: bool = False,
+        line: MemberConnection | None = None,
     ) -> None:
         """Check that this member may commit offsets. Generation -1 stands for a simple consumer or a tool, which may
         while the group has no members. Producers that commit in a transaction do not always know a member: they are
@@ -540,7 +557,7 @@ class Group(OffsetsOwner):
         member = self._current(member_id, instance_id, generation)
         if self.state == COMPLETING and not in_transaction:
             raise GroupError(errors.REBALANCE_IN_PROGRESS)
-        member.heard_at = now
+        member.committed_at, member.commit_line = now, line
 
     def subscribed(self) -> frozenset[str] | None:
         """The topics that members subscribe to; None if a subscription cannot be read."""

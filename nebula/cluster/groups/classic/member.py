@@ -98,7 +98,11 @@ class GroupMember:
     protocols: Protocols
     assignment: bytes = b""
     heard_at: float = 0.0
-    """The time of the member's last request, in seconds."""
+    """The time of the member's last request other than a commit, in seconds."""
+    committed_at: float = 0.0
+    """The time of its last commit, which renews its session too."""
+    commit_line: MemberConnection | None = None
+    """The connection of that commit."""
     on_joined: GroupReply[JoinResult] | None = None
     """Sends the JoinGroup response; set only while the member waits for it."""
     on_synced: GroupReply[SyncResult] | None = None
@@ -120,7 +124,7 @@ class GroupMember:
 
     @property
     def expires_at(self) -> float:
-        return self.heard_at + self.session_ms / 1000
+        return max(self.heard_at, self.committed_at) + self.session_ms / 1000
 
     @property
     def gone(self) -> bool:
