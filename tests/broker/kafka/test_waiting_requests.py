@@ -133,6 +133,13 @@ class PlainTests(SocketCase):
         self.connection.end()
         self.assert_stored(13)
 
+    def test_a_stop_does_not_wait_for_an_idle_client(self):
+        """If this failed, a client that does not read its socket would delay a node's stop by two seconds."""
+        self.client.come()
+        self.connection.finish(keep_serving=True)
+        self.turn(4)
+        self.assertEqual(len(self.server.connections), 0)
+
     def test_the_node_aborts_the_connection(self):
         """If this failed, a node that refuses clients would keep the requests of one that has left."""
         self.wait_for_budget()
