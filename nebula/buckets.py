@@ -18,10 +18,12 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from importlib.util import find_spec
 from itertools import islice
 from typing import IO, Any, NamedTuple, Protocol
 from urllib.parse import urlsplit
+from uuid import uuid4
 
 from nebula.errors.extras import install_hint
 from nebula.platforms import mapped_buffer
@@ -41,6 +43,8 @@ MAX_RETRY_PAUSE = timedelta(seconds=1)
 """The pauses between retries are random. With a low maximum, their sum varies little."""
 RETRY_S = 60.0
 """A failed request is not repeated later than this after its first attempt."""
+STALLED = "<Code>RequestTimeout</Code>"
+"""The error of Amazon S3 for a request whose body has stalled."""
 PART_BYTES = 16 << 20
 """Size of the parts of `S3Bucket.upload`. S3 allows 10,000 parts, so a file may have 156 GiB."""
 MIN_MAPPED_BYTES = 256 << 10
@@ -437,6 +441,8 @@ class S3Bucket:
     def folders(self, prefix: str) -> list[str]:
         with self._request("list", prefix) as store:
             found = store.list_with_delimiter(prefix.strip("/") or None)["common_prefixes"]
+            if not found:
+                _check_is_store(store, prefix)
         return sorted(each.rstrip("/").rpartition("/")[2] for each in found)
 
     def list(self, prefix: str, after: str = "", limit: int | None = None) -> list[StoredObject]:
@@ -448,7 +454,9 @@ class S3Bucket:
                 for each in page
                 if each["path"] > after
             )
-            return sorted(islice(found, limit))
+            if not (objects := sorted(islice(found, limit))):
+                _check_is_store(store, prefix)
+            return objects
 
     def get(self, name: str) -> memoryview:
         with self._request("read", name) as store:
@@ -473,14 +481,23 @@ class S3Bucket:
         and some other stores refuse one."""
         with self._request("write", name, is_large) as store:
             try:
-                send(store)
-                return
+                return self._repeat_stalled(send, store)
             except Exception as error:
                 if not re.search(r"Content-MD5|x-amz-checksum", str(error), re.I) or self._keys.checksum_algorithm:
                     raise
         self._learn(checksum_algorithm="SHA256")
         with self._request("write", name, is_large) as store:
-            send(store)
+            self._repeat_stalled(send, store)
+
+    def _repeat_stalled(self, send: Callable[[Any], object], store: Any) -> None:
+        """Send a request, and repeat it if its body has arrived too slowly. obstore repeats none with status 400."""
+        for retries_left in range(self._retries, -1, -1):
+            try:
+                send(store)
+                return
+            except Exception as error:
+                if not retries_left or STALLED not in str(error):
+                    raise
 
     def exists(self, name: str) -> bool:
         try:
@@ -506,9 +523,10 @@ class S3Bucket:
         folder = posixpath.commonpath(names)
         with self._request("delete", folder) as store:
             try:
-                return _delete(store, names)
+                return self._repeat_stalled(partial(_delete, names=names), store)
             except Exception as error:
-                if not re.search(r"NotImplemented|MethodNotAllowed|status code: (400|405|501)", str(error)):
+                is_unsupported = re.search(r"NotImplemented|MethodNotAllowed|status code: (400|405|501)", str(error))
+                if not is_unsupported or STALLED in str(error):
                     raise
         with self._lock:
             keys = replace(self._keys, disable_bulk_delete="true")
@@ -529,7 +547,22 @@ def _delete(store: Any, names: Sequence[str]) -> None:
 
 
 def _is_missing_object(error: BaseException) -> bool:
-    return "NoSuchKey" in str(error) or (isinstance(error, FileNotFoundError) and "NoSuchBucket" not in str(error))
+    """Whether the store has reported a missing object. A gateway in front of it can respond with status 404 too."""
+    return "NoSuchKey" in str(error)
+
+
+def _check_is_store(store: Any, prefix: str) -> None:
+    """Confirm an empty listing. obstore also reads a gateway's page with status 200 as one.
+
+    :raises Exception: the server does not refuse to read an object that cannot exist.
+    """
+    try:
+        store.get(posixpath.join(prefix.strip("/"), uuid4().hex))
+    except Exception as error:
+        if "<Code>" not in str(error):
+            raise
+    else:
+        raise OSError("the response is not that of an object store. Check the endpoint, and any proxy in front of it")
 
 
 def open_bucket(

@@ -17,7 +17,16 @@ TIER = "quick"
 
 class RequestTests(SynchronousTestCase):
     def setUp(self):
-        self.store = mock.Mock(wraps=MemoryStore())
+        objects = MemoryStore()
+
+        def get(name):
+            try:
+                return objects.get(name)
+            except FileNotFoundError:
+                raise FileNotFoundError("<Code>NoSuchKey</Code>") from None
+
+        self.store = mock.Mock(wraps=objects)
+        self.store.get.side_effect = get
         self.connect = self.enterContext(mock.patch("obstore.store.S3Store", return_value=self.store))
         self.keys = Path(self.mktemp())
         self.keys.write_text(KEYS)
@@ -52,6 +61,7 @@ class RequestTests(SynchronousTestCase):
             (FileNotFoundError("<Code>NoSuchBucket</Code>"), "responded with NoSuchBucket"),
             (OSError("<Code>Denied</Code><Message>dummy hunter2 ticket</Message>"), "Denied (*** *** ***)"),
             (OSError("status code: 503 Slow Down"), "503 Slow Down; the keys expired"),
+            (FileNotFoundError("status code: 404 Not Found: <html>"), "responded with 404 Not Found"),
             (OSError("TimedOut"), "did not respond in time"),
             (OSError("InvalidCertificate(Expired)"), "invalid certificate: Expired"),
             (type("PanicException", (BaseException,), {})("odd\n\nDebug source: dump"), ": odd;"),
@@ -83,6 +93,24 @@ class RequestTests(SynchronousTestCase):
         self.store.delete.side_effect = [OSError("NotImplemented"), mock.DEFAULT]
         self.bucket.delete(["a"])
         self.assertEqual((self.names(""), self.setting("config")["disable_bulk_delete"]), ([], "true"))
+
+    def test_a_gateway_that_serves_a_page(self):
+        """If this failed, a page with status 200 would look like an empty bucket."""
+        self.store.get.side_effect = lambda _name: "<html>"
+        for call in self.bucket.list, self.bucket.folders:
+            self.assertIn("not that of an object store", str(self.assertRaises(StoreError, call, "")))
+
+    def test_stalled_requests(self):
+        """If this failed, one slow upload would fail a backup, or turn bulk deletions off."""
+        self.bucket = open_bucket("s3://events/prod", str(self.keys), retries=1)
+        stalled = OSError("status code: 400 Bad Request: <Code>RequestTimeout</Code>")
+        self.store.put.side_effect = [stalled, mock.DEFAULT]
+        self.store.delete.side_effect = [stalled, stalled, stalled, mock.DEFAULT]
+        self.bucket.put("a", b"")
+        self.assertRaises(StoreError, self.bucket.delete, ["a"])
+        self.assertEqual(self.names(""), ["a"])
+        self.bucket.delete(["a"])
+        self.assertEqual((self.names(""), self.setting("config").get("disable_bulk_delete")), ([], None))
 
     def test_keys_that_change(self):
         """If this failed, new keys would need a restart, or a half-written file would switch to the machine's role."""

@@ -145,6 +145,19 @@ class RealStoreTests(SynchronousTestCase):
         self.proxy.rules = [s3_proxy.deletion_denied]
         self.assertIn("responded with AccessDenied", str(self.assertRaises(StoreError, self.store.delete, ["a"])))
 
+    def test_pages_of_a_gateway(self) -> None:
+        """If this failed, a gateway's page would look like a missing object, or like an empty bucket."""
+        for status, call in (404, self.store.get), (200, self.store.list), (200, self.store.folders):
+            self.proxy.rules = [lambda _request, status=status: s3_proxy.Response(status, b"<html></html>")]
+            self.assertIs(type(self.assertRaises(StoreError, call, "a")), StoreError)
+
+    def test_a_stalled_upload(self) -> None:
+        """If this failed, Amazon S3's RequestTimeout would fail an upload at once."""
+        refusals = [s3_proxy.error(400, "RequestTimeout", "Idle connections will be closed.")]
+        self.proxy.rules = [lambda _request: refusals.pop() if refusals else None]
+        self.store.put("a", b"kept")
+        self.assertEqual((self.store.get("a"), refusals), (b"kept", []))
+
     def test_an_unexpected_response(self) -> None:
         """If this failed, a panic of obstore would end one of a node's threads,
         and its partition would wait indefinitely."""
