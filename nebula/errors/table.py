@@ -315,7 +315,7 @@ NEB-3017 MadeBeforeFork
   do: Start it again in the child process: call `consume` there, or publish the record there if the parent does not.
 NEB-3101 UnsupportedByBroker kafka 35 76
   what: The broker does not support this API, or supports no version of it that this client uses.
-  do: Upgrade the brokers. In Nebula, new features become available once all nodes are upgraded and `nebula upgrade` has run.
+  do: Kafka's brokers lack Nebula's own features. Otherwise upgrade the brokers; a Nebula cluster then needs `nebula upgrade`.
 NEB-3102 InvalidRequest kafka 42 21 114 115 44 57 64 91 92 93 95 102 105 121 124 128 130
   what: The broker rejected the request as invalid.
   do: Read the reason in the message. If it names neither an argument of yours nor a limit, report it.
@@ -324,7 +324,7 @@ NEB-3103 NotAuthorised kafka 29 30 31 53 65
   do: Ask an administrator to add an ACL, or authenticate as another user. `nebula acl check` shows which ACL applies.
 NEB-3104 AuthenticationFailed kafka 33 58
   what: The broker rejected the credentials.
-  do: Check the user name, the password and the SASL mechanism.
+  do: Check the user name and the password, or the token, and the SASL mechanism.
 NEB-3105 ServerError kafka -1
   what: The broker failed with an unexpected error.
   do: Read the node's log at the time of the error.

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 import re
+from pathlib import Path
 from typing import Any
 from unittest import mock
 
@@ -39,6 +40,16 @@ class CommandTests(SynchronousTestCase):
     def run_it(self, *arguments: str) -> tuple[int, str]:
         done = CliRunner().invoke(generate, arguments)
         return done.exit_code, done.output
+
+    def test_the_unit_allows_what_the_node_needs(self) -> None:
+        """If this failed, a node under systemd could not write its audit log, or not tell which pages are cached."""
+        config = Path(self.mktemp()).absolute()
+        for log, more in (("/var/log/nebula/audit", " -/var/log/nebula"), ("logs/audit", ""), ("off", "")):
+            config.write_text(f'audit_log = "{log}"')
+            for flags in (["--config", str(config)], [f"--config={config}"]):
+                text = self.run_it("systemd", "--id", "n1", *flags)[1]
+                self.assertIn(f"ReadWritePaths=/var/lib/nebula/n1{more}\n", text)
+        self.assertIn("SystemCallFilter=@system-service mincore\n", text)
 
     def test_it_writes_what_the_functions_give(self) -> None:
         """Broken: flags of the node do not get into its unit, or a mistake is a traceback."""

@@ -9,7 +9,6 @@ from importlib.resources import files
 from socket import gethostname
 from typing import Any
 
-from prometheus_client import CONTENT_TYPE_LATEST
 from twisted.internet.defer import CancelledError, Deferred, DeferredList, maybeDeferred, succeed
 from twisted.internet.interfaces import IListeningPort, IProtocolFactory, IReactorTime
 from twisted.logger import Logger
@@ -97,6 +96,8 @@ class RefusalPage(Page):
 
 
 TEXT = b"text/plain; charset=utf-8"
+METRICS_TYPE = b"text/plain; version=0.0.4; charset=utf-8"
+"""The version of Prometheus' text format that `MetricsSnapshot` writes, and that every scraper accepts."""
 
 
 TOO_LARGE = encoded(
@@ -358,7 +359,7 @@ class HttpServer(NodeService):
         key = self._pseudonym_key(*credentials_of(request))
         snapshot, pace = MetricsSnapshot(self._metrics_by, key), TimedPace(Turns(self.connections.reactor))
         await snapshot.take(self._source, pace)
-        return 200, CONTENT_TYPE_LATEST.encode(), await snapshot.render(pace)
+        return 200, METRICS_TYPE, await snapshot.render(pace)
 
     def _health(self, _request: Request) -> PageResource:
         problem = self._source.alive()

@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+import posixpath
 import re
 from collections.abc import Sequence
+from contextlib import suppress
+from itertools import pairwise
 
 from nebula.broker.process.supervisor import STOP_S, WATCHDOG_S
+from nebula.broker.settings import load_settings
+from nebula.model import StartRefused
 
 PLAIN = re.compile(r"[A-Za-z0-9_@%+=:,./-]+")
 HOMES = ("/home/", "/root/", "/run/user/")
@@ -54,7 +59,7 @@ ProtectHostname=yes
 ProtectKernelLogs=yes
 CapabilityBoundingSet=
 SystemCallArchitectures=native
-SystemCallFilter=@system-service
+SystemCallFilter=@system-service mincore
 SystemCallFilter=~@privileged @resources
 SystemCallErrorNumber=EPERM
 # MemoryDenyWriteExecute is not set, because TLS needs callbacks that are generated at run time.
@@ -75,7 +80,8 @@ def unit(node: str, arguments: Sequence[str], *, twistd: str, user: str, directo
         Below /var/lib systemd creates it; elsewhere it must exist and belong to `user`.
     :raises ValueError: a text holds something that a unit cannot express (a newline), or a path is not absolute.
     """
-    for text in (node, user, twistd, directory, *arguments):
+    audit_folders = _audit_folders(node, arguments, directory)
+    for text in (node, user, twistd, directory, *arguments, *audit_folders):
         if not text.isprintable():
             raise ValueError(f"{text!r} cannot be used in a systemd unit")
     for name in (node, user):
@@ -86,7 +92,7 @@ def unit(node: str, arguments: Sequence[str], *, twistd: str, user: str, directo
             raise ValueError(f"systemd needs absolute paths, not {path!r}")
     words = [twistd, "-n", "--pidfile=", "nebula", "--id", node, "--data-dir", directory]
     words += [*(("--workers", str(workers)) if workers > 1 else ()), *arguments]
-    homely = any(word.startswith(HOMES) for word in words)
+    homely = any(word.startswith(HOMES) for word in (*words, *(f"{each}/" for each in audit_folders)))
     ours = directory.startswith("/var/lib/") and PLAIN.fullmatch(directory) and ":" not in directory
     # WorkingDirectory has no quoting. The slash protects a final backslash or space.
     working = directory + "/" if directory.endswith(("\\", " ")) else directory
@@ -101,9 +107,20 @@ def unit(node: str, arguments: Sequence[str], *, twistd: str, user: str, directo
         directory=working.replace("%", "%%"),
         home="read-only" if homely else "yes",
         state=state,
-        writable=_item(directory),
+        writable=" ".join(map(_item, (directory, *(f"-{each}" for each in audit_folders)))),  # "-": it may be missing
         reload="ExecReload=/bin/kill -USR2 $MAINPID\n" if workers > 1 else "",
     )
+
+
+def _audit_folders(node: str, arguments: Sequence[str], directory: str) -> list[str]:
+    """The folder of `audit_log`, if it is outside the data directory and the node's config file can be read here."""
+    words = [part for word in arguments for part in (word.split("=", 1) if word.startswith("--config=") else [word])]
+    for path in (value for flag, value in pairwise(words) if flag in ("-c", "--config")):
+        with suppress(StartRefused):
+            log = load_settings({"node": node, "config": posixpath.join(directory, path)}, {}).audit_log
+            folder = posixpath.dirname(posixpath.normpath(posixpath.join(directory, log)))
+            return [] if posixpath.commonpath((folder, directory)) == directory else [folder]
+    return []
 
 
 def quoted(word: str) -> str:

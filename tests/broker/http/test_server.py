@@ -139,6 +139,10 @@ class PageTests(SiteCase):
         measured.callback(None)
         self.assertRegex(scraper.value(), rb"nebula_group_lag_records\{.*\} 1000")
 
+    def test_the_version_of_the_metrics(self) -> None:
+        """If this failed, a scraper that knows only version 0.0.4 of the text format would refuse the metrics."""
+        self.assertIn(b"text/plain; version=0.0.4;", self.ask("/metrics").value())
+
     def test_a_probe_that_disconnects(self) -> None:
         """If this fails, a response that comes after its asker has gone causes a traceback in the log."""
         self.node.missing = Deferred()

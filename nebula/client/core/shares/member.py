@@ -224,10 +224,7 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
         """
         max_delay_s = self._shares.delay_max_ms / 1000
         if delay and not max_delay_s:
-            raise UnsupportedByBroker(
-                "the brokers do not support delays: "
-                "upgrade all nodes to Nebula 0.2.0 or later, then run `nebula upgrade`"
-            )
+            raise UnsupportedByBroker("the brokers do not support delays, which are a feature of Nebula")
         if not 0 <= delay <= max_delay_s:
             raise invalid_argument("delay", delay, f"from 0 to {max_delay_s:g} seconds")
         await self._acknowledge_one(record, RELEASE, math.ceil(delay * 1000))
