@@ -47,6 +47,8 @@ COUNTED_JOINS: Level = TENTH
 """A join token admits a number of nodes, which the controller counts."""
 UNREAD_RETENTION: Level = TENTH
 """On every node, the retention that nobody has set keeps unread records and dead letters."""
+FAIR_QUEUES: Level = TENTH
+"""The group configs that let keys take turns and limit their running jobs, and the peer call for that limit."""
 
 # Clients and commands also talk to clusters of older releases. From these levels on, such a cluster has a feature.
 # Levels 1 to 3 are version 0.1.0, and each later one is the next minor version.

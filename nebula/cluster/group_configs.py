@@ -16,9 +16,18 @@ from nebula.cluster.shares.settings import (
     duration_ms,
 )
 from nebula.cluster.topics import validate_name
+from nebula.levels import FAIR_QUEUES
 from nebula.records.letters import LETTER_PREFIX, LETTERS_ALLOWED, letter_topic
 from nebula.records.schedules import DUE_MS
-from nebula.wire.queue_restrictions import MAX_RATE, MAX_RUNNING, PAUSED, PAUSED_UNTIL, QueueRestrictions
+from nebula.wire.queue_restrictions import (
+    FAIR_KEYS,
+    MAX_RATE,
+    MAX_RUNNING,
+    MAX_RUNNING_PER_KEY,
+    PAUSED,
+    PAUSED_UNTIL,
+    QueueRestrictions,
+)
 
 GROUP_SESSION = Definition(
     name="consumer.session.timeout.ms",
@@ -194,6 +203,16 @@ RESTRICTIONS = (
         doc="Maximum number of records that all members of the share group have acquired and not yet acknowledged. "
         "It cannot be 0. -1 means no limit.",
     ),
+    Definition(
+        name=FAIR_KEYS, type="boolean", default="false", choices=("true", "false"), since=FAIR_QUEUES,
+        doc="Whether the keys of the share group's records take turns. The next record is then the oldest of the key "
+        "with the fewest acquired records.",
+    ),
+    Definition(
+        name=MAX_RUNNING_PER_KEY, type="int", default="-1", low=-1, high=INT32_MAX, since=FAIR_QUEUES,
+        doc=f"Like `{MAX_RUNNING}`, for the records of each key. With this limit, keys take turns as with "
+        f"`{FAIR_KEYS}`.",
+    ),
 )  # fmt: skip
 BOUNDED = (SESSION, HEARTBEAT, LOCK, DELIVERIES, RECORDS_OUT)
 INHERITED = (*BOUNDED, INTERVAL, RESET, ISOLATION, RENEWS)
@@ -273,7 +292,7 @@ def validate_group(
 
 
 def _validate_restrictions(own: Mapping[str, str]) -> None:
-    for name in (MAX_RATE, MAX_RUNNING):
+    for name in (MAX_RATE, MAX_RUNNING, MAX_RUNNING_PER_KEY):
         if -1 < float(own.get(name, -1)) <= 0:
             text = f"{name} is {own[name]}; it must be above 0, or -1 for no limit"
             raise BadConfig(f"{text}. To start no jobs, run `nebula group pause`")
@@ -313,6 +332,6 @@ def share_settings(group: str, configs: Mapping[str, str], now_ms: int = 0) -> S
         extra_worker_locks=0 if RECORDS_OUT.name in configs else MAX_WORKER_LOCKS,
         long_lock_s=LONG_LOCK_S if LOCK.name not in configs and text(RENEWS) == "true" else 0.0,
         restrictions=restrictions,
-        is_restricted=restrictions.paused or restrictions.is_limited,
+        is_restricted=restrictions.paused or restrictions.is_limited or restrictions.is_fair,
         pause_end_ms=int(configs.get(PAUSED_UNTIL, 0)),
     )

@@ -10,7 +10,9 @@ from nebula.broker.upkeep.retention import Arrival, GroupNeedsQuery
 from nebula.cluster.shares import ShareRefused
 from nebula.cluster.shares.allocation import LimitDemand, LimitGrant
 from nebula.cluster.shares.records import ShareKey
+from nebula.cluster.shares.tenant_allocation import TenantCounts, TenantDemand
 from nebula.cluster.transactions import TransactionPartition, TransactionRefused
+from nebula.levels import FAIR_QUEUES
 from nebula.model import GroupID, NodeName, Offset, Term
 
 # ── transactions ──────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -94,9 +96,14 @@ def allocate_queue_limits(group: str, node: NodeName, demand: LimitDemand, /) ->
     """Report what a node holds and wants of a queue's limits, and get its part of them."""
 
 
+@peer_call("allocate_tenant_tickets", CALL_NUMBER, ShareRefused, since=FAIR_QUEUES, timeout_s=1.0)
+def allocate_tenant_tickets(group: str, node: NodeName, demand: TenantDemand, /) -> TenantCounts:
+    """Report what a node holds and wants of a queue's limit per key, and get further tickets."""
+
+
 @peer_call("request_queue_demand", READ_ONLY, timeout_s=1.0)
 def request_queue_demand(group: str, /) -> None:
-    """Have the receiver call `allocate_queue_limits` before its next tick, because its part has changed."""
+    """Have the receiver report to a queue's allocators before its next tick, because its part has changed."""
 
 
 # ── the positions of groups ───────────────────────────────────────────────────────────────────────────────────────────

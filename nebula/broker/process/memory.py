@@ -72,6 +72,11 @@ class MemoryLimits:
         """For the batches from which queues hand out single jobs."""
         return self.total // 32
 
+    @property
+    def job_keys(self) -> int:
+        """For the keys that fair queues have read ahead (`KeyReader`)."""
+        return self.total // 16
+
 
 def cgroup_limits(root: Path = Path("/")) -> Iterator[int]:
     """Yield the memory limits of this process's cgroup and its ancestors, of version 1 or 2 (cgroups(7))."""

@@ -3,20 +3,34 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import TypeVar
 
 from attrs import define, field
 from twisted.internet.defer import Deferred, fail
 
+from nebula.broker.calls.declaration import PeerCall
 from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.view import ClusterView
-from nebula.broker.coordinators.calls import allocate_queue_limits, request_queue_demand
-from nebula.broker.coordinators.shard import Shard
-from nebula.broker.queues.states import ShareStates
+from nebula.broker.coordinators.calls import allocate_queue_limits, allocate_tenant_tickets, request_queue_demand
+from nebula.broker.queues.states import ShareStates, ShareStateShard
 from nebula.cluster.shares import ShareRefused
 from nebula.cluster.shares.allocation import LimitAllocator, LimitDemand, LimitGrant
+from nebula.cluster.shares.tenant_allocation import TenantAllocator, TenantCounts, TenantDemand
 from nebula.model import NebulaError, NodeName
 from nebula.wire import errors
 from nebula.wire.queue_restrictions import QueueRestrictions
+
+Demand = TypeVar("Demand")
+Grant = TypeVar("Grant")
+
+
+@define
+class GroupAllocators:
+    """A group's allocators, with the shard whose leadership they last for. Each begins with its first report."""
+
+    shard: ShareStateShard
+    limits: LimitAllocator | None = None
+    tenants: TenantAllocator | None = None
 
 
 @define(eq=False, repr=False)
@@ -27,30 +41,57 @@ class ShareAllocators:
     _cluster: ClusterView
     _calls: PeerCalls
     _now: Callable[[], float]
-    _allocators: dict[str, tuple[Shard, LimitAllocator]] = field(factory=dict)
-    """Each group's allocator, with the shard whose leadership it lasts for."""
+    _allocators: dict[str, GroupAllocators] = field(factory=dict)
 
-    def ask(self, group: str, demand: LimitDemand) -> Deferred[LimitGrant]:
+    def ask(self, call: PeerCall[[str, NodeName, Demand], Grant], group: str, demand: Demand) -> Deferred[Grant]:
         """:raises NebulaError: (as failure) the group's allocator is unavailable."""
         if (location := self._states.locate(group)) is None:
             return fail(ShareRefused(errors.COORDINATOR_NOT_AVAILABLE))
-        return self._cluster.ask_leader(location[1], allocate_queue_limits, group, self._cluster.me.node, demand)
+        return self._cluster.ask_leader(location[1], call, group, self._cluster.me.node, demand)
 
-    def allocate(self, group: str, node: NodeName, demand: LimitDemand) -> LimitGrant:
+    def serve_peers(self) -> None:
+        allocate_queue_limits.serve(self._calls, self._allocate)
+        allocate_tenant_tickets.serve(self._calls, self._allocate_tickets)
+
+    def _allocate(self, group: str, node: NodeName, demand: LimitDemand) -> LimitGrant:
         """:raises ShareRefused: the group's allocator is not on this node."""
-        shard, now = self._states.shard_of(group), self._now()
-        if group not in self._allocators or self._allocators[group][0] is not shard:
-            self._allocators[group] = shard, LimitAllocator(now)
-        grant, outdated = self._allocators[group][1].allocate(node, demand, self._limits(group), now)
-        for name in outdated:  # a node that misses this reports at its next tick
-            self._calls.ask(name, request_queue_demand, group).addErrback(lambda failure: failure.trap(NebulaError))
+        own, now = self._of(group), self._now()
+        own.limits = own.limits or LimitAllocator(now)
+        grant, outdated = own.limits.allocate(node, demand, self._limits(group), now)
+        self._request_reports(group, outdated)
         return grant
+
+    def _allocate_tickets(self, group: str, node: NodeName, demand: TenantDemand) -> TenantCounts:
+        """:raises ShareRefused: the group's allocator is not on this node."""
+        limit = self._limits(group).max_running_jobs_per_key
+        if limit is None:  # one of the two nodes has yet to learn of a change
+            raise ShareRefused(errors.COORDINATOR_LOAD_IN_PROGRESS)
+        own, now = self._of(group), self._now()
+        own.tenants = own.tenants or TenantAllocator(now, own.shard.taken_over_at)
+        granted, outdated = own.tenants.allocate(node, demand, limit, now)
+        self._request_reports(group, outdated)
+        return granted
+
+    def _of(self, group: str) -> GroupAllocators:
+        shard = self._states.shard_of(group)
+        if group not in self._allocators or self._allocators[group].shard is not shard:
+            self._allocators[group] = GroupAllocators(shard)
+        return self._allocators[group]
+
+    def _request_reports(self, group: str, nodes: list[NodeName]) -> None:
+        for name in nodes:  # a node that misses this reports at its next tick
+            self._calls.ask(name, request_queue_demand, group).addErrback(lambda failure: failure.trap(NebulaError))
 
     def drop_unused(self) -> None:
         """Drop the allocators that have moved to other nodes, or whose groups have no limits any more."""
-        for group, (shard, _allocator) in list(self._allocators.items()):
-            if not (shard.alive and self._limits(group).is_limited):
+        for group, each in list(self._allocators.items()):
+            limits = self._limits(group)
+            if not (each.shard.alive and limits.is_limited):
                 del self._allocators[group]
+            elif not limits.has_total_limit:
+                each.limits = None
+            elif limits.max_running_jobs_per_key is None:
+                each.tenants = None
 
     def _limits(self, group: str) -> QueueRestrictions:
         return QueueRestrictions.of(self._cluster.state.group_configs.get(group, {}), 0)

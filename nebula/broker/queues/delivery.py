@@ -7,11 +7,11 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from nebula.broker.queues.led_partition import LedSharePartition
-from nebula.broker.queues.reader import deliverable_end
+from nebula.broker.queues.reader import deliverable_end, walk_batches
 from nebula.cluster.shares import Acquired, SharePartition, ShareSettings
 from nebula.cluster.shares.spans import DeliveryRange
 from nebula.model import Buffer, Offset
-from nebula.records.batch import CONTROL, TRANSACTIONAL, walk
+from nebula.records.batch import CONTROL, TRANSACTIONAL
 from nebula.records.tier_objects import AbortedRow
 from nebula.storage import NotLocal
 
@@ -185,11 +185,11 @@ def _acquire_from_log(led: LedSharePartition, member: str, limits: FetchLimits, 
             machine.note_worker(member, delivery.last_attempt)
         if collector.batches_left <= 0 or (delivery.suspect and collector.rows):
             return AcquiredRecords(
-                collector.batches, _merge_rows(collector.rows, limits.batch), not collector.rows, delivery.last_attempt
+                collector.batches, merge_rows(collector.rows, limits.batch), not collector.rows, delivery.last_attempt
             )
     else:
-        return AcquiredRecords(collector.batches, _merge_rows(collector.rows, limits.batch), not collector.rows)
-    return AcquiredRecords(collector.batches, _merge_rows(collector.rows, limits.batch))
+        return AcquiredRecords(collector.batches, merge_rows(collector.rows, limits.batch), not collector.rows)
+    return AcquiredRecords(collector.batches, merge_rows(collector.rows, limits.batch))
 
 
 def waiting_bytes(led: LedSharePartition, limits: FetchLimits) -> int:
@@ -236,21 +236,15 @@ class RecordCollector:
     ) -> None:
         """Deliver the part of `next_delivery` in these batches, up to `limit` records in all.
         `aborted` is sorted by first offset."""
-        aborted_ahead = list(reversed(aborted))
-        aborted_ends: dict[int, Offset] = {}  # the end of each producer's latest aborted transaction
         # Between these two offsets lie only gaps, transaction markers and aborted records.
         handled_end = scanned_end = delivery.first
-        for chunk, at, header in ((memoryview(each), *found) for each in chunks for found in walk(each)):
+        for batch, header, has_jobs in walk_batches(chunks, aborted):
             if self.records >= limit or self.batches_left <= 0 or scanned_end >= delivery.end:
                 break
             self.batches_left -= 1
-            while aborted_ahead and aborted_ahead[-1][1] <= header.base_offset:
-                producer_id, _first, aborted_end = aborted_ahead.pop()
-                aborted_ends[producer_id] = aborted_end
             first = max(scanned_end, header.base_offset)
             scanned_end = header.end_offset
-            is_aborted = header.is_transactional and header.base_offset < aborted_ends.get(header.producer_id, -1)
-            if is_aborted or header.is_control or not header.count:
+            if not has_jobs:
                 continue
             if first > handled_end:
                 self._machine.skip(handled_end, first)
@@ -264,7 +258,7 @@ class RecordCollector:
             )
             if rows and header.base_offset != self._last_base_offset:
                 self._last_base_offset = header.base_offset
-                self.batches.append(chunk[at : at + header.size])
+                self.batches.append(batch)
                 self.nbytes += header.size
             self.rows += rows
             self.records += sum(row.end - row.first for row in rows)
@@ -274,7 +268,7 @@ class RecordCollector:
             self._machine.skip(handled_end, scanned_end)
 
 
-def _merge_rows(rows: Iterable[Acquired], batch: int) -> list[Acquired]:
+def merge_rows(rows: Iterable[Acquired], batch: int) -> list[Acquired]:
     """Merge adjacent rows, up to the member's preferred batch size."""
     found: list[Acquired] = []
     for row in rows:

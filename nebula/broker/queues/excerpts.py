@@ -19,6 +19,8 @@ MIN_BATCH_BYTES = 512
 """A smaller batch costs less to send than to reduce, unless it is compressed."""
 KEPT_BATCHES = 4
 """The indexed batches of one share-partition: the one with its new records, and some with redelivered ones."""
+SCATTERED_BATCHES = 256
+"""The indexed batches of a fair queue's partition, where each key may have its next job in another."""
 MAX_INDEXED_BYTES = 16 << 20
 """The uncompressed size of one indexed batch."""
 KEPT_S = 60.0
@@ -35,6 +37,7 @@ class ShareExcerpts:
         self._kept: dict[tuple[Offset, int], IndexedBatch | None] = {}
         """The cached batches by base offset and checksum, with the most recently used last. None for a batch that is
         sent whole."""
+        self._max_kept = KEPT_BATCHES
         self._is_used, self._used_at = False, 0.0
         """Whether a fetch has needed them since the last call of `expire`, and when a call has last found that."""
         self._has_spare_memory = True
@@ -51,9 +54,12 @@ class ShareExcerpts:
         """Release the indexed batches."""
         self._kept.clear()
 
-    def reduce(self, batches: Sequence[Buffer], rows: Sequence[Acquired]) -> list[Buffer]:
+    def reduce(self, batches: Sequence[Buffer], rows: Sequence[Acquired], is_scattered: bool = False) -> list[Buffer]:
         """Replace each batch with an excerpt if the rows have at most half of its offsets. Both are in order.
-        Batches of which the rows have all offsets may be joined in one chunk."""
+        Batches of which the rows have all offsets may be joined in one chunk.
+
+        :param is_scattered: whether the next rows may be in any of the batches that earlier ones were in.
+        """
         found, at = list(batches), 0
         for number, batch in enumerate(batches):
             if len(batch) < MIN_BATCH_BYTES and not batch[ATTRIBUTES_AT] & CODEC_MASK:
@@ -67,6 +73,7 @@ class ShareExcerpts:
                 ranges.append((max(first, rows[after].first), min(end, rows[after].end)))
                 after += 1
             if 2 * sum(high - low for low, high in ranges) <= header.width:
+                self._max_kept = SCATTERED_BATCHES if is_scattered and self._has_spare_memory else KEPT_BATCHES
                 found[number] = self._excerpt(batch, header, ranges) or batch
         return found
 
@@ -83,7 +90,7 @@ class ShareExcerpts:
 
     def _index(self, batch: Buffer, header: Header) -> IndexedBatch | None:
         """:raises InvalidBatch: the batch is corrupt or too large."""
-        while len(self._kept) >= KEPT_BATCHES:
+        if len(self._kept) >= self._max_kept:
             del self._kept[next(iter(self._kept))]
         total = sum(each.nbytes for each in _INDEXED)
         self._has_spare_memory = 2 * total < self._memory

@@ -160,6 +160,8 @@ class LedSharePartition:
         """Describe the limit that holds back the next job; empty if there is none."""
         if (machine := self.machine) is None:
             return ""
+        if self.queue.fair is not None:
+            return self.queue.fair.reached_limit(self)
         delivery, name = machine.next_delivery(self.settings, only_crashed=True), self.replica.name
         if delivery is None and machine.end < self.replica.high_watermark:
             return (
@@ -190,6 +192,8 @@ class LedSharePartition:
         if machine is None or not replica.serving:
             return False
         settings = self.settings
+        if self.queue.fair is not None:
+            return self.queue.fair.is_fetchable(self)
         first = machine.next_offset(settings)
         if first is None or first >= replica.peek_high_watermark():
             return False
@@ -203,6 +207,8 @@ class LedSharePartition:
         return self.machine is not None and self.machine.end < self.replica.peek_high_watermark()
 
     def _log_changed(self) -> None:
+        if self.queue.fair is not None:
+            return self.queue.fair.note_appended(self)
         self.notify_available()
         if not self.queue.waiting:  # the next fetch visits the partition in any case
             self._unwatch()
@@ -400,6 +406,8 @@ class LedSharePartition:
         self.queue.ended(self)
         if self.queue.limiter is not None:
             self.queue.limiter.forget(self, LATE_ACCEPT_S)
+        if self.queue.fair is not None:
+            self.queue.fair.forget(self)
         callers = [*(self._in_flight.callers if self._in_flight is not None else ()), *self._waiting]
         self._in_flight, self._waiting = None, []
         self._call_back(callers, code)
@@ -422,6 +430,8 @@ class LedSharePartition:
             self.notify_available()
         if self.queue.limiter is not None:
             self.queue.limiter.note_settled()
+        if self.queue.fair is not None:
+            self.queue.fair.note_changed(self)
 
     def reclaim(self, member: str, running: Sequence[OffsetRange], may_block: bool) -> list[OffsetRange]:
         """Keep a worker's running records locked, or lock them again. Returns those that no other member can get.
@@ -438,6 +448,8 @@ class LedSharePartition:
         held = machine.reclaim(member, delivered, self._clock.seconds(), settings)
         if self.queue.limiter is not None and machine.acquired_count > acquired:
             self.queue.limiter.note_reclaimed(self)
+        if self.queue.fair is not None:
+            self.queue.fair.note_changed(self)
         deleted = [OffsetRange(first, min(end, log_start)) for first, end in running if first < log_start]
         return deleted + held
 
@@ -456,6 +468,8 @@ class LedSharePartition:
     def release(self, member: str) -> None:
         """Release the records of a member whose session has ended."""
         if self.machine is not None and self.machine.release(member, self.settings):
+            if self.queue.fair is not None:
+                self.queue.fair.note_changed(self)
             self.persist()
             self.notify_available()
 
@@ -471,6 +485,8 @@ class LedSharePartition:
         self._end_at_tick = machine.end
         deleted = machine.trim(self.replica.log_start)
         expired = machine.expire(now, self.settings)
+        if self.queue.fair is not None:
+            self.queue.fair.tick_partition(self)
         if 0 < self.volatile.withheld_until <= now:
             self.volatile.withheld_until, expired = 0.0, True
         # A changed config can also make the partition fetchable.

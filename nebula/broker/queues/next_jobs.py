@@ -12,6 +12,8 @@ from twisted.internet.defer import Deferred, gatherResults
 
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.queues.delivery import FetchLimits, acquire_new_records
+from nebula.broker.queues.fair_delivery import FairDelivery
+from nebula.broker.queues.fair_queue import FairQueue
 from nebula.broker.queues.sessions import ShareSession
 from nebula.broker.queues.share_fetch import ShareApi, fetch_limits
 from nebula.cluster.access.acls import Operation, Resource
@@ -33,7 +35,7 @@ def offer_next_jobs(
         and session.connection is caller.connection
         and session.checked_conditions is not None
         and not response["error_code"]
-        and not api.shares.settings(session.key.group).is_restricted
+        and not api.shares.restriction_flags(session.key.group)
         and not api.quotas.limits_fetches(caller)
         and api.authorizer.may(caller, Operation.READ, Resource.GROUP, session.key.group)  # the fetch may have waited
     ):
@@ -86,6 +88,8 @@ class NextJobsHandler:
         queue, session, limits = self._queue, self._session, self._limits
         found: list[PartitionJobs] = []
         room = min(limits.nbytes, session.connection.max_response_bytes())
+        if queue.fair is not None:
+            return self._acquire_in_turns(queue.fair, limits._replace(records=count, nbytes=room), now)
         for tp in queue.ready_among(session.partitions):
             led = session.led_partitions[tp]
             if led.volatile.uncounted.total:
@@ -103,3 +107,13 @@ class NextJobsHandler:
             if count <= 0 or room <= 0:
                 break
         return found
+
+    def _acquire_in_turns(self, fair: FairQueue, limits: FetchLimits, now: float) -> list[PartitionJobs]:
+        """Acquire new jobs of a fair queue, up to the first that needs ShareFetch."""
+        session = self._session
+        ready = [session.led_partitions[tp] for tp in self._queue.ready_among(session.partitions)]
+        return [
+            (taken.led.tp, row.first, row.end, taken.led.volatile.earlier_end, b"".join(batches))
+            for taken in FairDelivery(fair, session.key.member, limits, now, only_new=True).acquire(ready)
+            for row, batches in taken.ranges()
+        ]

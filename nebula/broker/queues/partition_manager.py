@@ -10,13 +10,15 @@ from typing import NamedTuple
 
 from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.view import ClusterView
-from nebula.broker.coordinators.calls import allocate_queue_limits, request_queue_demand
+from nebula.broker.coordinators.calls import allocate_queue_limits, allocate_tenant_tickets, request_queue_demand
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.memory import MemoryLimits
 from nebula.broker.process.turns import SlicedQueue, Turns
 from nebula.broker.queues.allocators import ShareAllocators
 from nebula.broker.queues.excerpts import ShareExcerpts
+from nebula.broker.queues.fair_queue import FairQueue
+from nebula.broker.queues.key_reader import KeyReader
 from nebula.broker.queues.led_partition import RESET_OR_DELETED, LedSharePartition, WriteDeadLetters
 from nebula.broker.queues.limiter import ShareLimiter
 from nebula.broker.queues.states import DEAD_LETTERS, REPLACED, ShareStates
@@ -89,6 +91,7 @@ class LedSharePartitions:
         self._calls = calls
         self._allocators = ShareAllocators(states, cluster, calls, self.now)
         self._memory = memory
+        self._key_reader = KeyReader(clock, memory.job_keys)
         self.states = states
         self._write_dead_letters = write_dead_letters
         self._cluster = cluster
@@ -116,7 +119,7 @@ class LedSharePartitions:
 
     def serve_peers(self) -> None:
         self.states.serve_peers()
-        allocate_queue_limits.serve(self._calls, self._allocators.allocate)
+        self._allocators.serve_peers()
         request_queue_demand.serve(self._calls, self._report_demand)
 
     def now(self) -> float:
@@ -133,16 +136,23 @@ class LedSharePartitions:
             )
             if group in self._queues:
                 self._settings[group] = cached
-                self._set_limits(group, cached.settings.restrictions)
+                self._restrict(group, cached.settings)
         return cached.settings
 
-    def _set_limits(self, group: str, limits: QueueRestrictions) -> None:
-        """Create, update or remove the limiter of a group's queue."""
-        queue = self._queues[group]
-        if limits.is_limited and not self.is_stopping:
+    def _restrict(self, group: str, settings: ShareSettings) -> None:
+        """Create, update or remove the objects that limit a group's queue, and let its keys take turns."""
+        queue, limits = self._queues[group], QueueRestrictions() if self.is_stopping else settings.restrictions
+        if queue.fair is not None and not (limits.is_fair and queue.fair.isolation == settings.isolation):
+            queue.fair.close()
+            queue.fair = None
+        if limits.is_fair:
+            queue.fair = queue.fair or FairQueue(queue.waiting, self._key_reader, self._turns, settings.isolation)
+            ask_for_tickets = partial(self._allocators.ask, allocate_tenant_tickets, group)
+            queue.fair.set_limit(limits.max_running_jobs_per_key, ask_for_tickets)
+        if limits.has_total_limit:
             if queue.limiter is None:
                 partitions = [led for led in self._partitions_of(group) if not led.end_code]
-                ask = partial(self._allocators.ask, group)
+                ask = partial(self._allocators.ask, allocate_queue_limits, group)
                 queue.limiter = ShareLimiter(queue, partitions, ask, self._clock, self._turns.soon)
             queue.limiter.limits = limits
         elif queue.limiter is not None:
@@ -159,11 +169,13 @@ class LedSharePartitions:
     def _report_demand(self, group: str) -> None:
         if (limiter := self.limiter(group)) is not None:
             limiter.report_now()
+        if group in self._queues and (fair := self._queues[group].fair) is not None and fair.limiter is not None:
+            fair.limiter.report_now()
 
     def restriction_flags(self, group: str) -> int:
         """The field `restrictions` of a response to one of the group's members."""
         restrictions, limiter = self.settings(group).restrictions, self.limiter(group)
-        lacks_slots = limiter is not None and limiter.grant.lacks_slots
+        lacks_slots = bool(restrictions.max_running_jobs_per_key) or (limiter is not None and limiter.grant.lacks_slots)
         return IS_PAUSED * restrictions.paused | IS_LIMITED * restrictions.is_limited | LACKS_SLOTS * lacks_slots
 
     def queue(self, group: str) -> ShareQueue:
@@ -230,7 +242,7 @@ class LedSharePartitions:
         """Keep the members' locks from now on, because the node is about to close their connections."""
         self.is_stopping = True
         for group in self._queues:
-            self._set_limits(group, QueueRestrictions())
+            self._restrict(group, ShareSettings())
 
     def release(self, group: str, member: str) -> None:
         """Release the records of a member whose session has ended."""
@@ -286,8 +298,8 @@ class LedSharePartitions:
     def _tick_queues(self) -> None:
         """Drop the unused queues, end the pauses that are over, and renew the grants of limited queues."""
         for group, queue in list(self._queues.items()):
-            if group not in self._by_group and not queue.waiting:
-                self._set_limits(group, QueueRestrictions())
+            if group not in self._by_group and not queue.waiting and not (queue.fair and queue.fair.turns.running):
+                self._restrict(group, ShareSettings())
                 self._settings.pop(group, None)
                 del self._queues[group]
                 continue
@@ -297,6 +309,8 @@ class LedSharePartitions:
             queue.offer_withheld()
             if queue.limiter is not None:
                 queue.limiter.tick()
+            if queue.fair is not None:
+                queue.fair.tick(self._clock.seconds())
         self._allocators.drop_unused()
 
     def _drop_unused_outcomes(self) -> None:

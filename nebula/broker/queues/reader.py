@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator, Sequence
+
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replica_state import Batches
 from nebula.cluster.shares import ShareSettings
-from nebula.model import Offset
-from nebula.records.batch import read_header
+from nebula.model import Buffer, Offset
+from nebula.records.batch import Header, read_header, walk
+from nebula.records.tier_objects import AbortedRow
 
 
 class ShareReader:
@@ -43,6 +46,20 @@ class ShareReader:
     def forget(self) -> None:
         """Release the batch that is kept."""
         self._kept = None
+
+
+def walk_batches(chunks: Iterable[Buffer], aborted: Sequence[AbortedRow]) -> Iterator[tuple[Buffer, Header, bool]]:
+    """Each batch with its header, and whether it has jobs: records that are neither markers nor aborted.
+    `aborted` is sorted by first offset."""
+    aborted_ahead = list(reversed(aborted))
+    aborted_ends: dict[int, Offset] = {}  # the end of each producer's latest aborted transaction
+    for chunk in (memoryview(each) for each in chunks):
+        for at, header in walk(chunk):
+            while aborted_ahead and aborted_ahead[-1][1] <= header.base_offset:
+                producer_id, _first, aborted_end = aborted_ahead.pop()
+                aborted_ends[producer_id] = aborted_end
+            is_aborted = header.is_transactional and header.base_offset < aborted_ends.get(header.producer_id, -1)
+            yield chunk[at : at + header.size], header, not (is_aborted or header.is_control or not header.count)
 
 
 def deliverable_end(replica: Replica, settings: ShareSettings) -> Offset:

@@ -26,6 +26,8 @@ from nebula.broker.queues.delivery import (
     acquire_records,
     waiting_bytes,
 )
+from nebula.broker.queues.fair_delivery import FairDelivery, next_must_run_alone
+from nebula.broker.queues.fair_queue import FairQueue
 from nebula.broker.queues.led_partition import LedSharePartition
 from nebula.broker.queues.limiter import POLL_MS
 from nebula.broker.queues.partition_manager import LedSharePartitions
@@ -258,6 +260,8 @@ class ShareFetchAttempts:
         led = self._session.led_partitions.get(tp)
         if led is None or not led.alive or led.machine is None or not led.machine.uncounted.crashes:
             return False
+        if led.settings.restrictions.is_fair and self._queue.fair is not None:
+            return next_must_run_alone(self._queue.fair, led)
         portion = led.machine.next_delivery(led.settings, only_crashed=True)
         return portion is not None and portion.last_attempt
 
@@ -265,22 +269,37 @@ class ShareFetchAttempts:
         """Add the rows of further partitions, within `count` records and `room` bytes. Any given rows have records."""
         gave, left = list(rows), self._wanted._replace(records=count, nbytes=room)
         candidates = self._candidates()
+        if self._queue.fair is not None:
+            return self._add_in_turns(self._queue.fair, rows, candidates, left)
         if left.alone and left.is_concurrent:  # the worker has become idle for such a record
             candidates = sorted(candidates, key=self._must_run_alone, reverse=True)
         for tp in candidates:
             if gave and (left.nbytes <= 0 or left.records <= 0):
                 break
-            if tp in rows:
+            if tp in rows or (led := self._served(rows, tp)) is None:
                 continue
-            row, given = self._partition(tp, left._replace(alone=self._wanted.alone and not gave))
-            if row is not None:
-                rows[tp] = row
+            given = self._add_partition(rows, led, left._replace(alone=self._wanted.alone and not gave))
             self._more, self.last_try = self._more or given.has_more, self.last_try or given.last_attempt
             if given.rows:
                 gave.append(tp)
                 records = 0 if given.last_attempt else left.records - given.records
                 left = left._replace(nbytes=left.nbytes - given.nbytes, records=records)
         self._session.rotate(gave)
+
+    def _add_in_turns(
+        self, fair: FairQueue, rows: ShareRows, candidates: Iterable[TopicIdIndex], wanted: FetchLimits
+    ) -> None:
+        """Like `add_records` for a fair queue, whose partitions deliver together."""
+        served = [led for tp in candidates if (led := self._served(rows, tp)) is not None]
+        if wanted.alone and wanted.is_concurrent:
+            served = [led for led in served if self._must_run_alone(led.tp)] or served
+        for taken in FairDelivery(fair, self._session.key.member, wanted, self._api.shares.now()).acquire(served):
+            led, given = taken.led, taken.records(wanted.batch)
+            self._more, self.last_try = self._more or given.has_more, self.last_try or given.last_attempt
+            if given.rows:
+                rows[led.tp] = records_row(led, given, wanted.is_worker)
+            elif taken.has_failed:
+                self._refuse(rows, led.tp, AcknowledgementOutcome(errors.KAFKA_STORAGE_ERROR))
 
     def _is_enough(self, left: FetchLimits) -> bool:
         """Whether the requested minimum of bytes is available, or there is an error to report."""
@@ -296,39 +315,45 @@ class ShareFetchAttempts:
                 return True
         return False
 
-    def _partition(
-        self, tp: TopicIdIndex, wanted: FetchLimits
-    ) -> tuple[bodies.ShareFetchResponsePartitions | None, AcquiredRecords]:
-        """Return the partition's response row (None if there is nothing to report) and a summary of its content."""
+    def _served(self, rows: ShareRows, tp: TopicIdIndex) -> LedSharePartition | None:
+        """The partition, if the member may read it here. Otherwise its error is added to the rows."""
         try:
             led = self._api.led_partition(self._caller, self._session.key.group, tp)
         except CallRefused as refused:
-            if wanted.is_worker and code_of(refused) == errors.TOPIC_AUTHORIZATION_FAILED and self._has_retries(tp):
-                return None, NOTHING  # the error would stop a worker of 0.6.0. Its next heartbeat revokes the partition
-            return self._refused(tp, AcknowledgementOutcome(code_of(refused), message_of(refused))), NOTHING
+            is_denied = code_of(refused) == errors.TOPIC_AUTHORIZATION_FAILED
+            # That error would stop a worker of 0.6.0. Its next heartbeat revokes the partition.
+            if not (self._wanted.is_worker and is_denied and self._has_retries(tp)):
+                self._refuse(rows, tp, AcknowledgementOutcome(code_of(refused), message_of(refused)))
+            return None
         if led.end_code:
-            return self._refused(tp, AcknowledgementOutcome(led.end_code)), NOTHING
+            self._refuse(rows, tp, AcknowledgementOutcome(led.end_code))
+            return None
+        return led
+
+    def _add_partition(self, rows: ShareRows, led: LedSharePartition, wanted: FetchLimits) -> AcquiredRecords:
+        """Add the partition's row if there is anything to report, and return a summary of its content."""
         try:
             given = acquire_records(led, self._session.key.member, wanted, self._api.shares.now())
         except (CorruptLog, NotLocal, OSError) as error:
             led.replica.read_failed(error)
-            return self._refused(tp, AcknowledgementOutcome(errors.KAFKA_STORAGE_ERROR)), NOTHING
-        if given is WITHHELD:
-            return None, given
-        (self._queue.taken if given.rows else self._queue.visited)(led)
-        led.store_changes()  # skipped markers and aborted records no longer count as lag
-        return records_row(led, given, wanted.is_worker) if given.rows else None, given
+            self._refuse(rows, led.tp, AcknowledgementOutcome(errors.KAFKA_STORAGE_ERROR))
+            return NOTHING
+        if given is not WITHHELD:
+            (self._queue.taken if given.rows else self._queue.visited)(led)
+            led.store_changes()  # skipped markers and aborted records no longer count as lag
+        if given.rows:
+            rows[led.tp] = records_row(led, given, wanted.is_worker)
+        return given
 
     def _has_retries(self, tp: TopicIdIndex) -> bool:
         """Whether the partition is in the retry topic of the member's group."""
         topic = self._api.cluster.topic(None, tp.topic_id)
         return topic is not None and topic.retries is not None and topic.retries.group == self._session.key.group
 
-    def _refused(self, tp: TopicIdIndex, outcome: AcknowledgementOutcome) -> bodies.ShareFetchResponsePartitions:
-        row = empty_row(tp)
+    def _refuse(self, rows: ShareRows, tp: TopicIdIndex, outcome: AcknowledgementOutcome) -> None:
+        row = rows[tp] = empty_row(tp)
         row["error_code"], row["error_message"] = outcome
         row["current_leader"] = self._api.leader_hint(tp, outcome.code)
-        return row
 
 
 MOVED = frozenset((errors.NOT_LEADER_OR_FOLLOWER, errors.FENCED_LEADER_EPOCH))

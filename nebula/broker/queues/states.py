@@ -22,6 +22,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import islice
+from math import inf
 from typing import Any, NamedTuple, Protocol, TypeVar
 
 from twisted.internet.defer import Deferred, fail, maybeDeferred, succeed
@@ -109,6 +110,8 @@ class ShareStateShard(Shard):
 
     def __init__(self, index: int, replica: Replica, clock: DatedClock) -> None:
         super().__init__(index, replica, clock.wall_ms)
+        self.taken_over_at = clock.seconds() if replica.end.offset else -inf
+        """The time until which an earlier leader may have served the states."""
         self.states: dict[ShareKey, ShareState] = {}
         self.nbytes = 0
         """Approximate memory use in bytes."""

@@ -177,7 +177,7 @@ class SteadyMember:
         queue, session, wanted = self._queue, self._session, self._wanted
         rows: ShareRows = {}
         if not queue.ready:
-            return rows
+            return rows if queue.fair is None else None
         count, room = wanted.records, min(wanted.nbytes, self._caller.connection.max_response_bytes())
         for tp in queue.ready_among(session.partitions):
             led = session.led_partitions[tp]

@@ -20,6 +20,7 @@ from typing import NamedTuple, Protocol
 
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.turns import Once
+from nebula.broker.queues.fair_queue import FairQueue
 from nebula.broker.queues.limiter import ShareLimiter
 from nebula.broker.queues.states import StateWriteBatcher, WriteStates
 
@@ -74,7 +75,9 @@ class ShareQueue:
         self.generation = 0
         """Rises whenever a partition is no longer served."""
         self.limiter: ShareLimiter | None = None
-        """Set while the group has limits."""
+        """Set while the group has limits on the jobs of all keys together."""
+        self.fair: FairQueue | None = None
+        """Set while the group's keys take turns."""
         self._is_withheld = False
         self._offers: dict[QueuedPartition, Iterator[WaitingFetch] | None] = {}
         """The changed partitions, each with the fetches that it has yet to be offered to; None before the first."""

@@ -118,14 +118,12 @@ class SharePartition:
         """The number of records after `end`, up to `wanted`, that the limit of record locks allows."""
         if self.end - self.start + wanted <= settings.max_record_locks:  # usually, which saves a pass over the spans
             return wanted
-        with_workers = sum(span.size for span in self._spans if span.member in self._workers)
-        return max(
-            0,
-            min(
-                wanted,
-                settings.max_record_locks + min(with_workers, settings.extra_worker_locks) - self.in_flight_count,
-            ),
-        )
+        return max(0, min(wanted, self.lock_limit(self._spans, settings) - self.in_flight_count))
+
+    def lock_limit(self, spans: Iterable[RecordSpan], settings: ShareSettings) -> int:
+        """The limit of record locks, which those of workers raise. `spans` must include the acquired ones."""
+        with_workers = sum(span.size for span in spans if span.member in self._workers)
+        return settings.max_record_locks + min(with_workers, settings.extra_worker_locks)
 
     @property
     def delivery_complete_count(self) -> int:
@@ -196,6 +194,10 @@ class SharePartition:
         self.end = batch_end
         self.outcomes[ShareOutcome.ACQUIRED] += end - first
 
+    def first_deliverable(self) -> Offset:
+        """The first offset that is available and not delayed, whatever the limit of record locks."""
+        return next((span.first for span in self._deliverable()), self.end)
+
     def _deliverable(self) -> Iterator[RecordSpan]:
         """The available spans that are not delayed."""
         return (span for span in self._spans if span.state is AVAILABLE and not span.until)
@@ -231,11 +233,23 @@ class SharePartition:
         have used half of their deliveries. Each further delivery has half as many of them, and the last has only one.
         With `only_crashed`, a record that was in no crash is never suspect (rule 7).
         """
+        return self._delivery(self._deliverable(), settings, skips_last_attempts, only_crashed) or (
+            DeliveryRange(self.end) if self.acquirable_count(1, settings) else None
+        )
+
+    def delivery_of(self, offset: Offset, settings: ShareSettings, only_crashed: bool) -> DeliveryRange:
+        """Like `next_delivery`, for one available record."""
+        span = self.span_at(offset).part(offset, offset + 1)
+        return self._delivery(iter([span]), settings, False, only_crashed) or DeliveryRange(offset)
+
+    def _delivery(
+        self, spans: Iterator[RecordSpan], settings: ShareSettings, skips_last_attempts: bool, only_crashed: bool
+    ) -> DeliveryRange | None:
+        """The first records of these spans that may be delivered together."""
         # Both thresholds are numbers of earlier deliveries.
         last_attempt = settings.delivery_count_limit - 1
         suspect_from = min(last_attempt, max(2, (settings.delivery_count_limit + 1) // 2))
 
-        spans = self._deliverable()
         if self.uncounted.crashes or only_crashed:
             spans = self._isolate_crashed(spans, suspect_from, last_attempt, only_crashed)
         if skips_last_attempts:
@@ -243,7 +257,7 @@ class SharePartition:
 
         span = next(spans, None)
         if span is None:
-            return DeliveryRange(self.end) if self.acquirable_count(1, settings) else None
+            return None
         if span.delivery_count < suspect_from:
             return DeliveryRange(span.first, _first_delivered(spans, at_least=suspect_from))
         if span.delivery_count > last_attempt:  # the limit was lowered, and `acquire` gives them up
@@ -342,7 +356,8 @@ class SharePartition:
             self._acknowledge_atomically(member, batches, now, settings)
         self._advance_start()
         if self.start < self._renewed_end and self.end - self.start >= settings.max_record_locks:
-            self._discount_after_long_jobs()
+            if not settings.restrictions.is_fair:  # `merge_complete` does more
+                self._discount_after_long_jobs()
         return was_full or not is_accepted
 
     def _accept_span(self, member: str, batch: AcknowledgementBatch) -> bool:
@@ -546,6 +561,21 @@ class SharePartition:
         self._advance_start()
 
     # ── spans ─────────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def span_at(self, offset: Offset) -> RecordSpan:
+        """The span of any offset. Those before `start` are complete, and those from `end` on are available."""
+        if offset >= self.end:
+            return RecordSpan(self.end, UNBOUNDED, AVAILABLE)
+        return self._spans[self._index(offset)] if offset >= self.start else RecordSpan(0, self.start, ACKNOWLEDGED)
+
+    def merge_complete(self) -> list[RecordSpan]:
+        """Give all complete records the same state, so that neighbors are one span.
+        Returns the spans of the other records that have been delivered."""
+        found = [span for span in self._spans if span.delivery_count or span.state is ARCHIVED]
+        for span in found:
+            if span.state in TERMINAL_STATES:
+                self._update(span, lambda part: RecordSpan(part.first, part.end, ACKNOWLEDGED))
+        return [span for span in found if span.state not in TERMINAL_STATES]
 
     def _extend(self, end: Offset) -> None:
         """Cover the offsets up to `end`, too."""

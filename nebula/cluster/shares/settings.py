@@ -52,7 +52,7 @@ class ShareSettings(NamedTuple):
     """The lock duration for members whose jobs can block them; 0 if it is `lock_s` too."""
     restrictions: QueueRestrictions = QueueRestrictions()
     is_restricted: bool = False
-    """Whether the group is paused or limited. Other groups pay only for reading this field."""
+    """Whether the group is paused, limited or fair. Other groups pay only for reading this field."""
     pause_end_ms: int = 0
     """nebula.paused.until: the end of the latest pause, also if it is over; 0 if there was none."""
 

@@ -1,0 +1,195 @@
+"""Reads the keys of fair queues ahead of their deliveries, in time slices and within a share of `max_memory`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from hashlib import blake2b
+from itertools import islice
+from typing import Protocol
+
+from nebula.broker.process.clock import Clock
+from nebula.broker.process.turns import SlicedQueue
+from nebula.broker.queues.reader import deliverable_end, walk_batches
+from nebula.broker.replicas.replica import Replica
+from nebula.cluster.shares import ShareSettings
+from nebula.cluster.shares.tenants import FairPartition, Tenant, TenantRun
+from nebula.model import Buffer, InvalidBatch, Offset
+from nebula.records.batch import HEADER_SIZE, Header
+from nebula.records.compression import decompress
+from nebula.records.record import MAX_RECORDS_BYTES, read_varint
+from nebula.storage import CorruptLog, NotLocal
+
+READ_BYTES = 256 << 10
+"""The bytes that are read of one partition before the next has its turn."""
+STEP_RECORDS = 200
+"""The records between two checks of the time and the memory, which take less than a millisecond."""
+NO_KEY: Tenant = 0
+"""The tenant of the records that have no key, or cannot be decoded."""
+
+
+class KeySource(Protocol):
+    """The members of `LedSharePartition` that its keys are read with."""
+
+    replica: Replica
+
+    @property
+    def alive(self) -> bool: ...
+    @property
+    def settings(self) -> ShareSettings: ...
+
+
+@dataclass(eq=False, slots=True)
+class KeyedPartition:
+    """A partition of a fair queue, and the state of reading its keys."""
+
+    source: KeySource
+    lines: FairPartition
+    on_read: Callable[[], None]
+    """Called when further keys are known, or reading has failed."""
+    error: CorruptLog | NotLocal | OSError | None = None
+    """The error of the latest read."""
+    is_full: bool = False
+    """Whether the latest read has stopped for lack of memory."""
+
+    @property
+    def has_unread(self) -> bool:
+        return self.lines.next_unread() < self.source.replica.peek_high_watermark()
+
+
+class KeyReader:
+    """Reads for all fair queues of a node. They take turns, so only one batch is decompressed at a time."""
+
+    def __init__(self, clock: Clock, memory: int) -> None:
+        """:param memory: the bytes for all lines. Half is divided equally, and half goes to whoever needs it first."""
+        self._slices, self._memory = SlicedQueue(clock), memory
+        self.partitions: set[KeyedPartition] = set()
+        self._requested: dict[KeyedPartition, None] = {}
+        self._steps: Iterator[None] | None = None
+        """The rest of the read that is in progress."""
+
+    def request(self, partition: KeyedPartition) -> None:
+        """Read a partition's further keys soon, if it has any."""
+        if partition.lines.unknown or partition.has_unread:
+            self._requested[partition] = None
+            self._continue_soon()
+
+    def _continue_soon(self) -> None:
+        if not self._slices:
+            self._slices.add(self._continue)
+
+    def _continue(self) -> None:
+        while self._steps is not None or self._requested:
+            if self._steps is None:
+                partition = next(iter(self._requested))
+                del self._requested[partition]
+                self._steps = self._read(partition)
+            for _step in self._steps:
+                if self._slices.must_wait():
+                    return self._continue_soon()
+            self._steps = None
+
+    def _is_served(self, partition: KeyedPartition) -> bool:
+        return partition in self.partitions and partition.source.alive and partition.source.replica.serving
+
+    def _has_memory(self, lines: FairPartition) -> bool:
+        return (
+            not lines.lines
+            or 2 * lines.nbytes * len(self.partitions) < self._memory
+            or 2 * sum(each.lines.nbytes for each in self.partitions) < self._memory
+        )
+
+    def _read(self, partition: KeyedPartition) -> Iterator[None]:
+        """Read the next batches of a partition, and yield after each step. Keys of running jobs are read first."""
+        if not self._is_served(partition):
+            return
+        lines, replica = partition.lines, partition.source.replica
+        lines.machine.trim(replica.log_start)
+        lines.unknown = {offset for offset in lines.unknown if offset >= lines.machine.start}
+        is_lookup = bool(lines.unknown)
+        partition.is_full = not is_lookup and partition.has_unread and not self._has_memory(lines)
+        if partition.is_full:
+            return
+        try:
+            runs = _read_runs(partition.source, min(lines.unknown) if is_lookup else lines.next_unread())
+        except (CorruptLog, NotLocal, OSError) as error:
+            replica.read_failed(error)
+            partition.error = error
+            return partition.on_read()
+        partition.error = None
+        while step := list(islice(runs, STEP_RECORDS)):
+            (lines.identify if is_lookup else lines.add)(_joined(step))
+            partition.on_read()
+            self.request(partition)
+            yield
+            if not (self._is_served(partition) and (lines.unknown if is_lookup else self._has_memory(lines))):
+                return
+
+
+def _read_runs(source: KeySource, first: Offset) -> Iterator[TenantRun]:
+    """Read batches from `first` on. If they must be loaded, there are none, and the replica's watchers are woken later.
+
+    :raises CorruptLog, NotLocal, OSError: the log cannot be read.
+    """
+    replica, settings = source.replica, source.settings
+    below = deliverable_end(replica, settings)
+    if first >= below or replica.cold_reads.must_wait(first, READ_BYTES):
+        return iter(())
+    found = replica.batches_at(first, READ_BYTES, below)
+    aborted = found.aborted.between(first, found.end) if settings.committed_only else []
+    return _cover(walk_batches(found.chunks, aborted), first)
+
+
+def _cover(batches: Iterable[tuple[Buffer, Header, bool]], at: Offset) -> Iterator[TenantRun]:
+    """A run for each job from `at` on, and for the offsets between the jobs."""
+    for batch, header, has_jobs in batches:
+        last_key, tenant, rest = None, NO_KEY, NO_KEY if has_jobs else None
+        with suppress(InvalidBatch, IndexError):  # the member reports what is wrong with the rest
+            for offset, key in _keys(batch, header) if has_jobs else ():
+                if offset < at:
+                    continue
+                if offset > at:
+                    yield TenantRun(None, at, offset)
+                if key != last_key:
+                    last_key, tenant = key, tenant_of(key)
+                at = offset + 1
+                yield TenantRun(tenant, offset, at)
+            rest = None
+        if at < header.end_offset:
+            yield TenantRun(rest, at, header.end_offset)
+            at = header.end_offset
+
+
+def _keys(batch: Buffer, header: Header) -> Iterator[tuple[Offset, bytes | None]]:
+    """The offset and the key of each record. :raises InvalidBatch, IndexError: a record is invalid."""
+    data, end = bytes(batch[HEADER_SIZE:]), 0
+    if header.codec:
+        data = decompress(header.codec, data, MAX_RECORDS_BYTES)
+    base, width = header.base_offset, header.width
+    for _ in range(header.count):
+        size, at = read_varint(data, end)
+        end = at + size
+        at += 1  # the attributes
+        while data[at] >= 0x80:  # the timestamp
+            at += 1
+        delta, at = read_varint(data, at + 1)
+        length, at = read_varint(data, at)
+        if not (0 <= delta < width and at + max(0, length) <= end <= len(data)):
+            raise InvalidBatch("a record has an invalid length or offset delta")
+        yield base + delta, None if length < 0 else data[at : at + length]
+
+
+def tenant_of(key: bytes | None) -> Tenant:
+    """A key's digest. It has a fixed size, and keeps record data out of the calls between nodes."""
+    return NO_KEY if key is None else int.from_bytes(blake2b(key, digest_size=8).digest(), signed=True)
+
+
+def _joined(runs: list[TenantRun]) -> Iterator[TenantRun]:
+    """Join neighbors of the same tenant."""
+    tenant, first, _end = runs[0]
+    for each in runs:
+        if each.tenant != tenant:
+            yield TenantRun(tenant, first, each.first)
+            tenant, first, _end = each
+    yield TenantRun(tenant, first, runs[-1].end)

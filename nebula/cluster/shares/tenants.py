@@ -1,0 +1,337 @@
+"""Fair queues: a record's key is its *tenant*, and the tenants take turns.
+
+The leader reads the keys ahead of the deliveries, and keeps a *line* of waiting offsets for each tenant and partition.
+The lines are only an index. `SharePartition` remains the authority on each record, and nothing else is stored.
+
+A job that is delivered before older ones leaves a *gap* of waiting jobs behind it. Gaps are what fairness costs,
+because each write of the state has a span for each. The length of a gap costs nothing.
+
+Rules:
+
+1. The next job is the oldest of the line whose tenant has the fewest running jobs. Among equals, it is that of the
+   line that has had this number for longest. So the tenants take turns, and so do the lines of one tenant.
+2. With a limit per tenant, a job needs a ticket (`tenant_allocation.py`). A line without one holds back no other.
+3. A long line opens a gap only while there are fewer than `LONG_LINE_GAPS`, which keeps the rest for tenants with few
+   jobs. At `MAX_GAPS`, jobs are delivered in their order. A line that must wait for that is *parked*.
+4. Every unfinished job that was read is in a line, is running, or is held back. A line may still have jobs that have
+   ended in another way, so each is checked before its delivery.
+5. Only jobs that were delivered count against the limit of record locks.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Iterable, Iterator
+from itertools import chain, count, islice
+from operator import attrgetter, countOf
+from typing import NamedTuple
+
+from nebula.cluster.shares.offset_runs import OffsetRuns
+from nebula.cluster.shares.partition import SharePartition
+from nebula.cluster.shares.settings import ShareSettings
+from nebula.cluster.shares.spans import ACQUIRED, ARCHIVING, AVAILABLE, Acquired
+from nebula.model import Offset
+
+Tenant = int
+"""The digest of a key."""
+MAX_GAPS, LONG_LINE_GAPS = 10_000, 1_000
+"""The bounds of rule 3. Each gap adds 20 bytes to each write of the state."""
+SHORT_LINE_RUNS = 10
+"""The most runs of adjacent jobs in a line that is not long."""
+MAX_CHECKS = 1_000
+"""The lines that one search may park or correct, and the parked ones that a tick returns. That takes milliseconds."""
+MIN_WINDOW = 2
+"""The fewest lines of a partition for which tickets are requested."""
+LINE_BYTES, RUN_BYTES = 480, 24
+"""The memory of a line, and of each of its runs, with the unused capacity of their containers."""
+_STATE, _TURN = attrgetter("state"), attrgetter("turn")
+
+
+class TenantRun(NamedTuple):
+    """Adjacent offsets of one tenant. None stands for offsets without a job, such as those of aborted records."""
+
+    tenant: Tenant | None
+    first: Offset
+    end: Offset
+
+
+class Line(OffsetRuns):
+    """The waiting jobs of one tenant in one partition."""
+
+    __slots__ = ("parked_at", "partition", "running", "tenant", "turn")
+
+    def __init__(self, partition: FairPartition, tenant: Tenant) -> None:
+        super().__init__()
+        self.partition, self.tenant = partition, tenant
+        self.running = self.turn = 0
+        """The line's rank by rule 1: the lowest pair is next."""
+        self.parked_at: Offset | None = None
+        """The first offset of a parked line."""
+
+
+class TenantTurns:
+    """The state that the partitions of one queue share on one node."""
+
+    def __init__(self) -> None:
+        self.partitions: list[FairPartition] = []
+        self.running: dict[Tenant, int] = {}
+        """The running jobs of each tenant that has any."""
+        self.limit: int | None = None
+        """The maximum number of running jobs per tenant."""
+        self.tickets: dict[Tenant, int] = {}
+        """The jobs that each tenant may start, if there is a limit."""
+        self.window = MIN_WINDOW
+        """The number of lines at the front of each partition that may have tickets."""
+        self.next_turn = count().__next__
+
+    def count_running(self, tenant: Tenant, change: int) -> None:
+        """Change the number of a tenant's running jobs, and with it the ranks of its lines."""
+        if running := self.running.pop(tenant, 0) + change:
+            self.running[tenant] = running
+        lines = [each.lines[tenant] for each in self.partitions if tenant in each.lines]
+        for line in sorted(lines, key=_TURN):
+            line.partition.requeue(line)
+
+    def plan_starts(self, jobs: int, refused: int) -> dict[Tenant, int]:
+        """Divide about `jobs` among the tenants whose turns are next, within their limit, and set the `window`.
+
+        :param refused: the number of tenants among them that get no tickets, and must be looked past.
+        """
+        busy = [each for each in self.partitions if each.lines]
+        self.window = max(MIN_WINDOW, jobs // max(1, len(busy))) + refused
+        running = {line.tenant: line.running for each in busy for line in each.front()}
+        share, limit = max(1, jobs // max(1, len(running) - refused)), self.limit or 0
+        return {tenant: min(share, limit - count) for tenant, count in running.items()}
+
+
+class FairPartition:
+    """The lines of one share partition."""
+
+    def __init__(self, machine: SharePartition, turns: TenantTurns) -> None:
+        self.machine, self._turns = machine, turns
+        self.lines: dict[Tenant, Line] = {}
+        self.unknown: set[Offset] = set()
+        """The running jobs whose tenants must be read, because they were not acquired through their lines."""
+        self.has_unchecked = False
+        """Whether the latest search has given up after `MAX_CHECKS`."""
+        self.gaps = self.free_locks = 0
+        self._ranks: dict[int, OrderedDict[Tenant, Line]] = {}
+        """The lines that are not parked, by their tenants' running jobs, and in the order of their turns."""
+        self._parked = OrderedDict[Offset, Line]()
+        self._running: dict[Offset, Tenant] = {}
+        self._held_back: dict[Offset, Tenant] = {}
+        """The available jobs that are in no line: they are delayed, or set aside."""
+        self._jobless = OffsetRuns()
+        """The offsets without a job. Each is skipped with the job before it, so that it opens no gap."""
+        self._run_count = 0
+        self._read_end = machine.start
+        turns.partitions.append(self)
+
+    def close(self) -> list[Tenant]:
+        """Leave the turns. Returns the tenant of each running job, which `TenantTurns` still counts."""
+        self._turns.partitions.remove(self)
+        for container in (self.lines, self._ranks, self._parked):  # each line refers to this object
+            container.clear()
+        return list(self._running.values())
+
+    @property
+    def nbytes(self) -> int:
+        """The memory of the lines."""
+        return LINE_BYTES * len(self.lines) + RUN_BYTES * (self._run_count + len(self._jobless))
+
+    @property
+    def is_out_of_gaps(self) -> bool:
+        """Whether rule 3 keeps a line from its turn."""
+        return bool(self._parked)
+
+    # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def next_unread(self) -> Offset:
+        """The first offset whose tenant was not read yet, and may be needed."""
+        while (span := self.machine.span_at(self._read_end)).state.is_terminal:
+            self._read_end = span.end
+        return self._read_end
+
+    def add(self, runs: Iterable[TenantRun]) -> None:
+        """Add the runs that begin at `next_unread`."""
+        for tenant, first, end in runs:
+            self._read_end = max(self._read_end, end)
+            if tenant is not None:
+                self._file(tenant, first, end)
+            else:
+                self._jobless.add(first, end)
+                if self.machine.span_at(first).first == first:
+                    self._skip_jobless(first)
+
+    def identify(self, runs: Iterable[TenantRun]) -> None:
+        """Take the tenants of `unknown` jobs from runs."""
+        for tenant, first, end in runs:
+            for offset in self.unknown.intersection(range(first, end)):
+                self.unknown.discard(offset)
+                self._file(tenant or 0, offset, offset + 1)
+
+    def _file(self, tenant: Tenant, first: Offset, end: Offset) -> None:
+        """Put a tenant's jobs where their states belong (rule 4)."""
+        while first < end:
+            span = self.machine.span_at(first)
+            offsets = range(first, min(end, span.end))
+            if span.state is ACQUIRED:
+                self.unknown.difference_update(offsets)
+                for offset in offsets:
+                    self._note_running(offset, tenant)
+            elif span.delayed:
+                self._held_back.update(dict.fromkeys(offsets, tenant))
+            elif span.state is AVAILABLE:
+                self._add_to_line(tenant, first, offsets.stop)
+            first = offsets.stop
+
+    def _note_running(self, offset: Offset, tenant: Tenant) -> None:
+        if offset not in self._running:
+            self._running[offset] = tenant
+            self._turns.count_running(tenant, 1)
+
+    def _skip_jobless(self, first: Offset) -> bool:
+        """Skip the offsets without a job that begin at `first`. Returns whether there were any."""
+        end = self._jobless.run_end(first)
+        if end > first:
+            self._jobless.remove(first, end)
+            self.machine.skip(first, end)
+        return end > first
+
+    # ── following the state machine ───────────────────────────────────────────────────────────────────────────────────
+
+    def sync(self, settings: ShareSettings) -> None:
+        """Take note of acknowledgements, and of all else that has changed which jobs are running."""
+        machine = self.machine
+        delivered = machine.merge_complete()
+        acquired = {offset for span in delivered if span.state is ACQUIRED for offset in range(span.first, span.end)}
+        for offset in sorted(self._running.keys() - acquired):
+            tenant = self._running.pop(offset)
+            self._file(tenant, offset, offset + 1)
+            self._turns.count_running(tenant, -1)
+        self.unknown = acquired - self._running.keys()
+        locked = sum([span.size for span in delivered if span.until or span.state is ARCHIVING])
+        self.free_locks = machine.lock_limit(delivered, settings) - locked
+        self.gaps = countOf(map(_STATE, machine.spans), AVAILABLE) - sum([span.delayed for span in delivered])
+
+    def tick(self) -> None:
+        """Return the jobs whose delays have ended to their lines, and give parked lines another chance."""
+        self.restore_held_back()
+        if self.machine.start:
+            self._jobless.remove(0, self.machine.start)
+        while self._skip_jobless(self.machine.first_deliverable()):  # the job before them has ended in another way
+            pass
+        for line in list(islice(self._parked.values(), MAX_CHECKS // 4)):
+            self.requeue(line)
+
+    def set_aside(self, line: Line) -> None:
+        """Let the other jobs pass a line's first one, until `restore_held_back`."""
+        self._held_back[line.first] = line.tenant
+        self._remove_from_line(line, line.first + 1)
+
+    def restore_held_back(self) -> None:
+        """Return the jobs that were set aside or delayed to their lines, unless they are still delayed."""
+        held_back, self._held_back = self._held_back, {}
+        for offset, tenant in held_back.items():
+            self._file(tenant, offset, offset + 1)
+
+    # ── turns ─────────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def front(self) -> Iterator[Line]:
+        """The first lines by rule 1, without those of tenants that have reached their limit on this node."""
+        limit = self._turns.limit
+        ranks = (self._ranks[each].values() for each in sorted(self._ranks) if limit is None or each < limit)
+        return islice(chain.from_iterable(ranks), self._turns.window)
+
+    def next_line(self) -> Line | None:
+        """The line whose first job is to be delivered next; None if no job may be."""
+        turns, self.has_unchecked = self._turns, False
+        if self.free_locks <= 0 or (self.unknown and turns.limit is not None):
+            return None
+        if self._parked:
+            self._unpark(self.machine.first_deliverable())
+        for _ in range(MAX_CHECKS):
+            line = next((each for each in self.front() if turns.limit is None or each.tenant in turns.tickets), None)
+            if line is None or self._check(line):
+                return line
+        self.has_unchecked = True
+        return None
+
+    def _check(self, line: Line) -> bool:
+        """Whether a line's first job may be delivered. If not, correct the line (rule 4) or park it (rule 3)."""
+        first = line.first
+        span = self.machine.span_at(first)
+        if span.state is not AVAILABLE or span.until:
+            end = span.end if span.state.is_terminal else first + 1
+            self._remove_from_line(line, end)
+            self._file(line.tenant, first, end)
+            return False
+        if self.gaps < (MAX_GAPS if span.first == first or len(line) <= SHORT_LINE_RUNS else LONG_LINE_GAPS):
+            return True
+        if span.delivery_count or first == self.machine.first_deliverable():
+            return True
+        self._dequeue(line)
+        line.parked_at, self._parked[first] = first, line
+        return False
+
+    def acquire(self, line: Line, member: str, now: float, settings: ShareSettings) -> list[Acquired]:
+        """Acquire the first job of `next_line`. There is none if it had used all its deliveries."""
+        machine, turns, first = self.machine, self._turns, line.first
+        self.gaps += machine.span_at(first).first < first
+        rows = machine.acquire(member, first, first + 1, 1, now, settings)
+        line.turn = turns.next_turn()  # the tenant's other lines come first
+        self._remove_from_line(line, first + 1)
+        if rows:
+            self.free_locks -= 1
+            self._note_running(first, line.tenant)
+            if (left := turns.tickets.pop(line.tenant, 0) - 1) > 0:
+                turns.tickets[line.tenant] = left
+        after = self._jobless.run_end(first + 1)
+        self._skip_jobless(first + 1)
+        self._unpark(after)
+        return rows
+
+    # ── lines ─────────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def requeue(self, line: Line) -> None:
+        """Put a line behind those of its tenant's rank."""
+        self._dequeue(line)
+        self._enqueue(line)
+
+    def _unpark(self, first: Offset) -> None:
+        if (line := self._parked.get(first)) is not None:
+            self.requeue(line)
+
+    def _enqueue(self, line: Line) -> None:
+        line.running, line.turn = self._turns.running.get(line.tenant, 0), self._turns.next_turn()
+        if line.running not in self._ranks:
+            self._ranks[line.running] = OrderedDict()
+        self._ranks[line.running][line.tenant] = line
+
+    def _dequeue(self, line: Line) -> None:
+        if line.parked_at is not None:
+            del self._parked[line.parked_at]
+            line.parked_at = None
+        else:
+            del self._ranks[line.running][line.tenant]
+            if not self._ranks[line.running]:
+                del self._ranks[line.running]
+
+    def _add_to_line(self, tenant: Tenant, first: Offset, end: Offset) -> None:
+        if (line := self.lines.get(tenant)) is None:
+            line = self.lines[tenant] = Line(self, tenant)
+            self._enqueue(line)
+        elif line.parked_at is not None and first < line.parked_at:
+            self.requeue(line)
+        self._run_count -= len(line)
+        line.add(first, end)
+        self._run_count += len(line)
+
+    def _remove_from_line(self, line: Line, end: Offset) -> None:
+        """Remove a line's jobs before `end`."""
+        self._run_count -= len(line)
+        line.remove(line.first, end)
+        self._run_count += len(line)
+        if not line:
+            self._dequeue(line)
+            del self.lines[line.tenant]
