@@ -89,6 +89,19 @@ class ShareGroupTests(SynchronousTestCase):
         self.world.topic("moons", 1)
         self.assertEqual([subscriptions_after(0.6), subscriptions_after(10)], [2, 2])
 
+    def test_a_topic_that_is_created_again(self) -> None:
+        """If this failed, a running worker would wait two heartbeat intervals for a topic that was replaced."""
+        beat = self.server._beat
+        self.patch(self.server, "_beat", lambda body: beat(body) | {"heartbeat_interval_ms": 5000})
+        self.member()
+        self.world.run(2)
+        self.server.calls.clear()
+        self.patch(self.server, "topic_id", lambda _name: b"another topic id")
+        self.server.epoch += 1
+        self.world.result(self.world.core.cluster.refresh(["stars"]))
+        self.world.run(10)
+        self.assertEqual(sum(bool(body.get("subscribed_topic_names")) for _api, body in self.server.calls), 1)
+
     def test_a_timeout_that_proves_nothing(self) -> None:
         """If this failed, a loop would end quietly while records wait, or warn although it has read them all."""
         core, warnings = self.world.core, self.world.log

@@ -29,7 +29,7 @@ from nebula.errors.client import (
     from_kafka,
 )
 from nebula.model import TopicPartition
-from nebula.wire.errors import GROUP_ID_NOT_FOUND
+from nebula.wire.errors import GROUP_ID_NOT_FOUND, UNKNOWN_TOPIC_OR_PARTITION
 
 if TYPE_CHECKING:
     from nebula.wire import bodies
@@ -265,10 +265,14 @@ class CoordinatedGroupConsumer(GroupConsumer):
         """Since when another member has this one's instance id."""
         self._has_warned_of_kind = False
         """Whether the log says that the group is of another kind."""
+        self._missing = set[str]()
+        """The subscribed topics that `_watch_missing_topics` waits for."""
+        self._watching: Task[None] | None = None
         super().__init__(cluster, name, membership.coordinator, membership, **options)
+        cluster.on_metadata.append(self._on_metadata)
 
     async def _live(self) -> None:
-        self._loop.background(self._watch_missing_topics())
+        self._watch(self.membership.topics)
         while self.closed is None and not self._cluster.closed:
             try:
                 if self._idle_too_long():
@@ -285,18 +289,34 @@ class CoordinatedGroupConsumer(GroupConsumer):
                 self._beat_due = 0.0
                 await self._handle_error(failed)
 
+    def _on_metadata(self) -> None:
+        if deleted := {tp.topic for each, tp in self._reads.items() if self._is_deleted(each, tp)}:
+            self._watch(deleted)
+
+    def _is_deleted(self, partition: IdentifiedPartition, tp: TopicPartition) -> bool:
+        """Whether the latest metadata lacks a partition's topic, or has a new topic of its name."""
+        if (known := self._cluster.metadata.topics.get(tp.topic)) is None:
+            return False
+        return known.error == UNKNOWN_TOPIC_OR_PARTITION if known.error else known.id != partition.topic_id
+
+    def _watch(self, topics: Iterable[str]) -> None:
+        self._missing.update(topics)
+        if self._watching is None or self._watching.done:
+            self._watching = self._loop.background(self._watch_missing_topics())
+
     async def _watch_missing_topics(self) -> None:
-        """Ask for the assignment as soon as a topic exists that was missing at the start.
+        """Ask for the assignment as soon as a topic exists that was missing at the start, or has been deleted.
 
         In a share group, ordinary heartbeats take two intervals, because the first only initializes the share state.
         The response to a heartbeat with a subscription waits for that state.
         """
-        missing = set(self.membership.topics)
+        missing = self._missing
         while missing:
             await self._loop.sleep(TOPIC_CHECK_INTERVAL_S)
             if self.closed is not None or self._cluster.closed:
                 return
-            missing -= {tp.topic for tp in self.positions}
+            missing &= set(self.membership.topics)
+            missing -= {tp.topic for each, tp in self._reads.items() if not self._is_deleted(each, tp)}
             if not missing or not self.membership.joined:
                 continue
             deadline = self._loop.now + self._cluster.settings.request_timeout
@@ -466,5 +486,7 @@ class CoordinatedGroupConsumer(GroupConsumer):
 
     def close(self) -> None:
         super().close()
+        with suppress(ValueError):  # it may be closed twice
+            self._cluster.on_metadata.remove(self._on_metadata)
         if self._moving is not None:
             self._moving.cancel()
