@@ -49,6 +49,8 @@ UNREAD_RETENTION: Level = TENTH
 """On every node, the retention that nobody has set keeps unread records and dead letters."""
 FAIR_QUEUES: Level = TENTH
 """The group configs that let keys take turns and limit their running jobs, and the peer call for that limit."""
+JOB_KEYS: Level = TENTH
+"""Jobs are counted and selected by their keys, and those that wait in a queue's partitions can be discarded."""
 
 # Clients and commands also talk to clusters of older releases. From these levels on, such a cluster has a feature.
 # Levels 1 to 3 are version 0.1.0, and each later one is the next minor version.

@@ -6,7 +6,7 @@ from __future__ import annotations
 import time
 from datetime import UTC, datetime
 from typing import Any
-from uuid import uuid4
+from uuid import UUID, uuid4
 
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 from kombu.entity import TRANSIENT_DELIVERY_MODE
@@ -17,6 +17,7 @@ from kombu.utils.functional import maybe_list
 
 from nebula.celery.options import log
 from nebula.client import Message, NebulaClient
+from nebula.errors.client import InvalidArgument
 
 PART_BYTES = 1_040_000
 """The size of the parts into which a large message for private queues is split.
@@ -25,6 +26,8 @@ A part fits the default `max.message.bytes`.
 """
 PART_HEADER = "part"
 """The header that marks a part of a split message: the message's ID and its number of parts, separated by a space."""
+KEY_HEADER = "nebula_key"
+"""The header of a task that becomes the key of its record."""
 
 
 def is_task(envelope: dict[str, Any]) -> bool:
@@ -45,17 +48,27 @@ def revoked_ids(envelope: dict[str, Any]) -> list[str]:
     return [str(each) for each in maybe_list(ids) or ()]
 
 
-def publish(client: NebulaClient, topic: str, key: str | None, envelope: dict[str, Any], timeout: float | None) -> None:
+def _key_of(envelope: dict[str, Any]) -> str | None:
+    """The key that a message's sender has chosen. :raises InvalidArgument: it has no stable form as text."""
+    key = envelope["headers"].get(KEY_HEADER)
+    if key is not None and not isinstance(key, str | int | UUID):
+        raise InvalidArgument(f"the header {KEY_HEADER} must be a string, an integer or a UUID, not {key!r:.100}")
+    return None if key is None else str(key)
+
+
+def publish(
+    client: NebulaClient, topic: str, routing_key: str | None, envelope: dict[str, Any], timeout: float | None
+) -> None:
     """Store a message. A task that is not due yet becomes a scheduled record with the task's ID.
 
-    `key` is the routing key for private queues, which read only the first partition.
+    `routing_key` is for private queues, which read only the first partition.
     """
+    key, partition = (_key_of(envelope), None) if routing_key is None else (routing_key, 0)
     headers, value = envelope["headers"], json.dumps(envelope).encode()
-    partition = None if key is None else 0
     due = maybe_make_aware(maybe_iso8601(headers["eta"])) if is_task(envelope) and headers.get("eta") else None
     if due is not None and due > datetime.now(UTC):
         client.publish(topic, key, value, partition=partition, timeout=timeout, at=due, schedule_id=str(headers["id"]))
-    elif key is None or len(value) <= PART_BYTES:
+    elif routing_key is None or len(value) <= PART_BYTES:
         client.publish(topic, key, value, partition=partition, timeout=timeout)
     else:
         starts = range(0, len(value), PART_BYTES)

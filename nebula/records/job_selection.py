@@ -1,18 +1,30 @@
-"""The IDs of jobs, the patterns of their errors, and the selection of jobs by either."""
+"""The IDs of jobs, the patterns of their errors, the names of their keys, and the selection of jobs by these."""
 
 from __future__ import annotations
 
 import re
+from base64 import b64encode
 from collections.abc import Iterable, Sequence
+from hashlib import blake2b
 from typing import Literal, NamedTuple
 
 from nebula.errors.words import printable
 from nebula.model import Offset
+from nebula.records.lines import BASE64, from_text
 
 ListedState = Literal["running", "retrying", "dead", "ready"]
 LISTED_STATES: tuple[ListedState, ...] = "running", "retrying", "dead", "ready"
 """The states of unfinished jobs, in the order of a list."""
+WaitingState = Literal["retrying", "ready"]
+WAITING_STATES: tuple[WaitingState, ...] = "retrying", "ready"
+"""The states in which a job can be discarded."""
 MAX_ERROR_LENGTH = 200
+MAX_TOP_KEYS = 100
+"""The keys that a list names for each state."""
+MAX_NAMED_KEY_BYTES = 200
+"""A longer key is named by its digest, because a key can have megabytes."""
+LONG_KEY = "long:"
+_LONG_KEY_NAME = re.compile(LONG_KEY + "[0-9a-f]{32}")
 MAX_SELECTED_JOBS = 100
 """The job IDs in one selection. A request, and the metadata of a resend's commit, must hold them."""
 EXACT = "="
@@ -94,6 +106,27 @@ def error_filter(pattern: str, example: str) -> str:
     return EXACT + pattern if pattern and pattern == error_pattern(example) else ""
 
 
+def key_name(key: bytes | None) -> str | None:
+    """The text by which a key is shown and selected. Each key has its own, which can be copied from a terminal."""
+    if key is None:
+        return None
+    if len(key) > MAX_NAMED_KEY_BYTES:
+        return LONG_KEY + blake2b(key, digest_size=16).hexdigest()
+    text = key.decode(errors="surrogateescape")
+    if text and text.isprintable() and text == text.strip() and not text.startswith((BASE64, LONG_KEY)):
+        return text
+    return BASE64 + b64encode(key).decode()
+
+
+def _parse_key(key: object) -> str | None:
+    """The name of a key that is given as bytes, as text, or by its name."""
+    if key is None or isinstance(key, bytes):
+        return key_name(key)
+    if not isinstance(key, str) or not key:
+        raise ValueError(f"a key is a text that is not empty, not {key!r:.100}")
+    return key if _LONG_KEY_NAME.fullmatch(key) else key_name(from_text(key))
+
+
 class JobRange(NamedTuple):
     """The jobs of a partition from the offset `first` to before `end`."""
 
@@ -109,18 +142,20 @@ class JobSelection(NamedTuple):
     ranges: Sequence[JobRange] | None = None
     error: str | None = None
     """A filter for `matches_error`."""
+    key: str | None = None
+    """The `key_name` of the jobs."""
 
     @classmethod
-    def parse(cls, jobs: Iterable[object] | None, error: object) -> JobSelection:
+    def parse(cls, jobs: Iterable[object] | None, error: object, key: object = None) -> JobSelection:
         """Validate a user's selection. :raises ValueError: it is malformed, or empty."""
+        if jobs is not None and (error is not None or key is not None):
+            raise ValueError("jobs are selected either by their IDs, or by an error and a key")
         if error is not None:
-            if jobs is not None:
-                raise ValueError("jobs are selected either by their IDs or by an error, not by both")
             if not isinstance(error, str) or not error or (text := error.removeprefix(EXACT)) != first_line(text):
                 raise ValueError(f"an error filter is one line of 1 to {MAX_ERROR_LENGTH} characters")
-            return cls(error=error.encode(errors="backslashreplace").decode())
+            return cls(error=error.encode(errors="backslashreplace").decode(), key=_parse_key(key))
         if jobs is None:
-            return cls()
+            return cls(key=_parse_key(key))
         if not 0 < len(ids := sorted(set(map(JobId.parse, jobs)))) <= MAX_SELECTED_JOBS:
             raise ValueError(f"a selection has 1 to {MAX_SELECTED_JOBS} job IDs, not {len(ids):,}")
         return cls([JobRange(*each, each.offset + 1) for each in ids])
@@ -132,7 +167,22 @@ class JobSelection(NamedTuple):
             return None
         return [JobId(each.topic, each.partition, each.first) for each in self.ranges]
 
-    def has(self, job: JobId, error: str) -> bool:
+    def discarded_states(self, state: object) -> list[WaitingState]:
+        """The states from which a discard takes these jobs. A whole backlog needs the `state` that names it.
+
+        :raises ValueError: the state is not valid.
+        """
+        if state is None:
+            return ["retrying"] if self.ranges is None and self.key is None else list(WAITING_STATES)
+        if self.ranges is not None:
+            raise ValueError("jobs that are selected by their IDs need no state")
+        if not (states := [each for each in WAITING_STATES if each == state]):
+            raise ValueError(f"the state of jobs to discard is retrying or ready, not {state!r:.100}")
+        return states
+
+    def has(self, job: JobId, error: str, key: bytes | None = None) -> bool:
+        if self.key is not None and key_name(key) != self.key:
+            return False
         if self.error is not None and not matches_error(self.error, error):
             return False
         return self.ranges is None or any(
@@ -142,3 +192,5 @@ class JobSelection(NamedTuple):
 
 
 ALL_JOBS = JobSelection()
+UnkeyedSelection = tuple[Sequence[JobRange] | None, str | None]
+"""A selection as nodes of 0.7.0 send and expect it."""

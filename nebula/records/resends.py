@@ -3,8 +3,8 @@
 All letters before the committed offset of the group TOPIC-resent were resent. A resend of some letters cannot move that
 offset past another one. It then records in the commit's metadata up to which offset its own were sent:
 
-    DIGEST@OFFSET           the letters of a group, or of one of its jobs. DIGEST stands for names of any length
-    DIGEST~FILTER~OFFSET    those of a group's letters that match an error filter, which is in base64
+    DIGEST@OFFSET           the letters of a group, of a job, or of a key. DIGEST stands for names of any length
+    DIGEST~FILTER~OFFSET    those of a group's or a key's letters that match an error filter, which is in base64
 """
 
 from __future__ import annotations
@@ -13,9 +13,10 @@ import re
 from base64 import b64decode, b64encode
 from collections.abc import Sequence
 from hashlib import blake2b
+from typing import Protocol
 
 from nebula.model import Offset
-from nebula.records.job_selection import ALL_JOBS, JobId, JobSelection, matches_error
+from nebula.records.job_selection import ALL_JOBS, JobId, JobSelection, key_name, matches_error
 from nebula.records.letters import LetterFailure, failure_of, origin_of
 from nebula.records.record import HeaderPair
 from nebula.records.retries import RetryState, retry_topic
@@ -30,8 +31,21 @@ TOO_MANY_SELECTIONS = (
 )
 
 
-def _digest(group: str, job: JobId | None = None) -> str:
-    name = group if job is None else f"{group}\0{job}"
+class StoredLetter(Protocol):
+    """A record of a dead letter topic, in a node or in the client."""
+
+    @property
+    def offset(self) -> Offset: ...
+    @property
+    def key(self) -> bytes | None: ...
+    @property
+    def value(self) -> bytes | None: ...
+    @property
+    def headers(self) -> Sequence[HeaderPair]: ...
+
+
+def _digest(group: str, job: JobId | None = None, key: str | None = None) -> str:
+    name = f"{group}\0{job}" if job is not None else group if key is None else f"{group}\0\0{key}"
     return blake2b(name.encode(errors="replace"), digest_size=6).hexdigest()
 
 
@@ -44,6 +58,12 @@ def job_of_letter(headers: Sequence[HeaderPair], group: str) -> JobId:
     ):  # the broker dead-lettered a retry
         return JobId(state.topic, state.partition, state.offset)
     return JobId(origin.topic, origin.partition or 0, origin.offset or 0)
+
+
+def key_of_letter(letter: StoredLetter) -> bytes | None:
+    """The key of a dead letter's job. It is unknown if the letter has no copy of the job."""
+    origin = origin_of(letter.key, letter.value, letter.headers)
+    return origin.key if origin is not None and origin.has_copy else None
 
 
 class ResendProgress:
@@ -67,7 +87,7 @@ class ResendProgress:
         self._first_skipped = committed if self.start > committed else None
         """The offset of the first letter that is left for another resend."""
         self._selected_ends: dict[JobId | None, Offset] = {}
-        """The offset after the last selected letter of each job or, under None, of the error filter."""
+        """The offset after the last selected letter of each job or, under None, of the error filter and the key."""
 
     @property
     def has_space(self) -> bool:
@@ -78,31 +98,33 @@ class ResendProgress:
         large_offset = max(self.start, 10**9) * 10  # leaves a digit for the topic to grow
         return len(self._metadata(0, dict.fromkeys(keys, large_offset))) <= MAX_SELECTION_BYTES
 
-    def was_resent(self, offset: Offset, failure: LetterFailure, headers: Sequence[HeaderPair]) -> bool:
+    def was_resent(self, letter: StoredLetter, failure: LetterFailure) -> bool:
         """Whether a letter at or after the committed offset was resent."""
         if not self._ends and not self._error_ends:
             return False
-        group, group_digest = failure.group, _digest(failure.group)
+        group, offset, headers = failure.group, letter.offset, letter.headers
+        digests = _digest(group), _digest(group, key=key_name(key_of_letter(letter)))
         return (
-            offset < self._ends.get(group_digest, 0)
+            any(offset < self._ends.get(digest, 0) for digest in digests)
             or (bool(self._ends) and offset < self._ends.get(_digest(group, job_of_letter(headers, group)), 0))
             or any(
-                digest == group_digest and offset < end and matches_error(error_filter, failure.error)
+                digest in digests and offset < end and matches_error(error_filter, failure.error)
                 for (digest, error_filter), end in self._error_ends.items()
             )
         )
 
-    def select(self, offset: Offset, headers: Sequence[HeaderPair]) -> bool:
+    def select(self, letter: StoredLetter) -> bool:
         """Whether a record belongs to this resend. Call this for each record from `start` on, in order."""
+        offset, headers = letter.offset, letter.headers
         if (failure := failure_of(headers)) is None:
             return self._group is None
-        if self.was_resent(offset, failure, headers):
+        if self.was_resent(letter, failure):
             return False
         is_selected = self._group in (None, failure.group)
         if is_selected and self._jobs != ALL_JOBS:
             job = job_of_letter(headers, failure.group)
-            if is_selected := self._jobs.has(job, failure.error):
-                self._selected_ends[job if self._jobs.error is None else None] = offset + 1
+            if is_selected := self._jobs.has(job, failure.error, key_of_letter(letter)):
+                self._selected_ends[None if self._jobs.ranges is None else job] = offset + 1
         if not is_selected and self._first_skipped is None:
             self._first_skipped = offset
         return is_selected
@@ -117,7 +139,7 @@ class ResendProgress:
     def _metadata(self, committed: Offset, added: dict[JobId | None, Offset]) -> str:
         ends, error_ends = dict(self._ends), dict(self._error_ends)
         for job, end in added.items():
-            digest = _digest(self._group or "", job)
+            digest = _digest(self._group or "", job, self._jobs.key)
             if (error_filter := self._jobs.error) is None:
                 ends[digest] = max(end, ends.get(digest, 0))
             else:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shlex
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -114,3 +115,31 @@ class JobCommandTests(SynchronousTestCase):
         for shown in (r"OSError: \x1b[#J<html>\r", r"<html>\r"):
             self.assertIn(shown, self.job("list"))
             self.assertIn("6 jobs would be", self.job("retry", f"--error '{shown}'"))
+
+    def test_a_tenant(self):
+        """If this failed, an operator could not see whose jobs wait, or would remove those of another tenant."""
+        self.work(6, [OSError("down")] * 4 + [GiveUp("a")] * 2)
+        self.client.publish_many("mails", [(key, "v") for key in ("k", b"\xff", "k", None, "k")])
+        listed = self.job("list")
+        self.assertRegex(listed, r"KEY +RUNNING +RETRYING +DEAD +READY +OLDEST\nk +0 +4 +2 +3 +\d+ seconds?\n")
+        self.assertIn("mails-0@7", self.job("list", "--key base64:/w=="))
+        self.assertEqual([each.key for each in self.client.list_jobs(GROUP, key=b"\xff").jobs], ["base64:/w=="])
+        self.assertEqual(json.loads(self.job("list", "--key k -o json"))["keys"][0]["ready"], 3)
+        self.assertIn("no dead letter", self.job("resend", "--key other --yes"))
+        self.assertIn("4 jobs would be made due", self.job("retry", "--key k"))
+        preview = self.job("discard", "--key k")
+        self.assertIn("7 jobs would be discarded", preview)
+        self.client.publish("mails", "k", "later")
+        self.assertIn("7 jobs discarded", self.job("discard", f"--key k --yes {re.search('--plan .*', preview)[0]}"))
+        self.assertIn("2 jobs sent back", self.job("resend", "--key k --yes"))
+        self.assertIn("no dead letter", self.job("resend", "--key k --yes"))
+        self.assertEqual(self.work(5), [(4, 1), (5, 1), (7, 1), (9, 1), (11, 1)])
+        for line in "--key '' --yes", "--key k --all", "--key k --plan x", "mails-0@1 --state ready":
+            self.job("discard", line, 2)
+
+    def test_a_large_value(self):
+        """If this failed, describing a job would fill the terminal."""
+        self.work(6)
+        self.client.publish("mails", "k", "x" * 500_000)
+        self.assertRegex(self.job("describe", "mails-0@6"), r" x{2000}\.\.\. \(500,000 bytes")
+        self.assertEqual(len(json.loads(self.job("describe", "mails-0@6 -o json"))["value"]), 500_000)

@@ -1,9 +1,20 @@
-"""The selection of jobs by their errors."""
+"""The selection of jobs by their errors and their keys."""
+
+import re
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli.output import table
-from nebula.records.job_selection import error_filter, error_pattern, first_line, matches_error, matches_pattern
+from nebula.cli.output import printable, table
+from nebula.records.job_selection import (
+    JobId,
+    JobSelection,
+    error_filter,
+    error_pattern,
+    first_line,
+    key_name,
+    matches_error,
+    matches_pattern,
+)
 
 TIER = "quick"
 
@@ -71,3 +82,17 @@ class ErrorFilterTests(SynchronousTestCase):
     def test_errors_that_are_counted_by_their_type_have_no_filter(self):
         """If this failed, the row for the rarer errors of a type would also discard its frequent ones."""
         self.assertEqual(error_filter("ConnectionError", "ConnectionError: host qzx is down"), "")
+
+
+class KeyNameTests(SynchronousTestCase):
+    def test_a_name_selects_only_its_key(self):
+        """If this failed, a key that is copied from a list would select no jobs, or those of another key."""
+        long = b"x" * 201
+        keys = [b"a", b"a ", b"", b"\xff", b"\x1b[2J", "é".encode(), b"base64:YQ==", long, long + b"y"]
+        keys.append(key_name(long).encode())
+        for key in keys:
+            self.assertRegex(printable(name := key_name(key)), f"^{re.escape(name.strip())}$")
+            for given in name, key:
+                selection = JobSelection.parse(None, None, given)
+                self.assertEqual([each for each in [None, *keys] if selection.has(JobId("t", 0, 0), "", each)], [key])
+        self.assertEqual(JobSelection.parse(None, None, long.decode()).key, key_name(long))

@@ -6,19 +6,22 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.records.job_selection import ALL_JOBS, JobId, JobSelection
 from nebula.records.letters import failure_of
+from nebula.records.record import Record
 from nebula.records.resends import ResendProgress
 
 TIER = "quick"
 
 SELECTIONS = (
     *(JobSelection(error=text) for text in ("HTTP", "404", "=é ~@1")),
+    *(JobSelection.parse(None, error, key) for error in (None, "404") for key in ("k0", "k1")),
     *(JobSelection.parse(ids, None) for ids in (["t-0@1"], ["t-0@1", "t-0@2"])),
 )
 
 
-def headers(group, offset, error):
+def letter_at(position, group, offset, error):
     facts = {"topic": "t", "partition": 0, "offset": offset, "group": group, "error": error}
-    return [(f"dead.{name}", str(fact).encode()) for name, fact in facts.items()]
+    headers = [(f"dead.{name}", str(fact).encode()) for name, fact in facts.items()]
+    return Record(position, 0, b"k%d" % (offset % 3), b"", headers)
 
 
 class ProgressTests(SynchronousTestCase):
@@ -26,11 +29,11 @@ class ProgressTests(SynchronousTestCase):
         """Send the selected letters; with `limit`, the resend is interrupted after so many."""
 
         def is_wanted(name, offset, error):
-            return group in (None, name) and jobs.has(JobId("t", 0, offset), error)
+            return group in (None, name) and jobs.has(JobId("t", 0, offset), error, b"k%d" % (offset % 3))
 
         progress = ResendProgress(*self.commit, group, jobs)
         unread = list(enumerate(self.letters))[progress.start :]
-        selected = [offset for offset, letter in unread if progress.select(offset, headers(*letter))]
+        selected = [offset for offset, letter in unread if progress.select(letter_at(offset, *letter))]
         sent = selected[:limit]
         self.commit = progress.to_commit(len(self.letters) if sent == selected else sent[-1] + 1)
         self.assertEqual(sent, [offset for offset in self.left() if is_wanted(*self.letters[offset])][:limit])
@@ -49,8 +52,8 @@ class ProgressTests(SynchronousTestCase):
                 self.resend(rng.choice("ab"), rng.choice((1, 2, None)), rng.choice(SELECTIONS))
                 self.resend(rng.choice(("a", "b", "", None)), rng.choice((1, 2, None)))
                 progress = ResendProgress(*self.commit)
-                later = [(index, headers(*self.letters[index])) for index in range(progress.start, len(self.letters))]
-                left = [offset for offset, each in later if not progress.was_resent(offset, failure_of(each), each)]
+                later = [letter_at(index, *self.letters[index]) for index in range(progress.start, len(self.letters))]
+                left = [each.offset for each in later if not progress.was_resent(each, failure_of(each.headers))]
                 self.assertEqual(left, self.left())
             self.resend(None)
             self.assertEqual(self.commit, (len(self.letters), ""))

@@ -63,8 +63,9 @@ PARAMETERS: Mapping[str, Collection[str]] = {
     "group-delete": ("group",), "node-yield": ("node",), "node-drain": ("node", "fewer"), "node-remove": ("node",),
     "chaos": ("do", "node", "other", "seconds"), "right-add": UsedRuleRow.__required_keys__,
     "group-pause": ("group", "seconds"), "group-resume": ("group",),
-    **dict.fromkeys(("job-retry", "job-discard"), ("group", "jobs", "error", "all")),
-    "job-resend": ("group", "jobs", "error", "all", "all_groups"),
+    "job-retry": ("group", "jobs", "error", "key", "all"),
+    "job-discard": ("group", "jobs", "error", "key", "all", "state"),
+    "job-resend": ("group", "jobs", "error", "key", "all", "all_groups"),
     "right-remove": UsedRuleRow.__required_keys__,
 }  # fmt: skip
 """The parameters of each action, besides `preview` and `plan`. A misspelt one is refused,

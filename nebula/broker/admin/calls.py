@@ -12,9 +12,9 @@ from nebula.broker.admin.tables import BadRequest
 from nebula.broker.calls.declaration import CALL_NUMBER, LEADER_TERM, READ_ONLY, ReceiverChecks, peer_call
 from nebula.broker.tiers.partition import PartitionTierStatus
 from nebula.cluster.access.acls import Rule
-from nebula.levels import RELAYED_REQUESTS
+from nebula.levels import JOB_KEYS, RELAYED_REQUESTS
 from nebula.model import NotLeading, Offset
-from nebula.records.job_selection import JobSelection, ListedState
+from nebula.records.job_selection import JobSelection, ListedState, UnkeyedSelection, WaitingState
 from nebula.storage import CorruptLog, NotLocal
 
 PAGE_S = 2.0
@@ -31,12 +31,15 @@ class JobCounts(NamedTuple):
     next_due_s: float | None
 
 
+RecordForm = Literal["short", "decoded", "raw"]
+
+
 class JobQuery(NamedTuple):
     """The jobs of a list."""
 
     group: str
     jobs: JobSelection
-    form: Literal["short", "decoded", "raw"]
+    form: RecordForm
     """The form of their records; `short` leaves them out."""
 
 
@@ -49,6 +52,45 @@ class JobPart(NamedTuple):
     partition: int
     commit: tuple[Offset, str] | None
     """The offset and metadata of a consumer group or, for dead letters, of their resends."""
+
+
+class KeyTally(NamedTuple):
+    """The keys of some jobs of one part."""
+
+    keys: list[tuple[str | None, int, int]]
+    """The name of each key, the number of its jobs, and the timestamp of its oldest."""
+    omitted: int
+    """The jobs of further keys, none of which has more than any of `keys`."""
+    next: int | None
+    """The position at which more jobs may follow."""
+
+
+class PartitionDiscard(NamedTuple):
+    """The jobs to discard in one partition of a queue."""
+
+    group: str
+    jobs: JobSelection
+    states: list[WaitingState]
+    topic: str
+    topic_id: str
+    partition: int
+    ranges: list[tuple[Offset, Offset]]
+    """The offsets to search, in order."""
+    splits: int
+    """The spans that the earlier steps of a preview would add to the state."""
+
+
+class DiscardStep(NamedTuple):
+    """The result of one step of a `PartitionDiscard`."""
+
+    jobs: int
+    ranges: list[tuple[Offset, Offset]]
+    """The offsets among which these jobs are."""
+    rest: list[tuple[Offset, Offset]]
+    """The ranges that are left for the next step."""
+    splits: int
+    is_full: bool
+    """Whether the state has no space for the next job."""
 
 
 class LocalTransactions(TypedDict):
@@ -103,8 +145,25 @@ def describe_queue_limits(group: str, /) -> list[str]:
 
 
 @peer_call("read_jobs", READ_ONLY, NotHere, NotLeading, timeout_s=6.0)
+def read_unkeyed_jobs(
+    query: tuple[str, UnkeyedSelection, RecordForm], part: JobPart, start: int, count: int, /
+) -> tuple[list[JobRow], int | None]:
+    """Like `read_keyed_jobs`, but without the keys, which a node of 0.7.0 would show to any user."""
+
+
+@peer_call("read_keyed_jobs", READ_ONLY, NotHere, NotLeading, since=JOB_KEYS, timeout_s=6.0)
 def read_jobs(query: JobQuery, part: JobPart, start: int, count: int, /) -> tuple[list[JobRow], int | None]:
     """Up to `count` jobs in a partition that the receiver leads, and the position at which more may follow."""
+
+
+@peer_call("count_job_keys", READ_ONLY, NotHere, NotLeading, since=JOB_KEYS, timeout_s=6.0)
+def count_job_keys(query: JobQuery, part: JobPart, start: int, seconds: float, /) -> KeyTally:
+    """The keys of the jobs that the receiver reads within some seconds, in a partition that it leads."""
+
+
+@peer_call("discard_jobs", LEADER_TERM, NotHere, NotLeading, since=JOB_KEYS)
+def discard_jobs(request: PartitionDiscard, execute: bool, /) -> DiscardStep:
+    """Count or discard the first selected jobs that wait in a queue's partition, which the receiver leads."""
 
 
 @peer_call("relay", ReceiverChecks("the producer's epoch and sequence number"), timeout_s=5.0)

@@ -217,7 +217,6 @@ class Console(NodeService):
             failures=self._failures,
             check=check,
             audit=self._authorizer.audit,
-            clock=self._clock,
         )
         actions = Actions(
             snapshot=snapshot,

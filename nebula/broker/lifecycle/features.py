@@ -11,10 +11,19 @@ from functools import partial
 from typing import Any, Generic, Protocol, TypeVar, cast
 
 from nebula.broker.admin import queues
-from nebula.broker.admin.calls import count_jobs, describe_queue_limits, list_open_transactions, read_jobs
+from nebula.broker.admin.calls import (
+    count_job_keys,
+    count_jobs,
+    describe_queue_limits,
+    discard_jobs,
+    list_open_transactions,
+    read_jobs,
+    read_unkeyed_jobs,
+)
 from nebula.broker.admin.chaos import Chaos
 from nebula.broker.admin.console import Console
 from nebula.broker.admin.console_users import ConsoleUsers, http_caller
+from nebula.broker.admin.jobs.discarding import JobDiscarder
 from nebula.broker.admin.jobs.reading import JobReader
 from nebula.broker.admin.partition_search import PartitionSearcher
 from nebula.broker.admin.relay import KafkaRelay
@@ -285,6 +294,9 @@ def console(node: NodeParts) -> Console:
     reader = JobReader(node.replicas, counter, find_feature(node, schedules), searcher, node.env.clock, broker.turns)
     count_jobs.serve(calls, counter.count)
     read_jobs.serve(calls, reader.read)
+    read_unkeyed_jobs.serve(calls, reader.read_unkeyed)
+    count_job_keys.serve(calls, reader.count_keys)
+    discard_jobs.serve(calls, JobDiscarder(reader, counter, broker.shares, node.env.clock, broker.turns).step)
     describe_queue_limits.serve(calls, broker.shares.reached_limits)
     return console
 

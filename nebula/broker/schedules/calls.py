@@ -10,8 +10,9 @@ from nebula.broker.kafka.calls import APPEND_ERRORS
 from nebula.broker.schedules.types import RecentDeliveries, RetryAction, RetryCount, ScheduleStatus, SteeringStep
 from nebula.cluster.producers import ProducerError
 from nebula.cluster.transactions import TransactionRefused
+from nebula.levels import JOB_KEYS
 from nebula.model import NotLeading, Offset
-from nebula.records.job_selection import JobSelection
+from nebula.records.job_selection import JobSelection, UnkeyedSelection
 
 TransactionAction = Literal["begin", "commit", "abort"]
 CALL_S = 5.0
@@ -56,6 +57,15 @@ def count_retry_errors(topic: str, /) -> list[RetryCount]:
 
 
 @peer_call("steer_retries", LEADER_TERM, *APPEND_ERRORS)
-def steer_retries(topic: str, action: RetryAction, jobs: JobSelection, start: Offset, end: Offset, /) -> SteeringStep:
+def steer_retries(
+    topic: str, action: RetryAction, jobs: UnkeyedSelection, start: Offset, end: Offset, /
+) -> SteeringStep:
     """Count, run or discard some of the selected retries between two offsets of a schedule topic.
     With a negative `end`, nothing changes, and the result has the offsets of the first step."""
+
+
+@peer_call("steer_keyed_retries", LEADER_TERM, *APPEND_ERRORS, since=JOB_KEYS)
+def steer_keyed_retries(
+    topic: str, action: RetryAction, jobs: JobSelection, start: Offset, end: Offset, /
+) -> SteeringStep:
+    """Like `steer_retries`, for a selection with a key."""

@@ -102,7 +102,9 @@ class RetryLabels:
         """The number of selected retries; None if only their records can tell."""
         kinds = self._kinds.values()
         verdicts = [_is_selected(each, selection.error) for each in kinds]
-        if selection.ranges is not None or None in verdicts or pending != sum(each.retries for each in kinds):
+        if selection.ranges is not None or selection.key is not None:
+            return None
+        if None in verdicts or pending != sum(each.retries for each in kinds):
             return None
         return sum(each.retries for each, verdict in zip(kinds, verdicts, strict=True) if verdict)
 

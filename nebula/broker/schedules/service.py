@@ -30,6 +30,7 @@ from nebula.broker.schedules.calls import (
     get_recent_deliveries,
     get_schedule_rules,
     get_schedule_status,
+    steer_keyed_retries,
     steer_retries,
 )
 from nebula.broker.schedules.scheduler import Scheduler, unknown_status
@@ -39,6 +40,7 @@ from nebula.broker.schedules.types import RecentDeliveries, ScheduleStatus
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.errors.words import format_count, format_duration
 from nebula.model import DecodeError, NebulaError, NotLeading, TopicPartition
+from nebula.records.job_selection import JobSelection
 from nebula.records.schedules import schedule_topic, target_of
 
 MAX_LISTED = 1000
@@ -69,7 +71,10 @@ class Schedules(NodeService, ClusterListener):
         get_schedule_rules.serve(self._calls, partial(self._local_status, recurring=True))
         get_recent_deliveries.serve(self._calls, lambda name, after: self._require_scheduler(name).deliveries(after))
         count_retry_errors.serve(self._calls, lambda name: self.steering(name).counts())
-        steer_retries.serve(self._calls, lambda name, *step: self.steering(name).step(*step))
+        steer_keyed_retries.serve(self._calls, lambda name, *step: self.steering(name).step(*step))
+        steer_retries.serve(
+            self._calls, lambda name, action, jobs, *step: self.steering(name).step(action, JobSelection(*jobs), *step)
+        )
 
     def topic_changed(self, name: str) -> None:
         if target_of(name) and not self._stopped:

@@ -24,7 +24,7 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.process.clock import DatedClock, pause
 from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.schedules.batching import PlainRow
-from nebula.broker.schedules.calls import steer_retries
+from nebula.broker.schedules.calls import steer_keyed_retries, steer_retries
 from nebula.broker.schedules.index import ENTRIES_PER_SLICE, OFFSET_SHIFT, Entry, due_of, label_of, offset_of
 from nebula.broker.schedules.log_reader import size_of
 from nebula.broker.schedules.scheduler import INTERVAL_S, Scheduler
@@ -35,7 +35,7 @@ from nebula.records.batch import read_header
 from nebula.records.job_selection import ALL_JOBS, JobId, JobSelection
 from nebula.records.record import Record, build_batch
 from nebula.records.retries import RetryState, brought_forward, retry_topic
-from nebula.records.schedules import Schedule
+from nebula.records.schedules import KEY, Schedule
 from nebula.storage import CorruptLog
 
 T = TypeVar("T")
@@ -93,6 +93,14 @@ class RetrySteering:
         selected = sorted(found)
         following = [*selected[count:], *entries[size:]]
         return [found[each] for each in selected[:count]], following[0] >> OFFSET_SHIFT if following else None
+
+    async def scan(self, selection: JobSelection, start: Offset) -> AsyncIterator[tuple[Offset, WaitingRetry | None]]:
+        """The offsets of the schedules from `start` on, each with its retry if that is selected."""
+        await self._wait_for_index(end := self._replica.high_watermark)
+        while entries := await self._in_log_order(start, end, self._index.labels.filter(selection)):
+            async for found in self._read(entries, selection):
+                yield found
+            start = offset_of(entries[-1]) + 1
 
     async def step(
         self, action: RetryAction, selection: JobSelection, start: Offset, end: Offset, save: SaveRetries | None = None
@@ -232,13 +240,16 @@ async def ask_for_step(
     if topic is None or cluster.state.topics.retries_of(group) is None:
         return SteeringStep(0, 0, 0)
     start, end = (0, -1) if last is None else last[1:]
-    return await cluster.ask_leader(topic.partitions[0].group, steer_retries, topic.name, action, jobs, start, end)
+    raft_group = topic.partitions[0].group
+    if jobs.key is None:
+        return await cluster.ask_leader(raft_group, steer_retries, topic.name, action, jobs[:2], start, end)
+    return await cluster.ask_leader(raft_group, steer_keyed_retries, topic.name, action, jobs, start, end)
 
 
 def _selected(entry: Entry, record: Record, selection: JobSelection) -> WaitingRetry | None:
     """Decode a retry. Any other schedule is never selected: the topic may be a user's own."""
     state = RetryState.of(record.headers)
-    if state is not None and selection.has(JobId(*state[:3]), state.error):
+    if state is not None and selection.has(JobId(*state[:3]), state.error, dict(record.headers).get(KEY)):
         with suppress(InvalidBatch):
             if (schedule := Schedule.of(record)).rule is None:
                 return WaitingRetry(entry, record, schedule, state)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
@@ -13,29 +15,39 @@ from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.doctor.restricted_queues import describe_restrictions
 from nebula.cli.output import note_if_slow, output_option, printable, show, show_one
-from nebula.errors.words import format_count
-from nebula.records.job_selection import LISTED_STATES, JobSelection, ListedState
+from nebula.errors.words import format_count, format_duration
+from nebula.records.job_selection import (
+    LISTED_STATES,
+    MAX_TOP_KEYS,
+    WAITING_STATES,
+    JobSelection,
+    ListedState,
+    WaitingState,
+)
 
 if TYPE_CHECKING:
-    from nebula.client import JobInfo, JobPage
+    from nebula.client import JobInfo, JobKeyCount, JobPage
 
 F = TypeVar("F", bound=Callable[..., Any])
 AT = "nebula.cli.commands.jobs:"
 COMMANDS = {
-    "list": (AT + "list_", "List a group's running, retrying, dead and ready jobs, summed up by error."),
+    "list": (AT + "list_", "List a group's running, retrying, dead and ready jobs, summed up by error and by key."),
     "describe": (AT + "describe", "Show a job's record, attempts, last error and next attempt."),
     "retry": (AT + "retry", "Run waiting retries now."),
-    "discard": (AT + "discard", "Delete waiting retries, or skip jobs of a consumer group."),
+    "discard": (AT + "discard", "Delete retrying or ready jobs, or skip jobs of a consumer group."),
     "resend": (AT + "resend", "Send dead letters back to their group."),
 }
-VALUE_COLUMNS, ERROR_COLUMNS = 30, 60
-HIDDEN = "errors and records are left out: they need read on the topic, and the node setting console_values"
+KEY_COLUMNS, VALUE_COLUMNS, ERROR_COLUMNS = 30, 30, 60
+DESCRIBED_BYTES = 2000
+"""The part of a key, a value or a header that `describe` prints in a table."""
+HIDDEN = "errors, keys and records are left out: they need read on the topic, and the node setting console_values"
 SLOW = "still working; after an interruption, the command can be repeated"
 
 group_argument = click.argument("group", shell_complete=names.groups)
 error_option = click.option(
     "--error", metavar="TEXT", help="Only jobs whose last error contains TEXT. With a leading =, it is the whole error."
 )
+key_option = click.option("--key", metavar="KEY", help="Only jobs with this key, as `nebula job list` shows it.")
 all_groups_option = click.option(
     "--all-groups", is_flag=True, help="Publish to the original topics, even if other groups get the records again."
 )
@@ -49,15 +61,19 @@ def job() -> None:
     """
 
 
-def _validate(ids: tuple[str, ...], error: str | None) -> None:
+def _validate(ids: tuple[str, ...], error: str | None, key: str | None, state: WaitingState | None = None) -> None:
     try:
-        JobSelection.parse(ids or None, error)
+        JobSelection.parse(ids or None, error, key).discarded_states(state)
     except ValueError as invalid:
         raise click.UsageError(printable(invalid)) from None
 
 
+def _iso_time(time: datetime | None) -> str | None:
+    return None if time is None else f"{time:%Y-%m-%dT%H:%M:%SZ}"
+
+
 def _fields(found: JobInfo) -> dict[str, Any]:
-    due = found.next_attempt and f"{found.next_attempt:%Y-%m-%dT%H:%M:%SZ}"
+    due = _iso_time(found.next_attempt)
     return {"id": found.id, "state": found.state, "attempts": found.attempts, "next_attempt": due}
 
 
@@ -70,6 +86,14 @@ def _shortened(text: str | None, columns: int) -> str | None:
 @group_argument
 @click.option("--state", type=click.Choice(LISTED_STATES), help="Only jobs in this state.")
 @error_option
+@key_option
+@click.option(
+    "--top-keys",
+    type=click.IntRange(0, MAX_TOP_KEYS),
+    default=5,
+    metavar="N",
+    help="Sum up the N keys with the most jobs in each state (5). This reads jobs for up to 2 s.",
+)
 @click.option("--limit", type=click.IntRange(0, 100_000), default=20, metavar="N", help="List at most N jobs (20).")
 @click.option("--cursor", metavar="CURSOR", help="Continue an earlier list, which has named this cursor.")
 @brokers_option
@@ -78,24 +102,32 @@ def list_(
     group: str,
     state: ListedState | None,
     error: str | None,
+    key: str | None,
+    top_keys: int,
     limit: int,
     cursor: str | None,
     brokers: BrokerList,
     output: str,
 ) -> int:
-    """List the unfinished jobs of GROUP, after their sums by state and by error.
+    """List the unfinished jobs of GROUP, after their sums by state, by error and by key.
 
-    Errors and values need the permission to read the topic. The exit status is 1 if jobs may be missing.
+    Errors, keys and values need the permission to read the topic. The exit status is 1 if jobs may be missing.
     """
-    _validate((), error)
+    _validate((), error, key)
     with connect(brokers) as client:
-        page = client.list_jobs(group, state=state, error=error, limit=limit, cursor=cursor)
+        keys = top_keys if cursor is None else 0
+        page = client.list_jobs(group, state=state, error=error, key=key, top_keys=keys, limit=limit, cursor=cursor)
         restrictions = describe_restrictions(client, group) if output == "table" and cursor is None else []
     if output == "json":
         jobs = [
-            _fields(each) | {"worker": each.worker, "preview": each.preview, "error": each.error} for each in page.jobs
+            _fields(each) | {"worker": each.worker, "key": each.key, "preview": each.preview, "error": each.error}
+            for each in page.jobs
         ]
-        show_one(page._asdict() | {"jobs": jobs, "errors": [each._asdict() for each in page.errors]}, output)
+        sums = {
+            "errors": [each._asdict() for each in page.errors],
+            "keys": [each._asdict() | {"oldest": _iso_time(each.oldest)} for each in page.keys],
+        }
+        show_one(page._asdict() | {"jobs": jobs} | sums, output)
     else:
         if cursor is None:
             _show_sums(group, page, restrictions or [])
@@ -120,11 +152,21 @@ def _show_sums(group: str, page: JobPage, restrictions: list[str]) -> None:
         rows = zip(errors, texts, strict=True)
         show([{"jobs": each.jobs, "state": each.state, "error": text} for each, text in rows], "table")
         click.echo()
+    if any(each.key is not None for each in page.keys):
+        show(list(map(_key_row, page.keys)), "table")
+        click.echo(f"{printable(page.keys_incomplete)}\n" if page.keys_incomplete else "")
+
+
+def _key_row(count: JobKeyCount) -> dict[str, Any]:
+    age = count.oldest and format_duration(max(0.0, (datetime.now(UTC) - count.oldest).total_seconds()))
+    return count._asdict() | {"key": count.key or "(no key)", "oldest": age}
 
 
 def _show_jobs(page: JobPage) -> None:
+    has_keys = any(each.key is not None for each in page.jobs)
     rows = [
         _fields(each)
+        | ({"key": _shortened(each.key, KEY_COLUMNS)} if has_keys else {})
         | {"value": _shortened(each.preview, VALUE_COLUMNS), "error": _shortened(each.error, ERROR_COLUMNS)}
         for each in page.jobs
     ]
@@ -140,7 +182,7 @@ def _show_jobs(page: JobPage) -> None:
 @output_option
 def describe(group: str, job_id: str, brokers: BrokerList, output: str) -> None:
     """Show the record, the attempts, the last error and the next attempt of JOB, such as mails-0@17."""
-    _validate((job_id,), None)
+    _validate((job_id,), None, None)
     with connect(brokers) as client:
         found = client.describe_job(group, job_id)
     if found is None:
@@ -148,21 +190,29 @@ def describe(group: str, job_id: str, brokers: BrokerList, output: str) -> None:
     row, record = _fields(found) | {"worker": found.worker, "error": found.error}, found.record
     if record is None:
         click.echo(HIDDEN, err=True)
+    elif output == "json":
+        row |= {"timestamp": record.timestamp, "key": record.key, "value": record.value, "headers": record.headers}
     else:
-        headers = [f"{name}={printable(value or b'')}" for name, value in record.headers] or None
-        row |= {"timestamp": record.timestamp, "key": record.key, "value": record.value}
-        row["headers"] = record.headers if output == "json" else headers
+        row |= {"timestamp": record.timestamp, "key": _excerpt(record.key), "value": _excerpt(record.value)}
+        row["headers"] = [f"{name}={_excerpt(value or b'')}" for name, value in record.headers] or None
     show_one(row | {"traceback": found.traceback} if output == "json" else row, output)
     if found.traceback and output != "json":
         click.echo("\n".join(["", *map(printable, found.traceback.splitlines())]))
 
 
+def _excerpt(data: bytes | None) -> str | None:
+    if data is None or len(data) <= DESCRIBED_BYTES:
+        return None if data is None else printable(data)
+    return f"{printable(data[:DESCRIBED_BYTES])}... ({len(data):,} bytes; -o json prints all)"
+
+
 def selection_options(command: F) -> F:
-    """The parameters `group`, `ids`, `error`, `is_all`, `yes` and `brokers`."""
+    """The parameters `group`, `ids`, `error`, `key`, `is_all`, `yes` and `brokers`."""
     for decorator in (
         brokers_option,
         click.option("--yes", is_flag=True, help="Change the jobs. Without --yes, only count them."),
         click.option("--all", "is_all", is_flag=True, help="Select all jobs."),
+        key_option,
         error_option,
         click.argument("ids", metavar="[JOB]...", nargs=-1),
         group_argument,
@@ -171,12 +221,14 @@ def selection_options(command: F) -> F:
     return command
 
 
-def _selection(ids: tuple[str, ...], error: str | None, is_all: bool, yes: bool) -> dict[str, Any]:
+def _selection(
+    ids: tuple[str, ...], error: str | None, key: str | None, is_all: bool, state: WaitingState | None = None
+) -> dict[str, Any]:
     """The arguments of the client's methods."""
-    if bool(ids) + (error is not None) + is_all != 1:
-        raise click.UsageError("select the jobs in one way: by their IDs, with --error, or with --all")
-    _validate(ids, error)
-    return {"jobs": ids or None, "error": error, "all": is_all, "dry_run": not yes}
+    if bool(ids) + (error is not None or key is not None) + is_all != 1:
+        raise click.UsageError("select the jobs in one way: by their IDs, with --error and --key, or with --all")
+    _validate(ids, error, key, state)
+    return {"jobs": ids or None, "error": error, "key": key, "all": is_all}
 
 
 def _conclude(count: int, ids: tuple[str, ...], yes: bool, kind: str, effect: str) -> int:
@@ -197,46 +249,93 @@ def _announce(count: int, yes: bool, effect: str) -> None:
 
 @click.command()
 @selection_options
-def retry(group: str, ids: tuple[str, ...], error: str | None, is_all: bool, yes: bool, brokers: BrokerList) -> int:
+def retry(
+    group: str, ids: tuple[str, ...], error: str | None, key: str | None, is_all: bool, yes: bool, brokers: BrokerList
+) -> int:
     """Run waiting retries of the queue GROUP now. In a paused queue, they run when it is resumed.
 
     For dead letters, use `nebula job resend`.
     """
-    selection = _selection(ids, error, is_all, yes)
+    selection = _selection(ids, error, key, is_all)
     with connect(brokers) as client, note_if_slow(SLOW):
-        count = client.retry_jobs(group, **selection)
+        count = client.retry_jobs(group, dry_run=not yes, **selection)
     _announce(count, yes, "made due now")
     return _conclude(count, ids, yes, "stored retry", "run them")
 
 
+def _parse_plan(_context: click.Context, _option: click.Parameter, text: str | None) -> dict[str, int] | None:
+    if text is None:
+        return None
+    if not re.fullmatch(r"[^:,]+:[0-9]{1,18}(,[^:,]+:[0-9]{1,18})*", text):
+        raise click.BadParameter("it must be the plan that this command prints without --yes")
+    return {name: int(end) for name, end in (each.split(":") for each in text.split(","))}
+
+
 @click.command()
 @selection_options
-def discard(group: str, ids: tuple[str, ...], error: str | None, is_all: bool, yes: bool, brokers: BrokerList) -> int:
-    """Delete waiting retries of the queue GROUP. Their jobs never run again, and leave no dead letters.
+@click.option(
+    "--state",
+    type=click.Choice(WAITING_STATES),
+    help="Only jobs in this state. By default, IDs and --key take both, and --error and --all only retrying jobs.",
+)
+@click.option("--plan", "offsets", metavar="PLAN", callback=_parse_plan, help="Only the jobs of an earlier preview.")
+def discard(
+    group: str,
+    ids: tuple[str, ...],
+    error: str | None,
+    key: str | None,
+    is_all: bool,
+    state: WaitingState | None,
+    offsets: dict[str, int] | None,
+    yes: bool,
+    brokers: BrokerList,
+) -> int:
+    """Delete retrying or ready jobs of the queue GROUP. They never run again, and leave no dead letters.
 
     In a consumer group whose workers are stopped, this skips the named jobs, and no others.
+    The exit status is 1 if selected jobs are left out.
     """
-    selection = _selection(ids, error, is_all, yes)
+    from nebula.client import JobPlan
+
+    selection = _selection(ids, error, key, is_all, state) | {"state": state}
     with connect(brokers) as client, note_if_slow(SLOW):
-        count = client.discard_jobs(group, **selection)
+        plan = client.plan_discard(group, **selection) if offsets is None else JobPlan(0, offsets)
+        count = plan.jobs
+        if offsets is not None or (yes and count):
+            count = client.discard_jobs(group, plan=plan, dry_run=not yes, **selection)
     _announce(count, yes, "discarded")
-    return _conclude(count, ids, yes, "job that can be discarded", "delete them for good")
+    if count < plan.jobs:
+        click.echo(f"{format_count(plan.jobs - count, 'other job')} started or became due meanwhile", err=True)
+    if plan.incomplete:
+        click.echo(printable(plan.incomplete), err=True)
+    status = _conclude(count, ids, yes, "job that can be discarded", "delete them for good")
+    if count and not yes and not ids and offsets is None:
+        text = ",".join(f"{name}:{end}" for name, end in plan.offsets.items())
+        click.echo(f"to leave later jobs alone, also add --plan {text}", err=True)
+    return status or int(bool(plan.incomplete))
 
 
 @click.command()
 @selection_options
 @all_groups_option
 def resend(
-    group: str, ids: tuple[str, ...], error: str | None, is_all: bool, all_groups: bool, yes: bool, brokers: BrokerList
+    group: str,
+    ids: tuple[str, ...],
+    error: str | None,
+    key: str | None,
+    is_all: bool,
+    all_groups: bool,
+    yes: bool,
+    brokers: BrokerList,
 ) -> int:
     """Send dead letters back to GROUP, from all dead letter topics. Fix the cause of the failures first.
 
     A queue gets them through its retry topic, and any other group through their own topics.
     If other groups read those, the command is refused without --all-groups.
     """
-    selection = _selection(ids, error, is_all, yes)
+    selection = _selection(ids, error, key, is_all)
     with connect(brokers) as client, note_if_slow(SLOW):
-        done = client.resend_jobs(group, all_groups=all_groups, **selection)
+        done = client.resend_jobs(group, all_groups=all_groups, dry_run=not yes, **selection)
     for topic, count in sorted(done.topics.items()):
         _announce(count, yes, f"sent back to {topic}, for all its groups" if all_groups else f"sent back to {group}")
     _announce(done.left, yes, "skipped, because the original record was deleted")

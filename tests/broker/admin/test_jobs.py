@@ -8,8 +8,16 @@ from unittest.mock import Mock
 from twisted.internet.defer import Deferred, maybeDeferred
 
 from nebula import wire
-from nebula.broker.admin.calls import count_jobs, describe_queue_limits, read_jobs
+from nebula.broker.admin.calls import (
+    count_job_keys,
+    count_jobs,
+    describe_queue_limits,
+    discard_jobs,
+    read_jobs,
+    read_unkeyed_jobs,
+)
 from nebula.broker.admin.jobs import listing
+from nebula.broker.admin.jobs.discarding import JobDiscarder
 from nebula.broker.admin.jobs.reading import JobReader
 from nebula.broker.admin.partition_search import PartitionSearcher
 from nebula.broker.admin.queues import QueueCounter
@@ -43,6 +51,9 @@ class JobCase(ConsoleCase):
         searcher = PartitionSearcher(node.replicas, JobsAtOnce(), hide=False)
         reader = JobReader(node.replicas, counter, self.schedules, searcher, node.clock, broker.turns)
         read_jobs.serve(node.peer_calls, reader.read)
+        read_unkeyed_jobs.serve(node.peer_calls, reader.read_unkeyed)
+        count_job_keys.serve(node.peer_calls, reader.count_keys)
+        discard_jobs.serve(node.peer_calls, JobDiscarder(reader, counter, broker.shares, node.clock, broker.turns).step)
         count_jobs.serve(node.peer_calls, counter.count)
         describe_queue_limits.serve(node.peer_calls, broker.shares.reached_limits)
         broker.operations.add(self.console.operations())
@@ -72,8 +83,8 @@ class JobCase(ConsoleCase):
         return ", ".join(f"{row['state']} {row['id'].removeprefix('orders-0@')}" for row in rows)
 
 
-class QueueTests(JobCase):
-    """Jobs 0 to 2 wait for retries, 3 to 5 are dead, and 6 and 7 are ready."""
+class QueueCase(JobCase):
+    """Jobs 0 to 2 have the key "k" and wait for retries, 3 to 5 are dead, and 6 and 7 are ready."""
 
     def setUp(self):
         super().setUp()
@@ -99,6 +110,16 @@ class QueueTests(JobCase):
                 append(node, "orders-dead", b"%d" % (offset + 3), headers=headers)
         self.audited.clear()
 
+    def audited_actions(self):
+        return [line for line in self.audited if line[0].endswith("Jobs")]
+
+    def order(self, text, resource="g", verb="discard"):
+        config = {"name": f"nebula.do/jobs/{verb}/g", "config_operation": 0, "value": text}
+        resources = [{"resource_type": 32, "resource_name": resource, "configs": [config]}]
+        return self.call("IncrementalAlterConfigs", 1, {"resources": resources, "validate_only": False})["responses"][0]
+
+
+class QueueTests(QueueCase):
     def test_pages(self):
         """If this failed, a job would be missing between two pages, or a filter would show other jobs."""
         self.patch(steering, "SEARCHED_RETRIES", 1)
@@ -143,7 +164,9 @@ class QueueTests(JobCase):
         allow_only(self.node, "describe group g", "describe topic orders", "describe topic orders-dead")
         pages = [self.page(), *(self.page(job=f"orders-0@{offset}") for offset in (1, 4, 7))]
         rows = [row for page in pages for row in page["rows"]]
-        self.assertEqual([(row["error"], row["preview"], row["record"]) for row in rows], [(None, None, None)] * 11)
+        self.assertEqual(
+            [(row["key"], row["error"], row["preview"], row["record"]) for row in rows], [(None,) * 4] * 11
+        )
         self.assertTrue(all(row["hidden"] for row in rows))
         self.assertEqual(pages[0]["errors"], [])
         self.assertEqual(self.assertRaises(BadRequest, self.page, error="404").status, 403)
@@ -163,7 +186,9 @@ class QueueTests(JobCase):
             self.act("job-resend", group="g", **selection)
         self.assertEqual(self.listed(), "retrying 0, dead 3, ready 6, ready 7, ready 2, ready 4, ready 5")
         self.assertEqual(self.page()["counts"], {"running": 0, "retrying": 1, "dead": 1, "ready": 5})
-        self.assertEqual(self.audited[:2], [("DiscardJobs", ["g", "by error"]), ("RetryJobs", ["g", "orders-0@2"])])
+        self.assertEqual(
+            self.audited_actions()[:2], [("DiscardJobs", ["g", "by error"]), ("RetryJobs", ["g", "orders-0@2"])]
+        )
 
     def test_a_confirmation_leaves_later_failures_alone(self):
         """If this failed, confirming the discard of 3 jobs would also delete those that have failed meanwhile."""
@@ -196,11 +221,6 @@ class QueueTests(JobCase):
         self.act("group-resume", group="g")
         self.pass_time()
         self.assertEqual(self.listed(), "dead 3, dead 4, dead 5, ready 6, ready 7, ready 2")
-
-    def order(self, text, resource="g"):
-        config = {"name": "nebula.do/jobs/discard/g", "config_operation": 0, "value": text}
-        resources = [{"resource_type": 32, "resource_name": resource, "configs": [config]}]
-        return self.call("IncrementalAlterConfigs", 1, {"resources": resources, "validate_only": False})["responses"][0]
 
     def test_actions_need_permissions(self):
         """If this failed, a user could delete the jobs of another's group."""

@@ -1,4 +1,4 @@
-"""Runs and discards a queue's waiting retries, skips a consumer group's jobs, and resends dead letters."""
+"""Runs and discards a queue's waiting jobs, skips a consumer group's jobs, and resends dead letters."""
 
 from __future__ import annotations
 
@@ -9,9 +9,11 @@ from typing import Literal, NamedTuple
 
 from attrs import define
 
+from nebula.broker.admin.calls import DiscardStep, PartitionDiscard, discard_jobs
 from nebula.broker.admin.failures import require_coordinator
-from nebula.broker.admin.jobs.listing import parse_selection
-from nebula.broker.admin.leader_calls import LeaderCalls, with_retries
+from nebula.broker.admin.jobs.listing import parse_selection, require_job_keys
+from nebula.broker.admin.leader_calls import LeaderCalls, LeaderMoving
+from nebula.broker.admin.partition_search import NotHere
 from nebula.broker.admin.record_actions import RecordActions
 from nebula.broker.admin.tables import ActionBody, ActionOutcome, BadRequest, planned_offsets, text
 from nebula.broker.admin.user_clients import TIMEOUT_S, UserClients
@@ -20,15 +22,14 @@ from nebula.broker.health.failures.service import FailureCounts
 from nebula.broker.health.monitoring.report_types import DetailedGroupReport
 from nebula.broker.kafka.auth.audit import Audit
 from nebula.broker.kafka.connection import Caller
-from nebula.broker.process.clock import Clock
 from nebula.broker.schedules.steering import ask_for_step
 from nebula.broker.schedules.types import RetryAction, SteeringStep
 from nebula.client.core.administration.jobs import JobCalls, skip_jobs
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.admission import TopicNotWritable
 from nebula.errors.words import format_count
-from nebula.model import NebulaError
-from nebula.records.job_selection import ALL_JOBS, JobSelection
+from nebula.model import NebulaError, Offset
+from nebula.records.job_selection import ALL_JOBS, JobSelection, WaitingState
 from nebula.records.retries import retry_topic
 
 JobVerb = Literal["retry", "discard", "resend"]
@@ -42,26 +43,52 @@ class JobRequest(NamedTuple):
     group: str
     jobs: JobSelection
     caller: Caller
+    state: WaitingState | None
+    """The only state from which a discard takes jobs, if one was named."""
 
     @classmethod
     def parse(cls, verb: JobVerb, body: ActionBody, caller: Caller) -> JobRequest:
         """:raises BadRequest: a parameter is not valid. A missing selection does not stand for all jobs."""
-        jobs = parse_selection(body.get("jobs"), body.get("error"))
+        jobs = parse_selection(body.get("jobs"), body.get("error"), body.get("key"))
         if (jobs == ALL_JOBS) != (body.get("all") is True):
-            raise BadRequest("The selection is not valid.", "Give exactly one of `jobs`, `error` and `all`.")
-        return cls(verb, text(body, "group"), jobs, caller)
+            raise BadRequest("The selection is not valid.", "Give either `jobs`, or `all`, or `error` and `key`.")
+        state = body.get("state") if verb == "discard" else None
+        try:
+            named = None if state is None else jobs.discarded_states(state)[0]
+        except ValueError as invalid:
+            raise BadRequest(f"The selection is not valid: {invalid}.") from None
+        return cls(verb, text(body, "group"), jobs, caller, named)
+
+    @property
+    def states(self) -> list[WaitingState]:
+        return self.jobs.discarded_states(self.state)
 
     def _ids(self) -> list[str]:
         return [str(each) for each in self.jobs.ids or ()]
 
+    def _filters(self) -> dict[str, str]:
+        return {name: value for name, value in (("error", self.jobs.error), ("key", self.jobs.key)) if value}
+
     def subjects(self) -> list[str]:
-        """The names for the audit log. An error is a part of a record, and is left out."""
-        return [self.group, *(self._ids() or ["all" if self.jobs.error is None else "by error"])]
+        """The names for the audit log. An error and a key are parts of a record, and are left out."""
+        selection = self._ids() or [f"by {name}" for name in self._filters()] or ["all"]
+        return [self.group, *selection, *filter(None, [self.state])]
 
     def command(self) -> str:
-        selection = self._ids() or (["--all"] if self.jobs.error is None else ["--error", self.jobs.error])
+        filters = [word for name, value in self._filters().items() for word in (f"--{name}", value)]
+        state = ["--state", self.state] if self.state else []
         confirmation = [] if self.verb == "discard" else ["--yes"]
-        return shlex.join(["nebula", "job", self.verb, self.group, *selection, *confirmation])
+        selection = self._ids() or filters or ["--all"]
+        return shlex.join(["nebula", "job", self.verb, self.group, *selection, *state, *confirmation])
+
+
+class DiscardCursor(NamedTuple):
+    """The place at which a step of a discard continues. See `PartitionDiscard`."""
+
+    topic: str
+    partition: int
+    ranges: list[tuple[Offset, Offset]]
+    splits: int
 
 
 @define(eq=False, repr=False, kw_only=True)
@@ -75,7 +102,6 @@ class JobActions:
     _failures: FailureCounts
     _check: Callable[[Caller, Operation, Resource, str], None]
     _audit: Audit
-    _clock: Clock
 
     async def step(self, request: JobRequest, last: SteeringStep | None, execute: bool) -> SteeringStep:
         """Run or preview the step of a retry or a discard that follows `last`. The first step changes nothing.
@@ -83,29 +109,73 @@ class JobActions:
         :raises BadRequest: the action is refused.
         :raises NebulaError: the step has failed, and can be repeated.
         """
-        verb, name, jobs, caller = request
-        self._check(caller, Operation.DESCRIBE, Resource.GROUP, name)
-        self._check(caller, Operation.ALTER_CONFIGS, Resource.GROUP, name)
+        verb, name, jobs, caller, _state = request
+        self._check_request(request)
         if self._cluster.state.topics.retries_of(name) is not None:
             self._check(caller, Operation.READ, Resource.TOPIC, retry_topic(name))
+            if "retrying" not in request.states:
+                return SteeringStep(0, 0, 0)
             change: RetryAction = "run" if verb == "retry" else "discard"
             action: RetryAction = change if execute else "count"
             try:
                 return await ask_for_step(self._cluster, name, action, jobs, last)
             except TopicNotWritable as refused:
                 raise BadRequest(f"The retries of {name} cannot be changed: {refused}.", "", 409) from refused
-        await require_coordinator(self._failures, name)
-        if (group := await self._calls.group(name, current=True)) is None:
-            raise BadRequest(f"There is no group {name!r}.", "", 404)
+        group = await self._group(name)
         if group.get("protocol") == "share":
             return SteeringStep(0, 0, 0)
         if execute and last is None:
             return SteeringStep(0, 0, 1)
         return SteeringStep(await self._skip(request, group, execute), 1, 1)
 
+    def _check_request(self, request: JobRequest) -> None:
+        self._check(request.caller, Operation.DESCRIBE, Resource.GROUP, request.group)
+        self._check(request.caller, Operation.ALTER_CONFIGS, Resource.GROUP, request.group)
+        if request.jobs.key is not None:
+            require_job_keys(self._cluster)
+
+    async def _group(self, name: str) -> DetailedGroupReport:
+        await require_coordinator(self._failures, name)
+        if (group := await self._calls.group(name, current=True)) is None:
+            raise BadRequest(f"There is no group {name!r}.", "", 404)
+        return group
+
+    async def partitions(self, request: JobRequest) -> list[tuple[str, int]]:
+        """The partitions of a queue in which jobs of a discard may wait. :raises BadRequest: it is refused."""
+        self._check_request(request)
+        if (group := await self._group(request.group)).get("protocol") != "share":
+            return []
+        found, ranges = list[tuple[str, int]](), request.jobs.ranges
+        for row in group["partitions"]:
+            tp = row["topic"], row["partition"]
+            is_named = request.jobs.error is None and (ranges is None or any(tp == each[:2] for each in ranges))
+            if is_named or row["topic"] == retry_topic(request.group):
+                self._check(request.caller, Operation.READ, Resource.TOPIC, row["topic"])
+                found += [tp] * (row["lag"] != 0)
+        return found
+
+    async def discard_step(self, request: JobRequest, cursor: DiscardCursor, execute: bool) -> DiscardStep:
+        """Run or preview a step of a discard in one partition of a queue. It raises the same errors as `step`."""
+        name, partition, ranges, splits = cursor
+        self._check_request(request)
+        require_job_keys(self._cluster)
+        self._check(request.caller, Operation.READ, Resource.TOPIC, name)
+        if (topic := self._cluster.topic(name)) is None or not 0 <= partition < len(topic.partitions):
+            raise BadRequest(f"There is no partition {name}-{partition}.", "", 409)
+        if topic.is_restoring:
+            raise BadRequest(f"The topic {name} is being restored.", "", 409)
+        discard = PartitionDiscard(
+            request.group, request.jobs, request.states, name, topic.topic_id, partition, ranges, splits
+        )
+        raft_group = await self._calls.led_group(name, partition)
+        try:
+            return await self._cluster.ask_leader(raft_group, discard_jobs, discard, execute)
+        except NotHere as error:
+            raise LeaderMoving(f"The jobs of {request.group} cannot be discarded: {error}.") from error
+
     async def _skip(self, request: JobRequest, group: DetailedGroupReport, execute: bool) -> int:
         """Commit some records of a consumer group as finished, and return the number of those that were not."""
-        verb, name, jobs, caller = request
+        verb, name, jobs, caller, _state = request
         if verb != "discard" or jobs.ids is None:
             remedy = f"To skip a job, stop the workers, and run `nebula job discard {shlex.quote(name)} JOB`."
             raise BadRequest(f"{name} is a consumer group, whose retries wait in its workers.", remedy, 409)
@@ -129,41 +199,45 @@ class JobActions:
 
     async def _act(self, verb: JobVerb, body: ActionBody, caller: Caller, execute: bool) -> ActionOutcome:
         request = JobRequest.parse(verb, body, caller)
-        audit = partial(self._audit.changed, caller, AUDIT_NAMES[verb], request.subjects())
+        outcome = await (self._resend if verb == "resend" else self._steer)(request, body, execute)
+        flag = " --all-groups" if verb == "resend" and body.get("all_groups") is True else ""
+        return outcome._replace(command=request.command() + flag)
+
+    async def _steer(self, request: JobRequest, body: ActionBody, execute: bool) -> ActionOutcome:
+        """With a plan, leave out the jobs that its preview has not found."""
+        verb, group, jobs, caller, state = request
+        self._check_request(request)
+        planned = planned_offsets(body)
+        done = await self._clients.run(
+            caller,
+            lambda core, _deadline: JobCalls(core.cluster, group, TIMEOUT_S).steer(
+                verb, jobs, not execute, state, planned, ACTION_S
+            ),
+        )
+        past = "was" if done.jobs == 1 else "were"
+        effect = f"{past if execute else 'would be'} {'discarded' if verb == 'discard' else 'made due now'}"
+        sentence = f"{format_count(done.jobs, 'job')} of {group} {effect}."
+        if done.incomplete:
+            sentence += f" {done.incomplete}"
+        elif not done.jobs:
+            sentence = f"{group} has no such waiting job."
+        warning = "A discarded job never runs again, and leaves no dead letter."
+        return ActionOutcome(
+            sentence, warning=warning if done.jobs and verb == "discard" else None, offsets=done.offsets
+        )
+
+    async def _resend(self, request: JobRequest, body: ActionBody, execute: bool) -> ActionOutcome:
+        _verb, group, jobs, caller, _state = request
+        audit = partial(self._audit.changed, caller, AUDIT_NAMES["resend"], request.subjects())
         try:
-            outcome = await (self._resend if verb == "resend" else self._steer)(request, body, execute)
+            topics = await self._clients.run(
+                caller, lambda core, _deadline: JobCalls(core.cluster, group, TIMEOUT_S).letter_topics(jobs)
+            )
+            outcome = await self._records.resend_letters(topics, group, jobs, body, caller, execute)
         except NebulaError as error:
             if execute:
                 audit(str(error) or error.code)
             raise
         if execute:
             audit()
-        flag = " --all-groups" if verb == "resend" and body.get("all_groups") is True else ""
-        return outcome._replace(command=request.command() + flag)
-
-    async def _steer(self, request: JobRequest, body: ActionBody, execute: bool) -> ActionOutcome:
-        """With a plan, leave out the jobs that have failed since its preview."""
-        count, until, planned = 0, self._clock.seconds() + ACTION_S, planned_offsets(body)
-        step = None if planned is None else SteeringStep(0, 0, planned.get("retries", 0))
-        while step is None or (step.start < step.end and self._clock.seconds() < until):
-            step = await with_retries(self._clock, partial(self.step, request, step, execute))
-            count += step.retries
-        past = "was" if count == 1 else "were"
-        verb = past if execute else "would be"
-        effect = "discarded" if request.verb == "discard" else "made due now"
-        sentence = f"{format_count(count, 'job')} of {request.group} {verb} {effect}."
-        if step.start < step.end:
-            sentence += " More may be waiting. The `nebula job` command covers any number."
-        elif not count:
-            sentence = f"{request.group} has no such waiting job."
-        warning = "A discarded job never runs again, and leaves no dead letter."
-        return ActionOutcome(
-            sentence, warning=warning if count and request.verb == "discard" else None, offsets={"retries": step.start}
-        )
-
-    async def _resend(self, request: JobRequest, body: ActionBody, execute: bool) -> ActionOutcome:
-        _verb, group, jobs, caller = request
-        topics = await self._clients.run(
-            caller, lambda core, _deadline: JobCalls(core.cluster, group, TIMEOUT_S).letter_topics()
-        )
-        return await self._records.resend_letters(topics, group, jobs, body, caller, execute)
+        return outcome

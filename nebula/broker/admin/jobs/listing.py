@@ -7,17 +7,20 @@ and a position in it. Jobs move while they are listed, and a list may therefore 
 from __future__ import annotations
 
 import re
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Iterator
+from heapq import nlargest
+from operator import itemgetter
 from typing import Literal, NamedTuple
 
 from attrs import define
 from twisted.internet.defer import Deferred, TimeoutError
 
-from nebula.broker.admin.calls import JobPart, JobQuery, read_jobs
+from nebula.broker.admin.calls import JobPart, JobQuery, KeyTally, count_job_keys, read_jobs, read_unkeyed_jobs
+from nebula.broker.admin.jobs.reading import MAX_TALLIED_KEYS
 from nebula.broker.admin.leader_calls import LeaderCalls
 from nebula.broker.admin.responses.groups import GroupFailures, GroupResponse, JobError
-from nebula.broker.admin.responses.jobs import JobRow, JobsResponse, JobTotals
+from nebula.broker.admin.responses.jobs import JobRow, JobsResponse, JobTotals, KeyRow
 from nebula.broker.admin.source import Query
 from nebula.broker.admin.tables import MAX_PAGE_ROWS, ROWS, BadRequest, number, query_text
 from nebula.broker.control.view import ClusterView
@@ -26,8 +29,9 @@ from nebula.broker.kafka.connection import Caller
 from nebula.broker.process.clock import Clock, with_timeout
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.errors.words import format_count
-from nebula.model import NebulaError
-from nebula.records.job_selection import ALL_JOBS, LISTED_STATES, JobSelection, ListedState
+from nebula.levels import JOB_KEYS
+from nebula.model import GroupID, NebulaError
+from nebula.records.job_selection import ALL_JOBS, LISTED_STATES, MAX_TOP_KEYS, JobSelection, ListedState
 from nebula.records.retries import retry_topic
 from nebula.records.schedules import schedule_topic
 
@@ -35,6 +39,9 @@ PAGE_S, PART_S = 1.0, 8.0
 """Seconds after which a page begins no further part, and the timeout of one part."""
 MAX_COUNTED_JOBS = 1000
 """The ready jobs up to which they are counted by reading. A page that is open asks once a second."""
+KEYS_S, MIN_KEYS_S = 2.0, 0.005
+"""Seconds for which a page counts keys, and the least that each part gets of them."""
+LEVEL_TOO_LOW = "Keys and ready jobs need a higher cluster level.", "Upgrade all nodes, then run `nebula upgrade`."
 _CURSOR = re.compile(r"([0-3])~([\w.-]{1,249})~([0-9]{1,9})~([0-9a-f]{1,40})")
 
 
@@ -54,21 +61,27 @@ class PartKey(NamedTuple):
 RUNNING, RETRYING, DEAD, READY = range(len(LISTED_STATES))
 
 
-def parse_selection(jobs: object, error: object) -> JobSelection:
+def parse_selection(jobs: object, error: object, key: object) -> JobSelection:
     """:raises BadRequest: the parameters are not a valid selection."""
     if jobs is not None and not isinstance(jobs, list):
         raise BadRequest(f"jobs is {jobs!r:.100}.", 'It must be a list, such as ["mails-0@17"].')
     try:
-        return JobSelection.parse(jobs, error)
+        return JobSelection.parse(jobs, error, key)
     except ValueError as invalid:
         raise BadRequest(f"The selection is not valid: {invalid}.") from None
+
+
+def require_job_keys(cluster: ClusterView) -> None:
+    """:raises BadRequest: nodes of an earlier release may be running, which know no keys."""
+    if not cluster.finalized(JOB_KEYS):
+        raise BadRequest(*LEVEL_TOO_LOW, 409)
 
 
 @define(eq=False, repr=False)
 class JobLister:
     """Lists a group's jobs.
 
-    A user who may describe the group and a topic sees its jobs. Errors and records need `read` on the topic.
+    A user who may describe the group and a topic sees its jobs. Errors, keys and records need `read` on the topic.
     """
 
     _cluster: ClusterView
@@ -78,14 +91,17 @@ class JobLister:
     _shows_values: bool
 
     async def page(self, group: GroupResponse, parameters: Query, reader: Caller) -> JobsResponse:
-        """:raises BadRequest: a parameter is not valid, or the reader may not search the errors."""
+        """:raises BadRequest: a parameter is not valid, or the reader may not search the errors or the keys."""
         failures, query, states = group["failures"], _job_query(group["group"], parameters), _states(parameters)
         assert failures is not None
         count, (first, start) = number(parameters, "rows", ROWS, 0, MAX_PAGE_ROWS), _parse_cursor(parameters)
         count = count if query.form == "short" else 1
         parts = sorted(key for key in self._parts(group, failures, query) if key >= first and key.state in states)
-        if query.jobs.error is not None:
-            self._require_errors({key.topic for key in parts}, reader)
+        top_keys = number(parameters, "top_keys", 0, 0, MAX_TOP_KEYS)
+        if query.jobs.key is not None:
+            require_job_keys(self._cluster)
+        if query.jobs.error is not None or query.jobs.key is not None:
+            self._require_contents({key.topic for key in parts}, reader)
         rows, problems, cursor = list[JobRow](), list(_uncounted(group, failures, states)), None
         has_schedules = group["queue"] is not None and (failures["waiting_retries"] or 0) > group["queue"]["delayed"]
         if has_schedules and "retrying" in states and self._cluster.state.topics.retries_of(query.group) is None:
@@ -98,8 +114,8 @@ class JobLister:
                 try:
                     found, position = await with_timeout(self._clock, PART_S, Deferred.fromCoroutine(reading))
                 except (NebulaError, TimeoutError) as error:
-                    found, position, reason = [], None, str(error).rstrip(".") or "its leader has not responded"
-                    problems.append(f"The {key.state} jobs in {key.topic}-{key.partition} are missing: {reason}.")
+                    found, position = [], None
+                    problems.append(_describe_missing(key, error))
                 rows += self._permitted(found, reader)
             if position is not None:
                 cursor = f"{key.rank}~{key.topic}~{key.partition}~{position:x}"
@@ -108,10 +124,13 @@ class JobLister:
         counted = None if first.topic or query.form != "short" else await self.count_ready(group, reader)
         if counted is not None:
             totals["ready"] = counted
+        keys, gaps = await self._count_keys(query, group, parts, reader) if top_keys else ([], [])
         return {
             "counts": totals,
             "ready_is_exact": counted is not None or not totals["ready"],
             "errors": [*failures["retry_errors"], *_letter_errors(failures)],
+            "keys": _top_keys(keys, top_keys),
+            "keys_incomplete": " ".join([*gaps, *(problems if top_keys else ())][:3]) or None,
             "letter_topics": failures["topics"],
             "rows": rows,
             "next": cursor,
@@ -144,6 +163,35 @@ class JobLister:
                 row["ready"] = counts[row["topic"], row["partition"]]
         return counts.total()
 
+    async def _count_keys(
+        self, query: JobQuery, group: GroupResponse, parts: list[PartKey], reader: Caller
+    ) -> tuple[list[KeyRow], list[str]]:
+        """Sum up the jobs by key, and say which are left out. The parts take turns, because time is limited."""
+        if not self._cluster.finalized(JOB_KEYS):
+            return [], [" ".join(LEVEL_TOO_LOW)]
+        pending = deque(
+            (key, 0) for key in parts if self._shows_values and self._may(reader, Operation.READ, key.topic)
+        )
+        gaps = [] if len(pending) == len(parts) else ["Keys need `read` on the topic, and the setting console_values."]
+        rows, counted, omitted, deadline = dict[str | None, KeyRow](), 0, 0, self._clock.seconds() + KEYS_S
+        while pending and (left_s := deadline - self._clock.seconds()) > 0:
+            seconds, (key, start) = max(MIN_KEYS_S, left_s / len(pending)), pending.popleft()
+            reading = self._tally(query, key, group["protocol"] == "share", start, seconds, reader)
+            try:
+                tally = await with_timeout(self._clock, PART_S, Deferred.fromCoroutine(reading))
+            except (NebulaError, TimeoutError) as error:
+                gaps.append(_describe_missing(key, error))
+                continue
+            counted += tally.omitted + sum(jobs for _name, jobs, _oldest_ms in tally.keys)
+            omitted += tally.omitted + _add_keys(rows, key.state, tally)
+            if tally.next is not None:
+                pending.append((key, tally.next))
+        if pending:
+            gaps.insert(0, f"Only {format_count(counted, 'job')} could be read in {KEYS_S:g} s, so keys may have more.")
+        elif omitted:
+            gaps.insert(0, f"There are more than {MAX_TALLIED_KEYS:,} keys, so each may have more jobs.")
+        return list(rows.values()), gaps
+
     def _parts(self, group: GroupResponse, failures: GroupFailures, query: JobQuery) -> Iterator[PartKey]:
         """The parts that may have selected jobs."""
         topics, retries, ranges = self._cluster.state.topics, retry_topic(query.group), query.jobs.ranges
@@ -160,24 +208,43 @@ class JobLister:
     async def _read(
         self, query: JobQuery, key: PartKey, is_queue: bool, start: int, count: int, reader: Caller
     ) -> tuple[list[JobRow], int | None]:
+        if (found := await self._locate(query, key, is_queue, reader)) is None:
+            return [], None
+        raft_group, part = found
+        if self._cluster.finalized(JOB_KEYS):
+            return await self._cluster.ask_leader(raft_group, read_jobs, query, part, start, count)
+        unkeyed = query.group, query.jobs[:2], query.form
+        rows, after = await self._cluster.ask_leader(raft_group, read_unkeyed_jobs, unkeyed, part, start, count)
+        return [{**row, "key": None} for row in rows], after
+
+    async def _tally(
+        self, query: JobQuery, key: PartKey, is_queue: bool, start: int, seconds: float, reader: Caller
+    ) -> KeyTally:
+        if (found := await self._locate(query, key, is_queue, reader)) is None:
+            return KeyTally([], 0, None)
+        return await self._cluster.ask_leader(found[0], count_job_keys, query, found[1], start, seconds)
+
+    async def _locate(
+        self, query: JobQuery, key: PartKey, is_queue: bool, reader: Caller
+    ) -> tuple[GroupID, JobPart] | None:
+        """The Raft group of a part, and the part as its leader needs it. None if its topic is gone."""
         topic, commit = self._cluster.topic(key.topic), None
         if topic is None or key.partition >= len(topic.partitions):
-            return [], None
+            return None
         if key.rank == DEAD:
             commit = (await self._calls.resent_offsets(key.topic)).get(key.partition, (0, ""))
         elif not is_queue and key.topic != schedule_topic(retry_topic(query.group)):
             commit = await self._calls.committed(query.group, key.topic, key.partition, reader)
         part = JobPart(key.state, key.topic, topic.topic_id, key.partition, commit)
-        raft_group = await self._calls.led_group(key.topic, key.partition)
-        return await self._cluster.ask_leader(raft_group, read_jobs, query, part, start, count)
+        return await self._calls.led_group(key.topic, key.partition), part
 
     def _may(self, reader: Caller, operation: Operation, topic: str) -> bool:
         return self._authorizer.may(reader, operation, Resource.TOPIC, topic)
 
-    def _require_errors(self, topics: set[str], reader: Caller) -> None:
-        """:raises BadRequest: the reader may not see the errors in these topics, which a filter would reveal."""
+    def _require_contents(self, topics: set[str], reader: Caller) -> None:
+        """:raises BadRequest: the reader may not see these topics' errors and keys, which a filter would reveal."""
         if not self._shows_values:
-            raise BadRequest("Errors are hidden, because the setting console_values is false.", "", 403)
+            raise BadRequest("Errors and keys are hidden, because the setting console_values is false.", "", 403)
         for topic in sorted(topics):
             if not self._may(reader, Operation.READ, topic):
                 raise BadRequest(self._authorizer.denied(reader, Operation.READ, Resource.TOPIC, topic), "", 403)
@@ -188,13 +255,23 @@ class JobLister:
             if self._shows_values and self._may(reader, Operation.READ, topic):
                 yield row
             elif self._may(reader, Operation.DESCRIBE, topic):
-                yield {**row, "hidden": True, "error": None, "preview": None, "record": None, "traceback": None}
+                yield {
+                    **row,
+                    "hidden": True,
+                    "key": None,
+                    "error": None,
+                    "preview": None,
+                    "record": None,
+                    "traceback": None,
+                }
 
 
 def _job_query(group: str, parameters: Query) -> JobQuery:
     job = query_text(parameters, "job")
     form: Literal["raw", "decoded"] = "raw" if query_text(parameters, "raw") == "1" else "decoded"
-    jobs = parse_selection([job] if job else None, query_text(parameters, "error") or None)
+    jobs = parse_selection(
+        [job] if job else None, query_text(parameters, "error") or None, query_text(parameters, "key") or None
+    )
     return JobQuery(group, jobs, form if job else "short")
 
 
@@ -228,6 +305,32 @@ def _uncounted(group: GroupResponse, failures: GroupFailures, states: tuple[str,
         yield f"The jobs in {format_count(group['queue']['uncounted'], 'partition')} could not be counted."
     if failures["uncounted"] and "dead" in states:
         yield f"The dead letters in {format_count(failures['uncounted'], 'partition')} are not counted yet."
+
+
+def _describe_missing(key: PartKey, error: Exception) -> str:
+    reason = str(error).rstrip(".") or "its leader has not responded"
+    return f"The {key.state} jobs in {key.topic}-{key.partition} are missing: {reason}."
+
+
+def _add_keys(rows: dict[str | None, KeyRow], state: ListedState, tally: KeyTally) -> int:
+    """Add a tally to the sums by key. Return the number of jobs whose keys are dropped, because they are too many."""
+    for name, jobs, oldest_ms in tally.keys:
+        new = KeyRow(key=name, running=0, retrying=0, dead=0, ready=0, oldest_ms=oldest_ms)
+        row = rows.setdefault(name, new)
+        row[state] += jobs
+        row["oldest_ms"] = min(row["oldest_ms"], oldest_ms)
+    smallest = sorted(rows.values(), key=_jobs_of)[:-MAX_TALLIED_KEYS] if len(rows) > MAX_TALLIED_KEYS else []
+    return sum(_jobs_of(rows.pop(row["key"])) for row in smallest)
+
+
+def _jobs_of(row: KeyRow) -> int:
+    return row["running"] + row["retrying"] + row["dead"] + row["ready"]
+
+
+def _top_keys(rows: list[KeyRow], count: int) -> list[KeyRow]:
+    """The `count` keys with the most jobs in each state, by the number of all their jobs."""
+    top = {row["key"]: row for state in LISTED_STATES for row in nlargest(count, rows, itemgetter(state)) if row[state]}
+    return sorted(top.values(), key=lambda row: (-_jobs_of(row), row["oldest_ms"]))
 
 
 def _totals(group: GroupResponse, failures: GroupFailures) -> JobTotals:

@@ -4,6 +4,9 @@
     jobs/preview/VERB/BODY              a report: a step of a dry run
     jobs/start/VERB/BODY                a report: the step from which an action starts
     jobs/VERB/GROUP, with a BODY        an order: a further step
+    jobs/partitions/BODY                a report: the partitions in which a discard may find further jobs
+    jobs/find/BODY                      a report: a step of the dry run in one of these
+    jobs/archive/GROUP, with a BODY     an order: a step of the discard in one of these
 
 VERB is `retry` or `discard`. BODY is a JSON object with the parameters of the console's action, and with the last step.
 """
@@ -13,9 +16,10 @@ from __future__ import annotations
 import json
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
-from typing import TypeVar
+from itertools import pairwise
+from typing import Any, TypeVar
 
-from nebula.broker.admin.jobs.actions import AUDIT_NAMES, JobActions, JobRequest, JobVerb
+from nebula.broker.admin.jobs.actions import AUDIT_NAMES, DiscardCursor, JobActions, JobRequest, JobVerb
 from nebula.broker.admin.tables import BadRequest
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.refusals import CallRefused
@@ -29,10 +33,12 @@ from nebula.broker.lifecycle.operations import (
     ReportRequest,
 )
 from nebula.broker.schedules.types import SteeringStep
+from nebula.levels import JOB_KEYS
 from nebula.wire import errors
 
 T = TypeVar("T")
 ParsedStep = tuple[JobRequest, SteeringStep | None]
+ParsedCursor = tuple[JobRequest, DiscardCursor]
 VERBS: tuple[JobVerb, ...] = "retry", "discard"
 CODES = {403: errors.GROUP_AUTHORIZATION_FAILED, 404: errors.GROUP_ID_NOT_FOUND, 503: errors.COORDINATOR_NOT_AVAILABLE}
 """Kafka's error codes by HTTP status."""
@@ -45,17 +51,18 @@ def job_operations(report: Callable[[str, Caller], Awaitable[object]], actions: 
         return _with_error_codes(report(f"jobs/{request.argument}", request.reader))
 
     def read_step(verb: JobVerb, is_start: bool, report_request: ReportRequest) -> Awaitable[SteeringStep]:
-        request, last = _parse(verb, *report_request)
+        request, last = _parse(verb, _read_step, *report_request)
         return _with_error_codes(actions.step(request, None if is_start else last, execute=is_start))
 
     def parse(verb: JobVerb, order: OrderRequest) -> ParsedStep:
-        request, last = _parse(verb, order.value, order.caller)
+        request, last = _parse(verb, _read_step, order.value, order.caller)
         return request._replace(group=order.argument), last
 
     async def run(parsed: ParsedStep) -> OrderResult:
         return OrderResult(await _with_error_codes(actions.step(*parsed, execute=True)))
 
     yield AdminReport("jobs/list/", ReportAcl.BY_CONTENT, page)
+    yield from _partition_operations(actions)
     for verb in VERBS:
         yield AdminReport(f"jobs/preview/{verb}/", ReportAcl.BY_CONTENT, partial(read_step, verb, False))
         yield AdminReport(f"jobs/start/{verb}/", ReportAcl.BY_CONTENT, partial(read_step, verb, True))
@@ -69,11 +76,53 @@ def job_operations(report: Callable[[str, Caller], Awaitable[object]], actions: 
         )
 
 
-def _parse(verb: JobVerb, text: str, caller: Caller) -> ParsedStep:
+def _partition_operations(actions: JobActions) -> Iterator[AdminOperation]:
+    """The operations that discard the jobs which wait in a queue's partitions."""
+
+    def partitions(request: ReportRequest) -> Awaitable[object]:
+        return _with_error_codes(actions.partitions(_parse("discard", _read_step, *request)[0]))
+
+    def find(request: ReportRequest) -> Awaitable[object]:
+        return _with_error_codes(actions.discard_step(*_parse("discard", _read_cursor, *request), execute=False))
+
+    def parse(order: OrderRequest) -> ParsedCursor:
+        request, cursor = _parse("discard", _read_cursor, order.value, order.caller)
+        return request._replace(group=order.argument), cursor
+
+    async def run(parsed: ParsedCursor) -> OrderResult:
+        step = await _with_error_codes(actions.discard_step(*parsed, execute=True))
+        return OrderResult(step._replace(ranges=[]))
+
+    yield AdminReport("jobs/partitions/", ReportAcl.BY_CONTENT, partitions)
+    yield AdminReport("jobs/find/", ReportAcl.BY_CONTENT, find)
+    yield AdminOrder(
+        name="jobs/archive/",
+        audit_name=AUDIT_NAMES["discard"],
+        parse=parse,
+        subjects=lambda parsed: parsed[0].subjects(),
+        run=run,
+        since=JOB_KEYS,
+        is_for_group=True,
+    )
+
+
+def _read_step(step: Any) -> SteeringStep | None:
+    return None if step is None else SteeringStep(*map(int, step))
+
+
+def _read_cursor(step: Any) -> DiscardCursor:
+    topic, partition, pairs, splits = step
+    ranges = [(int(first), int(end)) for first, end in pairs]
+    offsets = [0, *(offset for each in ranges for offset in each)]
+    if int(splits) < 0 or any(low > high for low, high in pairwise(offsets)):
+        raise ValueError(step)
+    return DiscardCursor(str(topic), int(partition), ranges, int(splits))
+
+
+def _parse(verb: JobVerb, read_step: Callable[[Any], T], text: str, caller: Caller) -> tuple[JobRequest, T]:
     try:
         body = dict(json.loads(text))
-        last = None if body.get("step") is None else SteeringStep(*map(int, body["step"]))
-        return JobRequest.parse(verb, body, caller), last
+        return JobRequest.parse(verb, body, caller), read_step(body.get("step"))
     except BadRequest as refused:
         raise _refusal(refused) from refused
     except (ValueError, TypeError, OverflowError, RecursionError):

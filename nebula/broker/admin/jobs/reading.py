@@ -1,13 +1,14 @@
-"""JobReader: lists the jobs of a group in one partition that this node leads."""
+"""JobReader: lists the jobs of a group in one partition that this node leads, and counts their keys."""
 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator
+from heapq import nlargest
 from typing import NamedTuple
 
 from attrs import define
 
-from nebula.broker.admin.calls import JobPart, JobQuery
+from nebula.broker.admin.calls import JobPart, JobQuery, KeyTally, RecordForm
 from nebula.broker.admin.partition_search import NotHere, PartitionSearcher, UncommittedRecords
 from nebula.broker.admin.queues import QueueCounter
 from nebula.broker.admin.responses.jobs import JobRow
@@ -20,15 +21,15 @@ from nebula.broker.schedules.steering import WaitingRetry
 from nebula.cluster.shares import RecordState
 from nebula.cluster.shares.records import ShareKey
 from nebula.cluster.shares.spans import UNBOUNDED
-from nebula.model import NotLeading, Offset, TopicPartition
+from nebula.model import InvalidBatch, NotLeading, Offset, TopicPartition
 from nebula.records.batch import walk
-from nebula.records.columns import records_between
+from nebula.records.columns import records_at
 from nebula.records.committed_progress import unfinished_of
 from nebula.records.committed_retries import decode_retries
-from nebula.records.job_selection import JobId, first_line
+from nebula.records.job_selection import JobId, JobSelection, UnkeyedSelection, first_line, key_name
 from nebula.records.letters import details_of, failure_of, origin_of
 from nebula.records.record import Record
-from nebula.records.resends import ResendProgress, job_of_letter
+from nebula.records.resends import ResendProgress, job_of_letter, key_of_letter
 from nebula.records.retries import RetryState, job_headers, retry_topic
 from nebula.records.schedules import DUE_MS, schedule_topic
 from nebula.storage import CorruptLog, NotLocal
@@ -37,6 +38,8 @@ PREVIEW_BYTES = 100
 READ_BYTES = 128 << 10
 SEARCH_S = 0.5
 """Seconds after which a search returns what it has found, with the offset at which it continues."""
+MAX_TALLIED_KEYS = 5000
+"""The keys in one response, and in the sums of all responses."""
 READ_COST, BATCH_COST, RECORD_COST = 300, 10, 40
 """The work of a read, and of each batch and record in it, in the units of `Pace`."""
 
@@ -58,16 +61,20 @@ class FoundJob(NamedTuple):
     span: JobSpan
     error: str = ""
     traceback: str | None = None
+    key: str | None = None
+    """The name of its key, once it is `listed`."""
 
-    def shortened(self) -> FoundJob:
+    def listed(self, form: RecordForm) -> FoundJob:
         """The job with only what a list shows of it."""
-        value = self.record.value and self.record.value[:PREVIEW_BYTES]
-        return FoundJob(self.id, Record(0, 0, None, value, ()), self.span, first_line(self.error))
+        key, value = key_name(self.record.key), self.record.value and self.record.value[:PREVIEW_BYTES]
+        if form != "short":
+            return self._replace(key=key)
+        return FoundJob(self.id, Record(0, 0, None, value, ()), self.span, first_line(self.error), None, key)
 
 
 @define(eq=False, repr=False)
 class JobReader:
-    """Handles the peer call "read_jobs"."""
+    """Handles the peer calls that read jobs."""
 
     _replicas: Replicas
     _queues: QueueCounter
@@ -76,22 +83,43 @@ class JobReader:
     _clock: DatedClock
     _turns: Turns
 
+    def led_replica(self, topic: str, partition: int) -> Replica:
+        """:raises NotLeading: this node does not lead the partition."""
+        replica = self._replicas.by_name.get(TopicPartition(topic, partition))
+        if replica is None or not replica.serving:
+            raise NotLeading(f"{topic}-{partition} has a new leader")
+        return replica
+
     async def read(self, query: JobQuery, part: JobPart, start: int, count: int) -> tuple[list[JobRow], int | None]:
         if part.topic == schedule_topic(retry_topic(query.group)):
             steering = self._schedules.steering(part.topic)
             jobs, after = await steering.page(
-                query.jobs, start, count, lambda each: _in_requested_form(_stored_retry(each), query)
+                query.jobs, start, count, lambda each: _stored_retry(each).listed(query.form)
             )
         else:
-            replica = self._replicas.by_name.get(TopicPartition(part.topic, part.partition))
-            if replica is None or not replica.serving:
-                raise NotLeading(f"{part.topic}-{part.partition} has a new leader")
-            try:
-                jobs, after = await self._search(query, part, replica, start, count)
-            except (CorruptLog, NotLocal, OSError) as error:
-                replica.read_failed(error)
-                raise NotHere(f"{replica.name} cannot be read: {error}") from error
+            jobs, after = await self._search(query, part, start, count)
         return [await self._row(each, query, part) for each in jobs], after
+
+    async def read_unkeyed(
+        self, query: tuple[str, UnkeyedSelection, RecordForm], part: JobPart, start: int, count: int
+    ) -> tuple[list[JobRow], int | None]:
+        group, jobs, form = query
+        rows, after = await self.read(JobQuery(group, JobSelection(*jobs), form), part, start, count)
+        return [{**row, "key": None} for row in rows], after
+
+    async def count_keys(self, query: JobQuery, part: JobPart, start: Offset, seconds: float) -> KeyTally:
+        counts, oldest = dict[str | None, int](), dict[str | None, int]()
+        deadline, after = self._clock.seconds() + min(seconds, SEARCH_S), None
+        async for offset, job in self._selected_jobs(query, part, start):
+            if offset > start and self._clock.seconds() >= deadline:
+                after = offset
+                break
+            if job is not None:
+                key, timestamp = key_name(job.record.key), job.record.timestamp
+                counts[key], oldest[key] = counts.get(key, 0) + 1, min(timestamp, oldest.get(key, timestamp))
+        largest = nlargest(MAX_TALLIED_KEYS, counts, counts.__getitem__)
+        omitted = sum(counts.values()) - sum(map(counts.__getitem__, largest))
+        return KeyTally([(key, counts[key], oldest[key]) for key in largest], omitted, after)
 
     async def _row(self, job: FoundJob, query: JobQuery, part: JobPart) -> JobRow:
         tp, value, due_ms = TopicPartition(*job.id[:2]), job.record.value, job.span.due_ms
@@ -100,6 +128,7 @@ class JobReader:
             "id": str(job.id),
             "state": part.state,
             "stored_in": part.topic,
+            "key": job.key,
             "attempts": job.span.attempts,
             "error": job.error or None,
             "next_attempt_ms": due_ms if due_ms is not None and due_ms in DUE_MS else None,
@@ -111,23 +140,33 @@ class JobReader:
         }
 
     async def _search(
-        self, query: JobQuery, part: JobPart, replica: Replica, start: Offset, count: int
+        self, query: JobQuery, part: JobPart, start: Offset, count: int
     ) -> tuple[list[FoundJob], Offset | None]:
-        jobs, deadline, pace = list[FoundJob](), self._clock.seconds() + SEARCH_S, Pace(self._turns)
+        jobs, deadline = list[FoundJob](), self._clock.seconds() + SEARCH_S
+        async for offset, job in self._selected_jobs(query, part, start):
+            if (offset > start and self._clock.seconds() >= deadline) or (job is not None and len(jobs) == count):
+                return jobs, offset
+            if job is not None:
+                jobs.append(job.listed(query.form))
+        return jobs, None
+
+    async def _selected_jobs(
+        self, query: JobQuery, part: JobPart, start: Offset
+    ) -> AsyncIterator[tuple[Offset, FoundJob | None]]:
+        """The offsets that are read of a part, in order, each with its job if that is selected."""
+        if part.topic == schedule_topic(retry_topic(query.group)):
+            async for offset, retry in self._schedules.steering(part.topic).scan(query.jobs, start):
+                yield offset, retry and _stored_retry(retry)
+            return
+        replica, end, pace = self.led_replica(part.topic, part.partition), UNBOUNDED, Pace(self._turns)
         resent = ResendProgress(*part.commit, query.group) if part.commit and part.state == "dead" else None
-        is_retry, end = part.topic == retry_topic(query.group), UNBOUNDED
+        tp, is_retry, has = (part.topic, part.partition), part.topic == retry_topic(query.group), query.jobs.has
         if resent is None and not is_retry and query.jobs.ranges:
             start, end = max(start, query.jobs.ranges[0].first), query.jobs.ranges[-1].end
         for span in [JobSpan(resent.start, end)] if resent else await self._spans(query.group, part, replica):
-            async for offset, record in _committed_records(replica, max(start, span.first), min(end, span.end), pace):
-                if offset > start and self._clock.seconds() >= deadline:
-                    return jobs, offset
-                job = record and (_dead_job(record, resent) if resent else _job(record, part, span, is_retry))
-                if job and query.jobs.has(job.id, job.error):
-                    if len(jobs) == count:
-                        return jobs, offset
-                    jobs.append(_in_requested_form(job, query))
-        return jobs, None
+            async for offset, record in committed_records(replica, max(start, span.first), min(end, span.end), pace):
+                job = record and (_dead_job(record, resent) if resent else job_of_record(record, tp, span, is_retry))
+                yield offset, job if job and has(job.id, job.error, job.record.key) else None
 
     async def _spans(self, group: str, part: JobPart, replica: Replica) -> list[JobSpan]:
         if part.commit is not None:
@@ -160,37 +199,49 @@ def _committed_spans(commit: tuple[Offset, str], is_retrying: bool) -> Iterator[
         first = offset + 1
 
 
-async def _committed_records(
-    replica: Replica, first: Offset, end: Offset, pace: Pace
+async def committed_records(
+    replica: Replica, first: Offset, end: Offset, pace: Pace, is_strict: bool = False
 ) -> AsyncIterator[tuple[Offset, Record | None]]:
-    """The committed records between two offsets. Before each read, there is an item without a record."""
+    """The committed records between two offsets. Before each read, there is an item without a record.
+
+    :param is_strict: whether a batch that cannot be decoded is an error. Otherwise it is skipped.
+    :raises NotHere, NotLeading: the partition cannot be read here.
+    """
     while max(first, replica.log_start) < min(end, replica.high_watermark):
         if not replica.serving:
             raise NotLeading(f"{replica.name} has a new leader")
         yield (first := max(first, replica.log_start)), None
         size = 1 if end == first + 1 else READ_BYTES
-        chunks, read_to, aborted = await replica.await_batches(first, size, replica.high_watermark)
+        try:
+            chunks, read_to, aborted = await replica.await_batches(first, size, replica.high_watermark)
+        except (CorruptLog, NotLocal, OSError) as error:
+            replica.read_failed(error)
+            raise NotHere(f"{replica.name} cannot be read: {error}") from error
         uncommitted = UncommittedRecords(replica.producers.state.transactions.open, aborted.between(first, read_to))
         pace.spend(READ_COST)
         for chunk, at, header in ((each, *batch) for each in chunks for batch in walk(each)):
-            if not header.is_control and uncommitted.state(header) is None:
-                for record in records_between([memoryview(chunk)[at : at + header.size]], first, end):
-                    yield record.offset, record
-                    if pace.spend(RECORD_COST):
-                        await pace.rest()
+            if header.base_offset >= end:
+                break
+            offsets = range(max(first, header.base_offset), min(end, header.end_offset))
+            if offsets and not header.is_control and uncommitted.state(header) is None:
+                try:
+                    for record in records_at(memoryview(chunk)[at : at + header.size], header, offsets):
+                        yield record.offset, record
+                        if pace.spend(RECORD_COST):
+                            await pace.rest()
+                except InvalidBatch as error:
+                    if is_strict:
+                        raise NotHere(f"offset {offsets[0]} of {replica.name} cannot be decoded: {error}") from error
             if pace.spend(BATCH_COST):
                 await pace.rest()
         first = read_to if chunks else end
 
 
-def _in_requested_form(job: FoundJob, query: JobQuery) -> FoundJob:
-    return job.shortened() if query.form == "short" else job
-
-
-def _job(record: Record, part: JobPart, span: JobSpan, is_retry: bool) -> FoundJob:
+def job_of_record(record: Record, tp: tuple[str, int], span: JobSpan, is_retry: bool) -> FoundJob:
+    """:param is_retry: whether the partition is one of the group's retry topic."""
     if is_retry and (state := RetryState.of(record.headers)):
         return _retried_job(record, state, span._replace(attempts=state.attempts + (span.attempts or 0)))
-    return FoundJob(JobId(part.topic, part.partition, record.offset), record, span)
+    return FoundJob(JobId(*tp, record.offset), record, span)
 
 
 def _stored_retry(retry: WaitingRetry) -> FoundJob:
@@ -206,10 +257,10 @@ def _retried_job(record: Record, state: RetryState, span: JobSpan) -> FoundJob:
 
 def _dead_job(letter: Record, resent: ResendProgress) -> FoundJob | None:
     failure, origin = failure_of(letter.headers), origin_of(letter.key, letter.value, letter.headers)
-    if failure is None or origin is None or not resent.select(letter.offset, letter.headers):
+    if failure is None or origin is None or not resent.select(letter):
         return None
     job, details = job_of_letter(letter.headers, failure.group), details_of(letter.headers)
     headers = tuple(origin.headers) if job.topic == origin.topic else job_headers(origin.headers)
-    record = Record(job.offset, details.timestamp or letter.timestamp, origin.key, letter.value, headers)
+    record = Record(job.offset, details.timestamp or letter.timestamp, key_of_letter(letter), letter.value, headers)
     span = JobSpan(letter.offset, letter.offset + 1, details.attempts)
     return FoundJob(job, record, span, failure.error, details.traceback)

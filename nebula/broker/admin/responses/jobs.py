@@ -15,6 +15,7 @@ class JobRow(TypedDict):
     id: Annotated[str, "the position of its original record, as `TOPIC-PARTITION@OFFSET`"]
     state: Annotated[ListedState, "a consumer group's running jobs count as `ready`"]
     stored_in: Annotated[str, "the topic that holds it now"]
+    key: Annotated[str | None, "its key, as the parameter `key` takes it"]
     attempts: Annotated[int | None, "its failed attempts, if they are recorded"]
     error: Annotated[str | None, "its last error, if that is recorded"]
     next_attempt_ms: Annotated[int | None, "the due time of its retry, in milliseconds since 1970"]
@@ -34,12 +35,25 @@ class JobTotals(TypedDict):
     ready: Annotated[int | None, "jobs that wait for a worker. See `ready_is_exact`"]
 
 
+class KeyRow(TypedDict):
+    """The unfinished jobs of one key."""
+
+    key: Annotated[str | None, "the key, as the parameter `key` takes it; null for the jobs without one"]
+    running: Annotated[int, "jobs that workers hold"]
+    retrying: Annotated[int, "jobs that wait for another attempt"]
+    dead: Annotated[int, "dead letters that are not resent"]
+    ready: Annotated[int, "jobs that wait for a worker"]
+    oldest_ms: Annotated[int, "the timestamp of the oldest of them, in milliseconds since 1970"]
+
+
 class JobsResponse(TypedDict):
     """A page of a group's jobs."""
 
     counts: Annotated[JobTotals, "the number of jobs by state"]
     ready_is_exact: Annotated[bool, "false if the number of ready jobs is an upper bound, as above 1,000"]
     errors: Annotated[list[JobError], "the 20 most frequent errors of retries, and those of dead letters"]
+    keys: Annotated[list[KeyRow], "the keys with the most selected jobs in each state; see the parameter `top_keys`"]
+    keys_incomplete: Annotated[str | None, "why `keys` may lack jobs; null if it has all"]
     letter_topics: Annotated[list[DeadLetterTopic], "the topics that hold its dead letters"]
     rows: Annotated[list[JobRow], "by state, then by partition and offset; stored retries by their due times"]
     next: Annotated[str | None, "the `cursor` of the next page; null at the end. A search can return an empty page"]
@@ -49,6 +63,8 @@ class JobsResponse(TypedDict):
 JOB_LIST_PARAMETERS = {
     "state": "only jobs in this state: `running`, `retrying`, `dead` or `ready`",
     "error": "only jobs whose last error contains this text; with a leading `=`, the whole error",
+    "key": "only jobs with this key",
+    "top_keys": "the number of keys to name for each state: none by default, at most 100. This takes up to 2 s",
     "job": "only the job with this ID, with its record",
     "raw": "`1` gives the parts of that record in base64",
     "rows": "rows per page: 30 by default, at most 500",

@@ -72,7 +72,7 @@ def count_letters(
             with suppress(InvalidBatch):  # no consumer can read it either
                 for record in read_records(chunk, position):
                     failure = failure_of(record.headers) if first <= record.offset < end else None
-                    if failure is not None and not resent.was_resent(record.offset, failure, record.headers):
+                    if failure is not None and not resent.was_resent(record, failure):
                         error = first_line(failure.error)
                         key = ErrorKey(failure.group[:MAX_GROUP_LENGTH], error_pattern(error))
                         add_count(counts, key, ErrorCount(1, record.timestamp, error))

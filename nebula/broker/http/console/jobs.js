@@ -10,14 +10,16 @@ import { get, live } from "./store.js";
 import { Ask, Choice, Sheet, Sign, Table, Window, Wrong } from "./ui.js";
 
 const POLL_MS = 2000;
+const TOP_KEYS = 5;
 const STATES = ["running", "retrying", "dead", "ready"];
 const VERBS = { retry: "Run now", discard: "Discard", resend: "Send back" };
 
 /**
  * A response that is fetched repeatedly. It is not watched, because a slow one would delay the whole stream.
  * A search for jobs is followed to its first result. @param {string} path @param {Record<string, any>} query
+ * @param {number} rest The pause between two requests, as a multiple of their duration.
  */
-function usePolled(path, query) {
+function usePolled(path, query, rest = 4) {
   const [found, set] = useState(/** @type {any} */ ({}));
   const key = api(path, query);
   useEffect(() => {
@@ -27,12 +29,12 @@ function usePolled(path, query) {
       const began = Date.now();
       try {
         let value = await get(key);
-        while (!ended && value.next && !value.rows.length && !value.incomplete) value = await get(api(path, { ...query, cursor: value.next }));
+        while (!ended && query.rows !== 0 && value.next && !value.rows.length && !value.incomplete) value = await get(api(path, { ...query, cursor: value.next }));
         if (!ended) set({ key, value });
       } catch (error) {
         if (!ended) set({ key, error });
       }
-      if (!ended) later(Math.max(POLL_MS, 4 * (Date.now() - began)));
+      if (!ended) later(Math.max(POLL_MS, rest * (Date.now() - began)));
     }
     poll();
     return () => ((ended = true), clearTimeout(timer));
@@ -64,18 +66,42 @@ export function Pause({ group, paused, close }) {
 /** @param {number | null} ms @param {number} now */
 const due = (ms, now) => (ms == null ? "–" : ms / 1000 <= now ? "due" : `in ${span(ms / 1000 - now)}`);
 
-/** Whether a job is a dead letter or a stored retry. One that was released with a delay is neither. @param {any} job */
-const isSteerable = (job) => job.state === "dead" || job.stored_in.startsWith("__schedules.");
+/** The actions that apply to jobs in a state. @param {any} group @param {string} state */
+const verbsOf = (group, state) => (state === "dead" ? ["resend"] : (group.queue && { retrying: ["retry", "discard"], ready: ["discard"] }[state]) || []);
 
-/** The actions that apply to all jobs in a state. @param {any} group @param {string} state */
-const verbsOf = (group, state) => (state === "dead" ? ["resend"] : state === "retrying" && group.queue ? ["retry", "discard"] : []);
+/** The actions that apply to a listed job. One that was released with a delay cannot be run early. @param {any} group @param {any} job */
+const verbsOfJob = (group, job) => verbsOf(group, job.state).filter((verb) => verb !== "retry" || job.stored_in.startsWith("__schedules."));
+
+/** The jobs of an action, in words. @param {{verb: string, selection: any}} action */
+function describeSelection({ verb, selection: { jobs, error, key, state } }) {
+  const kind = verb === "resend" ? "dead letters" : state === "ready" ? "ready jobs" : verb === "discard" && key && !state ? "ready and retrying jobs" : "waiting retries";
+  return jobs || (key || error ? `${kind} with this ${[key && "key", error && "error"].filter(Boolean).join(" and ")}` : `all ${kind}`);
+}
+
+/**
+ * The keys with the most jobs. Counting them reads the jobs, so a long count is repeated rarely.
+ * @param {{group: any, path: string, filters: any, buttons: (verbs: string[], selection: object, state?: string) => any}} props
+ */
+function Keys({ group, path, filters, buttons }) {
+  const { value, current } = usePolled(path, { ...filters, rows: 0, top_keys: TOP_KEYS }, 20);
+  if (!current || !value?.keys?.some((row) => row.key != null)) return null;
+  const actions = (row) => row.key != null && buttons([...new Set(STATES.flatMap((one) => (row[one] ? verbsOf(group, one) : [])))], { key: row.key, error: filters.error }, filters.state);
+  const number = (key, wide) => ({ key, name: key[0].toUpperCase() + key.slice(1), num: count, wide });
+  return html`<${Sheet} title="By key" more="the keys with the most jobs in each state">${value.keys_incomplete && html`<p class="note warn" role="status">${value.keys_incomplete}</p>`}
+    <${Table} caption="Jobs by key" rows=${value.keys} id=${(row) => String(row.key ?? "")} columns=${[
+      { key: "key", name: "Key", show: (row) => (row.key == null ? html`<span class="soft">(no key)</span>` : html`<a class="text" href=${to(["groups", group.group, "jobs"], { ...filters, key: row.key })}>${row.key}</a>`) },
+      ...(group.queue ? [number("running", true)] : []), number("retrying"), number("dead"), number("ready"),
+      { key: "oldest", name: "Oldest", wide: true, show: (row) => html`<span class="nowrap">${row.oldest_ms < 0 ? "–" : span(Math.max(0, value.at - row.oldest_ms / 1000))}</span>` },
+      ...(buttons([], {}) && !filters.key ? [{ key: "actions", name: "Actions", wide: true, show: actions }] : [])]} />
+    ${filters.key && html`<nav aria-label="Actions on this key">${actions(value.keys[0])}</nav>`}</${Sheet}>`;
+}
 
 /** @param {{group: any, path: string, id: string, state?: string, buttons: (verbs: string[], selection: object) => any}} props */
 function Job({ group, path, id, state, buttons }) {
   const { value, error } = usePolled(path, { job: id, state });
   const job = value?.rows[0];
   const pair = (name, content) => content != null && html`<dt>${name}</dt><dd>${content}</dd>`;
-  const verbs = () => (isSteerable(job) ? verbsOf(group, job.state) : group.queue ? [] : ["discard"]);
+  const verbs = () => (group.queue || job.state === "dead" ? verbsOfJob(group, job) : ["discard"]);
   return html`<${Window} title=${`Job ${id}`} close=${() => ask({ job: null, as: null })}>${error ? html`<${Wrong} error=${error} />`
     : !job ? html`<p class="soft">${value ? value.incomplete || "It was not found among the unfinished jobs." : "Searching…"}</p>`
     : html`<div class="form job"><dl class="pairs">${pair("State", job.state)}${pair("Failed attempts", job.attempts)}${pair("Worker", job.worker)}
@@ -88,28 +114,34 @@ function Job({ group, path, id, state, buttons }) {
 
 /** @param {{group: any, writes: boolean}} props */
 export function Jobs({ group, writes }) {
-  const { state, error: wanted, cursor, job, as } = useRoute().query;
+  const { state, error: wanted, key, cursor, job, as } = useRoute().query;
   const path = `/api/jobs/${encodeURIComponent(group.group)}`;
-  const { value, error, current } = usePolled(path, { state, error: wanted, cursor });
+  const { value, error, current } = usePolled(path, { state, error: wanted, key, cursor });
   const [action, setAction] = useState(null);
   const [typed, setTyped] = useState(null);
+  const [changes, setChanges] = useState(0);
   const list = useRef(null);
   useEffect(() => void (wanted && list.current.scrollIntoView({ block: "start" })), [wanted]);
-  const show = (changes) => (setTyped(null), ask({ cursor: null, ...changes }, false));
-  const buttons = (verbs, selection) => writes && html`<span class="row">${verbs.map((verb) => html`<button type="button" onClick=${() => (ask({ job: null, as: null }), setAction({ verb, selection }))}>${VERBS[verb]}…</button>`)}</span>`;
-  const errors = (value?.errors || []).filter((row) => !state || row.state === state);
-  const { jobs, error: filter } = action?.selection || {};
+  const show = (query) => (setTyped(null), ask({ cursor: null, ...typed, ...query }, false));
+  const search = (name, label, shown) => html`<input type="search" aria-label=${label} placeholder=${label} value=${typed?.[name] ?? shown ?? ""}
+    onInput=${(e) => (e.target.value ? setTyped({ ...typed, [name]: e.target.value }) : show({ [name]: null }))} />`;
+  const buttons = (verbs, selection, only) => writes && html`<span class="row">${verbs.map((verb) => html`<button type="button" onClick=${() => (ask({ job: null, as: null }), setAction({ verb, selection: { ...selection, state: (verb === "discard" && only) || undefined } }))}>${VERBS[verb]}…</button>`)}</span>`;
+  const errors = (value?.errors || []).filter((row) => !key && (!state || row.state === state));
+  const verbs = verbsOf(group, state).filter((verb) => value?.rows.some((row) => verbsOfJob(group, row).includes(verb)));
+  const { key: chosen, error: filter } = action?.selection || {};
   return html`<div class="grid jobs">${errors.length > 0 && html`<${Sheet} title="By error" more="# stands for any number"><${Table} caption="Jobs by error" rows=${errors} id=${(row) => row.state + row.filter} columns=${[
       { key: "error", name: "Last error", show: (row) => (row.filter ? html`<a class="text" title=${printable(row.error)} href=${to(["groups", group.group, "jobs"], { state: row.state, error: row.filter })}>${printable(row.filter.replace(/^=/, ""))}</a>` : "Other errors") },
       { key: "state", name: "State", show: (row) => row.state }, { key: "jobs", name: "Jobs", num: count },
       ...(writes ? [{ key: "actions", name: "Actions", wide: true, show: (row) => row.filter && buttons(verbsOf(group, row.state), { error: row.filter }) }] : [])]} /></${Sheet}>`}
-    <${Sheet} title="Unfinished jobs"><form class="row" ref=${list} style="scroll-margin-top:120px" onSubmit=${(e) => (e.preventDefault(), show({ error: typed ?? wanted }))}>
+    <${Keys} key=${changes} group=${group} path=${path} filters=${{ state, error: wanted, key }} buttons=${buttons} />
+    <${Sheet} title="Unfinished jobs"><form class="row" ref=${list} style="scroll-margin-top:120px" onSubmit=${(e) => (e.preventDefault(), show({}))}>
         <span class="views" role="group" aria-label="State">${["", ...STATES].filter((one) => one !== "running" || group.queue).map((one) => html`<button type="button" aria-pressed=${String(one === (state || ""))} onClick=${() => show({ state: one })}>${one ? `${one} ${one === "ready" && value?.counts.ready && !value.ready_is_exact ? "at most " : ""}${short(value?.counts[one])}` : "all"}</button>`)}</span>
-        <input type="search" aria-label="Error contains" placeholder="Error contains" value=${typed ?? wanted ?? ""} onInput=${(e) => (e.target.value ? setTyped(e.target.value) : show({ error: null }))} />
-        ${typed != null ? html`<button>Search</button>` : value?.rows.some(isSteerable) && buttons(verbsOf(group, state), wanted ? { error: wanted } : { all: true })}</form>
+        ${search("error", "Error contains", wanted)}${search("key", "Key", key)}
+        ${typed != null ? html`<button>Search</button>` : !key && buttons(verbs, wanted ? { error: wanted } : { all: true }, state)}</form>
       ${!current ? html`<p class="empty">Loading…</p>` : error ? html`<${Wrong} error=${error} />` : html`${value.incomplete && html`<p class="note warn" role="status">${value.incomplete}</p>`}
         ${value.rows.length ? html`<${Table} caption="Jobs" rows=${value.rows} id=${(row) => String(value.rows.indexOf(row))} columns=${[
           { key: "id", name: "Job", show: (row) => html`<button type="button" class="linked" onClick=${() => ask({ job: row.id, as: row.state })}><span class="nowrap">${row.id}</span></button>` },
+          ...(value.rows.some((row) => row.key != null) ? [{ key: "key", name: "Key", wide: true, show: (row) => html`<span class="text">${row.key}</span>` }] : []),
           { key: "state", name: "State", show: (row) => row.state }, { key: "attempts", name: "Failed attempts", num: count, wide: true },
           { key: "next", name: "Next attempt", wide: true, show: (row) => html`<span class="nowrap">${due(row.next_attempt_ms, value.at)}</span>` },
           { key: "preview", name: "Value", wide: true, show: (row) => html`<span class="mono text">${row.hidden ? "(hidden)" : printable(row.preview)}</span>` },
@@ -117,8 +149,8 @@ export function Jobs({ group, writes }) {
         ${(cursor || value.next) && html`<nav class="row" aria-label="Pages of the list"><button type="button" disabled=${!cursor} onClick=${() => show({})}>First</button>
           <button type="button" disabled=${!value.next} onClick=${() => show({ cursor: value.next })}>Next</button></nav>`}`}</${Sheet}></div>
     ${job && html`<${Job} key=${job} group=${group} path=${path} id=${job} state=${as} buttons=${buttons} />`}
-    ${action && html`<${Ask} title=${`${VERBS[action.verb]}: ${jobs || (filter ? "jobs with this error" : action.verb === "resend" ? "all dead letters" : "all waiting retries")}`} name=${`job-${action.verb}`} press=${VERBS[action.verb]}
-      body=${{ group: group.group, ...action.selection }} close=${() => setAction(null)} stays>${filter && html`<p class="note job">${filter.replace(/^=/, "")}</p>`}
+    ${action && html`<${Ask} title=${`${VERBS[action.verb]}: ${describeSelection(action)}`} name=${`job-${action.verb}`} press=${VERBS[action.verb]}
+      body=${{ group: group.group, ...action.selection }} close=${() => setAction(null)} done=${() => setChanges(changes + 1)} stays>${chosen && html`<p class="note job">${chosen}</p>`}${filter && html`<p class="note job">${filter.replace(/^=/, "")}</p>`}
       ${action.verb === "resend" && html`<${Choice} on=${!!action.selection.all_groups} change=${(on) => setAction({ ...action, selection: { ...action.selection, all_groups: on } })}>${ALL_GROUPS}</${Choice}>`}
       ${action.verb !== "discard" && group.restrictions?.paused && html`<p class="soft">The queue is paused, so the jobs start when it is resumed.</p>`}</${Ask}>`}`;
 }

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import json
+import math
 from base64 import b64decode
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode
@@ -18,8 +19,10 @@ from nebula.client.core.connections.cluster import Cluster
 from nebula.client.core.consuming.offsets import EARLIEST, list_offsets
 from nebula.client.core.field_texts import fields_in_help
 from nebula.client.core.membership.commits import CommittedOffset
+from nebula.client.core.producing.schedules import cluster_level
 from nebula.client.core.records.building import Message
 from nebula.errors.client import (
+    LEVEL_TOO_LOW,
     InvalidArgument,
     InvalidRequest,
     NotAuthorised,
@@ -27,17 +30,25 @@ from nebula.errors.client import (
     UnsupportedByBroker,
     from_kafka,
 )
-from nebula.model import TopicPartition
+from nebula.levels import JOB_KEYS
+from nebula.model import Offset, TopicPartition
 from nebula.records.group_resets import skip_records
-from nebula.records.job_selection import ALL_JOBS, JobId, JobSelection, matches_error
+from nebula.records.job_selection import ALL_JOBS, JobId, JobSelection, WaitingState, matches_error
+from nebula.records.schedules import DUE_MS
 
 MAX_PAGE_JOBS = 500
 POLL_S = 0.2
+RETRIES = "retries"
+"""The name under which a plan has the end of the stored retries. Any other is the ID of a range's first job."""
+RANGES_PER_REQUEST = 200
+LAST_OFFSET = 1 << 62
+OUT_OF_TIME = "More may be waiting. The `nebula job` command covers any number."
+OffsetPairs = list[tuple[Offset, Offset]]
 
 
 @fields_in_help
 class JobInfo(NamedTuple):
-    """An unfinished job. Its error and its contents are None unless the user may read its topic."""
+    """An unfinished job. Its error, its key and its contents are None unless the user may read its topic."""
 
     id: str
     """The position of its original record, as TOPIC-PARTITION@OFFSET."""
@@ -59,6 +70,8 @@ class JobInfo(NamedTuple):
     """The traceback of a dead letter. Only `describe_job` gives it."""
     hidden: bool
     """Whether its error and its contents are left out."""
+    key: str | None = None
+    """Its key, as the argument `key` takes it."""
 
 
 @fields_in_help
@@ -76,6 +89,36 @@ class JobErrorCount(NamedTuple):
 
 
 @fields_in_help
+class JobKeyCount(NamedTuple):
+    """The unfinished jobs of one key."""
+
+    key: str | None
+    """The key, as the argument `key` takes it; None for the jobs without one."""
+    running: int
+    """The jobs that workers hold."""
+    retrying: int
+    """The jobs that wait for another attempt."""
+    dead: int
+    """The dead letters that are not resent."""
+    ready: int
+    """The jobs that wait for a worker."""
+    oldest: datetime | None
+    """The timestamp of the oldest of these jobs; None if it has no valid one."""
+
+
+@fields_in_help
+class JobPlan(NamedTuple):
+    """The jobs that a discard would delete."""
+
+    jobs: int
+    """Their number."""
+    offsets: Mapping[str, int]
+    """The ranges of offsets in which they were found."""
+    incomplete: str | None = None
+    """The reason why further selected jobs are left out."""
+
+
+@fields_in_help
 class JobPage(NamedTuple):
     """A page of a group's jobs, and the sums of all of them."""
 
@@ -84,23 +127,35 @@ class JobPage(NamedTuple):
     counts: dict[str, int | None]
     """The number of the group's jobs by state; None where it is unknown."""
     errors: list[JobErrorCount]
-    """The 20 most frequent errors of retries, and those of dead letters, if they match `state` and `error`."""
+    """The 20 most frequent errors of retries, and those of dead letters, if they match `state` and `error`.
+    There are none with `key`."""
     cursor: str | None
     """The argument `cursor` for the next page; None at the end."""
     incomplete: str | None
     """The reason why jobs may be missing, such as a partition without a leader."""
     ready_is_exact: bool = False
     """Whether the ready jobs were counted one by one. Otherwise, as above 1,000, their number is an upper bound."""
+    keys: Sequence[JobKeyCount] = ()
+    """The `top_keys` keys with the most selected jobs in each state. The one with the most jobs is first."""
+    keys_incomplete: str | None = None
+    """The reason why `keys` may lack jobs, such as a backlog that takes more than 2 s to read."""
 
 
-def job_selection(jobs: Iterable[str] | None, error: str | None, is_all: bool | None = None) -> JobSelection:
+def job_selection(
+    jobs: Iterable[str] | None,
+    error: str | None,
+    key: str | bytes | None = None,
+    is_all: bool | None = None,
+    state: WaitingState | None = None,
+) -> JobSelection:
     """Validate a selection. An action gives `is_all`, so that a missing argument does not stand for all jobs."""
     try:
-        selection = JobSelection.parse(jobs, error)
+        selection = JobSelection.parse(jobs, error, key)
+        selection.discarded_states(state)
     except ValueError as invalid:
         raise InvalidArgument(str(invalid)) from None
     if is_all is not None and is_all != (selection == ALL_JOBS):
-        raise InvalidArgument("select the jobs with exactly one of jobs, error and all=True")
+        raise InvalidArgument("select the jobs either with jobs, or with all=True, or with error and key")
     return selection
 
 
@@ -111,20 +166,26 @@ class JobCalls:
         self._cluster, self._group, self._seconds = cluster, group, seconds
 
     async def page(self, limit: int, **parameters: str | None) -> JobPage:
+        if parameters.get("key"):
+            await self._has_keys(is_required=True)
         jobs, incomplete, first = list[JobInfo](), None, None
         while True:
             page = await self._list(rows=str(min(MAX_PAGE_JOBS, limit - len(jobs))), **parameters)
-            first = first or page
+            first, parameters["top_keys"] = first or page, None
             jobs += map(_job_info, page["rows"])
             incomplete, parameters["cursor"] = incomplete or page["incomplete"], page["next"]
             if page["next"] is None or len(jobs) >= limit:
                 errors = [JobErrorCount(*(row[name] for name in JobErrorCount._fields)) for row in page["errors"]]
+                if parameters.get("key"):
+                    errors = []
                 if state := parameters.get("state"):
                     errors = [each for each in errors if each.state == state]
                 if wanted := parameters.get("error"):
                     errors = [each for each in errors if matches_error(wanted, each.error)]
-                is_exact = first.get("ready_is_exact", False)  # nodes of 0.7.0 do not say
-                return JobPage(jobs, first["counts"], errors, page["next"], incomplete, is_exact)
+                # Nodes of 0.7.0 lack the other fields.
+                is_exact, keys = first.get("ready_is_exact", False), list(map(_key_count, first.get("keys", ())))
+                gaps = first.get("keys_incomplete")
+                return JobPage(jobs, first["counts"], errors, page["next"], incomplete, is_exact, keys, gaps)
 
     async def describe(self, job: str) -> JobInfo | None:
         """Find one job.
@@ -138,8 +199,10 @@ class JobCalls:
             await self._wait(page.incomplete, deadline)
         return page.jobs[0]
 
-    async def letter_topics(self) -> list[str]:
-        """The topics that have dead letters of the group."""
+    async def letter_topics(self, jobs: JobSelection) -> list[str]:
+        """The topics from which these dead letters of the group can be resent."""
+        if jobs.key is not None:
+            await self._has_keys(is_required=True)
         deadline = self._cluster.loop.now + self._seconds
         while (page := await self._list(rows="0", state="dead"))["incomplete"]:
             await self._wait(page["incomplete"], deadline)
@@ -147,17 +210,84 @@ class JobCalls:
             raise NotAuthorised(f"group {self._group!r} has dead letters in topics that this user may not describe")
         return [row["topic"] for row in page["letter_topics"]]
 
-    async def steer(self, verb: str, jobs: JobSelection, is_dry: bool) -> int:
-        """Retry or discard jobs, and return their number."""
+    async def steer(
+        self,
+        verb: str,
+        jobs: JobSelection,
+        is_dry: bool,
+        state: WaitingState | None = None,
+        planned: Mapping[str, int] | None = None,
+        seconds: float = math.inf,
+    ) -> JobPlan:
+        """Retry or discard jobs, or plan that.
+
+        :param planned: the offsets of an earlier dry run. Only those of its jobs that still wait are taken.
+        :param seconds: the time after which no further step begins.
+        """
         ids = None if jobs.ids is None else [str(each) for each in jobs.ids]
         body = {"group": self._group, "jobs": ids, "error": jobs.error, "all": jobs == ALL_JOBS}
+        body |= {"key": jobs.key, "state": state}
+        until, is_required = self._cluster.loop.now + seconds, jobs.key is not None or state == "ready"
+        has_keys = (is_required or verb == "discard") and await self._has_keys(is_required)
+        partitions: dict[tuple[str, int], OffsetPairs] = {}
+        if planned is not None:
+            partitions = _planned_ranges(planned) if verb == "discard" else {}
+        elif has_keys and verb == "discard":  # first, because it checks the permissions for all topics
+            found = await self._query("jobs/partitions/" + json.dumps(body))
+            partitions = {(topic, index): [(0, LAST_OFFSET)] for topic, index in found}
+        parts = [await self._steer_retries(verb, body, is_dry, planned, until)]
+        for tp, ranges in partitions.items():
+            part = await self._discard_in(tp, ranges, body, is_dry or planned is None, until)
+            if not is_dry and planned is None:
+                done = await self._discard_in(tp, _planned_ranges(part.offsets)[tp], body, False, until)
+                part = done._replace(incomplete=done.incomplete or part.incomplete)
+            parts.append(part)
+        offsets = planned or {name: end for each in parts for name, end in each.offsets.items()}
+        incomplete = next((each.incomplete for each in parts if each.incomplete), None)
+        return JobPlan(sum(each.jobs for each in parts), offsets, incomplete)
+
+    async def _steer_retries(
+        self, verb: str, body: dict[str, Any], is_dry: bool, planned: Mapping[str, int] | None, until: float
+    ) -> JobPlan:
+        """Retry or discard a queue's stored retries, or skip a consumer group's jobs."""
         path = f"jobs/{'preview' if is_dry else 'start'}/{verb}/"
-        total, start, end = await self._query(path + json.dumps(body))
-        while start < end:
+        total, start, end = (
+            await self._query(path + json.dumps(body)) if planned is None else (0, 0, planned.get(RETRIES, 0))
+        )
+        while start < end and self._cluster.loop.now < until:
             text = json.dumps(body | {"step": [0, start, end]})
             count, start, end = await (self._query(path + text) if is_dry else self._run_action(verb, text))
             total += count
-        return int(total)
+        return JobPlan(total, {RETRIES: start}, OUT_OF_TIME if start < end else None)
+
+    async def _discard_in(
+        self, tp: tuple[str, int], ranges: OffsetPairs, body: dict[str, Any], is_dry: bool, until: float
+    ) -> JobPlan:
+        """Discard the jobs that wait in some ranges of a queue's partition."""
+        total, offsets, splits, is_full = 0, dict[str, int](), 0, False
+        while ranges and not is_full and self._cluster.loop.now < until:
+            text = json.dumps(body | {"step": [*tp, ranges[:RANGES_PER_REQUEST], splits if is_dry else 0]})
+            step = await (self._query("jobs/find/" + text) if is_dry else self._run_action("archive", text))
+            count, found, rest, splits, is_full = step
+            total, ranges = total + count, rest + ranges[RANGES_PER_REQUEST:]
+            offsets |= {str(JobId(*tp, first)): end for first, end in found}
+        if not is_full:
+            return JobPlan(total, offsets, OUT_OF_TIME if ranges else None)
+        scattered = (
+            f"Those from {JobId(*tp, ranges[0][0])} on are left out, because too many other jobs lie between them. "
+            "Repeat this when the workers have finished some of those."
+        )
+        return JobPlan(total, offsets, scattered)
+
+    async def _has_keys(self, is_required: bool) -> bool:
+        """Whether all nodes select jobs by key, and discard ready ones. Others would ignore the key."""
+        level = await cluster_level(self._cluster, self._cluster.loop.now + self._seconds)
+        if level < JOB_KEYS and is_required:
+            error = UnsupportedByBroker(f"keys and ready jobs need Nebula's cluster level {JOB_KEYS}, of release 0.8")
+            if level:  # Kafka has none
+                error.code = LEVEL_TOO_LOW
+            raise error
+        return level >= JOB_KEYS
 
     async def _wait(self, problem: str | None, deadline: float) -> None:
         if problem is not None and self._cluster.loop.now >= deadline:
@@ -230,12 +360,33 @@ async def skip_jobs(cluster: Cluster, group: str, ids: Sequence[JobId], deadline
 
 
 def _job_info(row: dict[str, Any]) -> JobInfo:
-    due_ms = row["next_attempt_ms"]
     fields = row | {
-        "next_attempt": due_ms and datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=due_ms),
+        "key": row.get("key"),
+        "next_attempt": _time(row["next_attempt_ms"]),
         "record": row["record"] and _decode_message(row["record"]),
     }
     return JobInfo(*(fields[name] for name in JobInfo._fields))
+
+
+def _key_count(row: dict[str, Any]) -> JobKeyCount:
+    return JobKeyCount(row["key"], row["running"], row["retrying"], row["dead"], row["ready"], _time(row["oldest_ms"]))
+
+
+def _time(ms: int | None) -> datetime | None:
+    if ms is None or not 0 <= ms < DUE_MS.stop:
+        return None
+    return datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=ms)
+
+
+def _planned_ranges(offsets: Mapping[str, int]) -> dict[tuple[str, int], OffsetPairs]:
+    """The ranges of a plan, by partition. :raises InvalidArgument: it is malformed."""
+    ranges = defaultdict[tuple[str, int], OffsetPairs](list)
+    try:
+        for job, end in sorted((JobId.parse(name), end) for name, end in offsets.items() if name != RETRIES):
+            ranges[job.topic, job.partition].append((job.offset, end))
+    except ValueError:
+        raise InvalidArgument("the plan is not that of a preview") from None
+    return ranges
 
 
 def _decode_message(row: dict[str, Any]) -> Message:

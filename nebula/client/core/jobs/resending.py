@@ -230,7 +230,7 @@ class Resend:
         refusal = None
         try:
             for letter in letters:
-                if self._progress[TopicPartition(letter.topic, letter.partition)].select(letter.offset, letter.headers):
+                if self._progress[TopicPartition(letter.topic, letter.partition)].select(letter):
                     returning.append(await self._routed(await self._returning(letter)))
         except (NotAuthorised, ResendRefused) as error:
             refusal, ends = error, {}
@@ -393,7 +393,7 @@ async def resend_jobs(
 ) -> Resent:
     """Resend some of a group's dead letters, from all topics that have any."""
     sent, left = Counter[str](), 0
-    for topic in await JobCalls(core.cluster, group, seconds).letter_topics():
+    for topic in await JobCalls(core.cluster, group, seconds).letter_topics(jobs):
         done = await Resend(core, topic, seconds, (), group=group, jobs=jobs, all_groups=all_groups).run(is_dry)
         sent.update(done.topics)
         left += done.left

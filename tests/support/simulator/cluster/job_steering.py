@@ -70,7 +70,7 @@ class SteeredWorld(LimitedWorld):
         if not (failed := [each for each in page.jobs if each.error]):
             return
         found = self.rng.choice(failed)
-        job, single = found.error.rpartition(" ")[2], [{"jobs": [found.id]}, {"error": f"={found.error}"}]
+        job, single = found.error.rpartition(" ")[2], [{"jobs": [found.id]}, {"error": f"={found.error}"}, {"key": found.key}]
         self.note(f"an operator steers {job}, which is {found.state}")
         if job.startswith(REJECTED):
             resent = await client.resend_jobs(QUEUE, **self.rng.choice([*single, {"error": REJECTED}]))

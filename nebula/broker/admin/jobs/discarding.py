@@ -1,0 +1,173 @@
+"""JobDiscarder: discards the jobs that wait in one partition of a queue, by archiving them in the group's state.
+
+The records stay in the log, for other groups. A preview and a discard are the same search. The preview returns the
+ranges of offsets in which it has found jobs, and the discard searches only those. So it leaves alone the jobs that were
+running during the preview, or were published later.
+
+Each write of the state has all its spans. So jobs that alternate with others are discarded only up to a limit.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+
+from attrs import define
+
+from nebula.broker.admin.calls import DiscardStep, PartitionDiscard
+from nebula.broker.admin.jobs.reading import SEARCH_S, JobReader, JobSpan, committed_records, job_of_record
+from nebula.broker.admin.partition_search import NotHere
+from nebula.broker.admin.queues import QueueCounter
+from nebula.broker.process.clock import DatedClock, pause
+from nebula.broker.process.turns import Pace, Turns
+from nebula.broker.queues.led_partition import LATE_ACCEPT_S, RETRY_BACKOFF_S, LedSharePartition
+from nebula.broker.queues.partition_manager import LedSharePartitions
+from nebula.broker.replicas.replica import Replica
+from nebula.cluster.shares import RecordSpan, SharePartition
+from nebula.cluster.shares.records import ShareKey
+from nebula.cluster.shares.spans import ARCHIVED, AVAILABLE, UNBOUNDED, OffsetRange
+from nebula.model import NotLeading, Offset
+from nebula.records.retries import retry_topic
+
+MAX_ARCHIVED_RANGES = 5000
+"""The archived spans up to which a preview plans further ones. They add 100 kB to each write of the state.
+The discard itself allows twice as many, so that it can apply a plan although the state has changed."""
+STEP_RANGES = 500
+"""The ranges of one step, which are archived in one reactor turn."""
+LOAD_S = LATE_ACCEPT_S + 2
+"""How long a step waits for the state, and for the workers of an earlier leader."""
+
+
+@dataclass
+class FoundRanges:
+    """The result of a search."""
+
+    offsets: list[Offset] = field(default_factory=list)
+    """The offsets of the selected jobs."""
+    ranges: list[OffsetRange] = field(default_factory=list)
+    """The ranges that have these jobs and no others. They include the transaction markers around them."""
+    splits: int = 0
+    """The ranges that follow a job which stays, and so add a span to the state."""
+    end: Offset = UNBOUNDED
+    """The offset at which the search has stopped early."""
+    is_full: bool = False
+
+
+@define(eq=False, repr=False)
+class JobDiscarder:
+    """Handles the peer call "discard_jobs"."""
+
+    _reader: JobReader
+    _queues: QueueCounter
+    _shares: LedSharePartitions
+    _clock: DatedClock
+    _turns: Turns
+
+    async def step(self, request: PartitionDiscard, execute: bool) -> DiscardStep:
+        """:raises NotHere, NotLeading: the step has failed, and can be repeated."""
+        replica = self._reader.led_replica(request.topic, request.partition)
+        key = ShareKey(request.group, request.topic_id, request.partition)
+        led = await self._load(key, replica) if execute else None
+        if (state := await self._queues.state(key, replica) if led is None else led.machine) is None:
+            raise NotHere(f"the group's state in {replica.name} is unavailable")
+        stable = [OffsetRange(0, replica.producers.last_stable(replica.high_watermark))]
+        ranges = list(_intersection(_intersection(request.ranges, stable), _named_ranges(request)))
+        waiting = [OffsetRange(*each[:2]) for each in state.spans if _is_in(each, request.states)]
+        if "ready" in request.states:
+            waiting.append(OffsetRange(state.end, UNBOUNDED))
+        held = [each.first for each in state.spans if not each.state.is_terminal and not _is_in(each, request.states)]
+        archived = request.splits + sum(each.state is ARCHIVED for each in state.spans)
+        room = MAX_ARCHIVED_RANGES * (2 if execute else 1) - archived
+        found = await self._search(request, replica, _intersection(waiting, ranges), room)
+        jobs = len(found.offsets) if led is None else await self._archive(led, state, found)
+        rest = [(max(first, found.end), end) for first, end in ranges if end > found.end]
+        return DiscardStep(jobs, _joined(found.ranges, held), rest, request.splits + found.splits, found.is_full)
+
+    async def _load(self, key: ShareKey, replica: Replica) -> LedSharePartition:
+        """Load a partition's state, and wait until the jobs that an earlier leader has delivered are known."""
+        led, deadline = self._shares.get(key, replica), self._clock.seconds() + LOAD_S
+        while led.machine is None or (
+            led.machine.start < led.volatile.earlier_end and self._clock.seconds() < led.volatile.withheld_until
+        ):
+            if not led.alive or self._clock.seconds() >= deadline:
+                raise NotHere(f"the group's state in {replica.name} is unavailable")
+            await pause(self._clock, RETRY_BACKOFF_S)
+        return led
+
+    async def _search(
+        self, request: PartitionDiscard, replica: Replica, waiting: Iterable[OffsetRange], room: int
+    ) -> FoundRanges:
+        found, deadline, pace = FoundRanges(), self._clock.seconds() + SEARCH_S, Pace(self._turns)
+        tp, is_retry = (request.topic, request.partition), request.topic == retry_topic(request.group)
+        is_first = True  # each step makes progress
+        for first, end in waiting:
+            span, after_other, is_open = JobSpan(first, end), first, False
+            async for offset, record in committed_records(replica, first, end, pace, is_strict=True):
+                job = record and job_of_record(record, tp, span, is_retry)
+                is_selected = job is not None and request.jobs.has(job.id, job.error, job.record.key)
+                is_split = is_selected and not is_open and after_other > first
+                found.is_full = is_split and found.splits >= room
+                is_over = len(found.ranges) >= STEP_RANGES or (job is None and self._clock.seconds() >= deadline)
+                if found.is_full or (is_over and not is_first):
+                    found.end = end = offset
+                    break
+                is_first = False
+                if is_selected:
+                    found.offsets.append(offset)
+                    found.splits += is_split
+                    is_open = True
+                elif job is not None:
+                    if is_open:
+                        found.ranges.append(OffsetRange(after_other, offset))
+                    after_other, is_open = offset + 1, False
+            if is_open:
+                found.ranges.append(OffsetRange(after_other, end))
+            if found.end < UNBOUNDED:
+                break
+        return found
+
+    async def _archive(self, led: LedSharePartition, state: SharePartition, found: FoundRanges) -> int:
+        """Archive the jobs that no member has acquired during the search, and return their number."""
+        available = [OffsetRange(*each[:2]) for each in state.spans if each.state is AVAILABLE]
+        count = 0
+        for first, end in _intersection([*available, OffsetRange(state.end, UNBOUNDED)], found.ranges):
+            count += bisect_left(found.offsets, end) - bisect_left(found.offsets, first)
+            state.skip(first, end)
+        led.notify_available()
+        if await led.persist():
+            raise NotLeading(f"the group's state in {led.replica.name} could not be stored")
+        return count
+
+
+def _is_in(span: RecordSpan, states: Sequence[str]) -> bool:
+    return span.state is AVAILABLE and ("retrying" if span.delayed else "ready") in states
+
+
+def _named_ranges(request: PartitionDiscard) -> list[tuple[Offset, Offset]]:
+    """The offsets at which the selected jobs can be. A retry can be anywhere in the retry topic."""
+    if request.jobs.ranges is None or request.topic == retry_topic(request.group):
+        return [(0, UNBOUNDED)]
+    return [(each.first, each.end) for each in request.jobs.ranges if each[:2] == (request.topic, request.partition)]
+
+
+def _intersection(
+    some: Iterable[tuple[Offset, Offset]], others: Sequence[tuple[Offset, Offset]]
+) -> Iterator[OffsetRange]:
+    """The offsets that are in both of two sorted lists of ranges."""
+    ends = [end for _first, end in others]
+    for first, end in some:
+        at = bisect_right(ends, first)
+        while first < end and at < len(others) and others[at][0] < end:
+            yield OffsetRange(max(first, others[at][0]), min(end, ends[at]))
+            at += 1
+
+
+def _joined(ranges: Iterable[OffsetRange], held: Sequence[Offset]) -> list[tuple[Offset, Offset]]:
+    """Join neighboring ranges, unless one of the sorted offsets `held` lies between them."""
+    joined: list[tuple[Offset, Offset]] = []
+    for first, end in ranges:
+        if joined and bisect_left(held, joined[-1][1]) == bisect_left(held, first):
+            first = joined.pop()[0]
+        joined.append((first, end))
+    return joined
