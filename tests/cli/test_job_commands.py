@@ -121,7 +121,7 @@ class JobCommandTests(SynchronousTestCase):
         self.work(6, [OSError("down")] * 4 + [GiveUp("a")] * 2)
         self.client.publish_many("mails", [(key, "v") for key in ("k", b"\xff", "k", None, "k")])
         listed = self.job("list")
-        self.assertRegex(listed, r"KEY +RUNNING +RETRYING +DEAD +READY +OLDEST\nk +0 +4 +2 +3 +\d+ seconds?\n")
+        self.assertRegex(listed, r"RUNNING +RETRYING +DEAD +READY +OLDEST +KEY\n +0 +4 +2 +3 +\d+ seconds? +k\n")
         self.assertIn("mails-0@7", self.job("list", "--key base64:/w=="))
         self.assertEqual([each.key for each in self.client.list_jobs(GROUP, key=b"\xff").jobs], ["base64:/w=="])
         self.assertEqual(json.loads(self.job("list", "--key k -o json"))["keys"][0]["ready"], 3)

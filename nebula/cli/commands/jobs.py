@@ -159,7 +159,7 @@ def _show_sums(group: str, page: JobPage, restrictions: list[str]) -> None:
 
 def _key_row(count: JobKeyCount) -> dict[str, Any]:
     age = count.oldest and format_duration(max(0.0, (datetime.now(UTC) - count.oldest).total_seconds()))
-    return count._asdict() | {"key": count.key or "(no key)", "oldest": age}
+    return {**{state: getattr(count, state) for state in LISTED_STATES}, "oldest": age, "key": count.key or "(no key)"}
 
 
 def _show_jobs(page: JobPage) -> None:

@@ -12,6 +12,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
+from itertools import starmap
 
 from attrs import define
 
@@ -52,6 +53,38 @@ class FoundRanges:
     end: Offset = UNBOUNDED
     """The offset at which the search has stopped early."""
     is_full: bool = False
+    _span: JobSpan = field(default=JobSpan(0, 0))
+    """The waiting jobs that are being searched."""
+    _first: Offset = 0
+    """The start of the next range: that of the span, or the offset after its last job that stays."""
+    _is_open: bool = False
+    """Whether a selected job follows `_first`."""
+
+    @property
+    def would_split(self) -> bool:
+        """Whether a selected job would begin a range after a job that stays."""
+        return not self._is_open and self._first > self._span.first
+
+    def enter(self, span: JobSpan) -> None:
+        if span is not self._span:
+            self.close(UNBOUNDED)
+            self._span, self._first = span, span.first
+
+    def add(self, offset: Offset, is_selected: bool) -> None:
+        """Note the next job of the span."""
+        if is_selected:
+            self.offsets.append(offset)
+            self.splits += self.would_split
+            self._is_open = True
+        else:
+            self.close(offset)
+            self._first = offset + 1
+
+    def close(self, end: Offset) -> None:
+        """End the current range, at the latest with its span."""
+        if self._is_open:
+            self.ranges.append(OffsetRange(self._first, min(end, self._span.end)))
+            self._is_open = False
 
 
 @define(eq=False, repr=False)
@@ -101,30 +134,19 @@ class JobDiscarder:
         found, deadline, pace = FoundRanges(), self._clock.seconds() + SEARCH_S, Pace(self._turns)
         tp, is_retry = (request.topic, request.partition), request.topic == retry_topic(request.group)
         is_first = True  # each step makes progress
-        for first, end in waiting:
-            span, after_other, is_open = JobSpan(first, end), first, False
-            async for offset, record in committed_records(replica, first, end, pace, is_strict=True):
-                job = record and job_of_record(record, tp, span, is_retry)
-                is_selected = job is not None and request.jobs.has(job.id, job.error, job.record.key)
-                is_split = is_selected and not is_open and after_other > first
-                found.is_full = is_split and found.splits >= room
-                is_over = len(found.ranges) >= STEP_RANGES or (job is None and self._clock.seconds() >= deadline)
-                if found.is_full or (is_over and not is_first):
-                    found.end = end = offset
-                    break
-                is_first = False
-                if is_selected:
-                    found.offsets.append(offset)
-                    found.splits += is_split
-                    is_open = True
-                elif job is not None:
-                    if is_open:
-                        found.ranges.append(OffsetRange(after_other, offset))
-                    after_other, is_open = offset + 1, False
-            if is_open:
-                found.ranges.append(OffsetRange(after_other, end))
-            if found.end < UNBOUNDED:
+        async for span, offset, record in committed_records(replica, starmap(JobSpan, waiting), pace, is_strict=True):
+            job = record and job_of_record(record, tp, span, is_retry)
+            is_selected = job is not None and request.jobs.has(job.id, job.error, job.record.key)
+            found.enter(span)
+            found.is_full = is_selected and found.would_split and found.splits >= room
+            is_over = len(found.ranges) >= STEP_RANGES or (job is None and self._clock.seconds() >= deadline)
+            if found.is_full or (is_over and not is_first):
+                found.end = offset
                 break
+            is_first = False
+            if job is not None:
+                found.add(offset, is_selected)
+        found.close(found.end)
         return found
 
     async def _archive(self, led: LedSharePartition, state: SharePartition, found: FoundRanges) -> int:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterator
+from collections import deque
+from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from heapq import nlargest
+from itertools import chain, takewhile
 from typing import NamedTuple
 
 from attrs import define
@@ -163,10 +165,11 @@ class JobReader:
         tp, is_retry, has = (part.topic, part.partition), part.topic == retry_topic(query.group), query.jobs.has
         if resent is None and not is_retry and query.jobs.ranges:
             start, end = max(start, query.jobs.ranges[0].first), query.jobs.ranges[-1].end
-        for span in [JobSpan(resent.start, end)] if resent else await self._spans(query.group, part, replica):
-            async for offset, record in committed_records(replica, max(start, span.first), min(end, span.end), pace):
-                job = record and (_dead_job(record, resent) if resent else job_of_record(record, tp, span, is_retry))
-                yield offset, job if job and has(job.id, job.error, job.record.key) else None
+        spans = [JobSpan(resent.start, end)] if resent else await self._spans(query.group, part, replica)
+        wanted = (span._replace(first=max(start, span.first), end=min(end, span.end)) for span in spans)
+        async for span, offset, record in committed_records(replica, wanted, pace):
+            job = record and (_dead_job(record, resent) if resent else job_of_record(record, tp, span, is_retry))
+            yield offset, job if job and has(job.id, job.error, job.record.key) else None
 
     async def _spans(self, group: str, part: JobPart, replica: Replica) -> list[JobSpan]:
         if part.commit is not None:
@@ -200,33 +203,39 @@ def _committed_spans(commit: tuple[Offset, str], is_retrying: bool) -> Iterator[
 
 
 async def committed_records(
-    replica: Replica, first: Offset, end: Offset, pace: Pace, is_strict: bool = False
-) -> AsyncIterator[tuple[Offset, Record | None]]:
-    """The committed records between two offsets. Before each read, there is an item without a record.
+    replica: Replica, spans: Iterable[JobSpan], pace: Pace, is_strict: bool = False
+) -> AsyncIterator[tuple[JobSpan, Offset, Record | None]]:
+    """The committed records in sorted spans, each with its span. Before each read, there is an item without a record.
 
     :param is_strict: whether a batch that cannot be decoded is an error. Otherwise it is skipped.
     :raises NotHere, NotLeading: the partition cannot be read here.
     """
-    while max(first, replica.log_start) < min(end, replica.high_watermark):
+    left, position = deque(span for span in spans if span.first < span.end), 0
+    while left and (position := max(position, left[0].first, replica.log_start)) < replica.high_watermark:
+        if position >= left[0].end:
+            left.popleft()
+            continue
         if not replica.serving:
             raise NotLeading(f"{replica.name} has a new leader")
-        yield (first := max(first, replica.log_start)), None
-        size = 1 if end == first + 1 else READ_BYTES
+        yield left[0], position, None
+        size = 1 if left[0].end == position + 1 else READ_BYTES
         try:
-            chunks, read_to, aborted = await replica.await_batches(first, size, replica.high_watermark)
+            chunks, read_to, aborted = await replica.await_batches(position, size, replica.high_watermark)
         except (CorruptLog, NotLocal, OSError) as error:
             replica.read_failed(error)
             raise NotHere(f"{replica.name} cannot be read: {error}") from error
-        uncommitted = UncommittedRecords(replica.producers.state.transactions.open, aborted.between(first, read_to))
+        if not chunks:
+            return
+        uncommitted = UncommittedRecords(replica.producers.state.transactions.open, aborted.between(position, read_to))
         pace.spend(READ_COST)
         for chunk, at, header in ((each, *batch) for each in chunks for batch in walk(each)):
-            if header.base_offset >= end:
-                break
-            offsets = range(max(first, header.base_offset), min(end, header.end_offset))
+            offsets = _offsets_in(left, max(position, header.base_offset), header.end_offset)
             if offsets and not header.is_control and uncommitted.state(header) is None:
                 try:
                     for record in records_at(memoryview(chunk)[at : at + header.size], header, offsets):
-                        yield record.offset, record
+                        while left[0].end <= record.offset:
+                            left.popleft()
+                        yield left[0], record.offset, record
                         if pace.spend(RECORD_COST):
                             await pace.rest()
                 except InvalidBatch as error:
@@ -234,7 +243,15 @@ async def committed_records(
                         raise NotHere(f"offset {offsets[0]} of {replica.name} cannot be decoded: {error}") from error
             if pace.spend(BATCH_COST):
                 await pace.rest()
-        first = read_to if chunks else end
+        position = read_to
+
+
+def _offsets_in(spans: deque[JobSpan], first: Offset, end: Offset) -> Sequence[Offset]:
+    """The offsets of the spans from `first` to before `end`. Earlier spans are removed."""
+    while spans and spans[0].end <= first:
+        spans.popleft()
+    parts = [range(max(first, each.first), min(end, each.end)) for each in takewhile(lambda at: at.first < end, spans)]
+    return parts[0] if len(parts) == 1 else list(chain(*parts))
 
 
 def job_of_record(record: Record, tp: tuple[str, int], span: JobSpan, is_retry: bool) -> FoundJob:

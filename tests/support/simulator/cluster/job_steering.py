@@ -70,15 +70,20 @@ class SteeredWorld(LimitedWorld):
         if not (failed := [each for each in page.jobs if each.error]):
             return
         found = self.rng.choice(failed)
-        job, single = found.error.rpartition(" ")[2], [{"jobs": [found.id]}, {"error": f"={found.error}"}, {"key": found.key}]
+        job, single = (
+            found.error.rpartition(" ")[2],
+            [{"jobs": [found.id]}, {"error": f"={found.error}"}, {"key": found.key}],
+        )
         self.note(f"an operator steers {job}, which is {found.state}")
         if job.startswith(REJECTED):
             resent = await client.resend_jobs(QUEUE, **self.rng.choice([*single, {"error": REJECTED}]))
             self.steered["resend"] += sum(resent.topics.values())
         elif job.startswith(UNWANTED):
             self._discards.setdefault(job, 0)
-            count = await client.discard_jobs(QUEUE, **self.rng.choice(single))
-            self._discards[job] += count
+            selection = self.rng.choice([*single, {"key": found.key, "state": "retrying"}])
+            count = await client.discard_jobs(QUEUE, **selection)
+            if "error" in selection or "state" in selection:  # the others also take a retry that has returned
+                self._discards[job] += count
             self.steered["discard"] += count
         else:
             selection = self.rng.choice([*single, {"error": "dependent-#"}, {"all": True}])
