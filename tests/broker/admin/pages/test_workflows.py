@@ -224,6 +224,21 @@ class WorkflowTests(BrowserTestCase):
         self.press(button)
         self.press("Done")
 
+    def test_a_flood_of_one_key(self) -> None:
+        """If this fails, an operator cannot see whose jobs fill a queue, or cannot discard only those."""
+        self.client.create_topic("imports", 1)
+        self.client.publish("imports", None, "first")
+        self.client.run_jobs(lambda _job: None, "imports", group="importers", timeout=3)
+        self.client.publish_many("imports", [("<b>acme</b>" if number else "globex", "job") for number in range(41)])
+        self.tab.go("#/groups/importers/jobs")
+        keys = self.page.get_by_role("table", name="Jobs by key")
+        keys.get_by_role("link", name="<b>acme</b>").click()
+        self.page.get_by_role("navigation", name="Actions on this key").wait_for()
+        self.tab.check_view("jobs-of-a-key")
+        self.press("Discard…")
+        self.confirm("Discard", "40 jobs of importers would be discarded")
+        self.assertEqual([job.key for job in self.client.list_jobs("importers").jobs], ["globex"])
+
     def test_an_outage(self) -> None:
         """If this fails, an operator cannot get from the overview to the error, pause the queue,
         and run the retries."""

@@ -62,8 +62,14 @@ class SteeredWorld(LimitedWorld):
         while not self._is_over:
             await user.pause(self.rng.uniform(0.0, 1.0))
             with suppress(ClientError):
-                await self._act(user.client)
+                await self.rng.choice([self._act, self._act, self._discard_by_key])(user.client)
         self._operators -= 1
+
+    async def _discard_by_key(self, client: Any) -> None:
+        """Discard an unwanted job in any state, also before its first attempt. No other job may be lost."""
+        if unwanted := [job for job in self.jobs if job.startswith(UNWANTED)]:
+            self._discards.setdefault(job := self.rng.choice(unwanted[-3:]), 0)
+            self.steered["discard"] += await client.discard_jobs(QUEUE, key=job)
 
     async def _act(self, client: Any) -> None:
         page = await client.list_jobs(QUEUE, state=self.rng.choice(["retrying", "retrying", "dead", None]), limit=8)
