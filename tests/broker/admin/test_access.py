@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 from twisted.internet.defer import succeed
 from twisted.trial.unittest import SynchronousTestCase
@@ -218,13 +218,19 @@ class RestrictedConsoleTests(AccessCase):
         self.assertEqual([line["record"]["offset"] for line in finish(self.node, self.search())[:2]], [1, 0])
 
 
+async def accept_token(token):
+    return Reply(b"", AuthenticatedUser(token, 1000))
+
+
+def fake_authenticator(**members):
+    return Mock(lacks_acls=False, is_unverifiable=lambda _token: False, **members)
+
+
 class TokenTests(SynchronousTestCase):
     def test_a_token_is_valid_until_it_expires(self):
         """If this failed, an expired token would keep working,
         or a starting node would reject a valid one permanently."""
-        authenticator = Mock(
-            lacks_acls=False, wall_ms=lambda: 999, by_bearer=lambda token: Reply(b"", AuthenticatedUser(token, 1000))
-        )
+        authenticator = fake_authenticator(wall_ms=lambda: 999, by_bearer=accept_token)
         users, request = ConsoleUsers(Mock(enabled=True), authenticator), ("Bearer alice", "127.0.0.9")
         self.successResultOf(users.prove(*request))
         caller = users.reader(*request)
@@ -243,7 +249,7 @@ class TokenTests(SynchronousTestCase):
         """If this failed, wrong passwords or tokens would be missing from the audit log."""
         rejected = CredentialsRejected("wrong")
         for header in "Bearer x", "Basic YTpi":
-            authenticator = Mock(lacks_acls=False)
+            authenticator = fake_authenticator(by_bearer=AsyncMock())
             authenticator.by_bearer.side_effect = authenticator.by_password.side_effect = rejected
             users = ConsoleUsers(Mock(enabled=True), authenticator)
             self.successResultOf(users.prove(header, "127.0.0.9"))
@@ -253,9 +259,7 @@ class TokenTests(SynchronousTestCase):
 
     def test_a_cached_credential_admits_only_itself_until_it_is_revoked(self):
         """If this failed, a similar header would be admitted, or a token would outlast its key."""
-        authenticator = Mock(
-            lacks_acls=False, wall_ms=int, by_bearer=lambda token: Reply(b"", AuthenticatedUser(token, 1000))
-        )
+        authenticator = fake_authenticator(wall_ms=int, by_bearer=accept_token)
         users = ConsoleUsers(Mock(enabled=True), authenticator)
         users.prove("Bearer alice", "")
         for header in "Bearer Alice", "Bearer alice2", "Basic alice":
