@@ -417,7 +417,7 @@ def _raises(number: int) -> Callable[..., None]:
 
 
 class ErasureTests(JournalTestCase):
-    """Freed frames are overwritten with zeros (rule 11)."""
+    """Freed frames are overwritten with zeros."""
 
     def setUp(self):
         super().setUp()
