@@ -13,7 +13,7 @@ from typing import NamedTuple
 from nebula.model import Buffer, InvalidBatch
 from nebula.records.batch import CODEC_MASK, HEADER_SIZE, read_header
 from nebula.records.compression import decompress
-from nebula.records.record import HeaderPair, read_records
+from nebula.records.record import MAX_RECORDS_BYTES, HeaderPair, read_records
 
 CLIENT_PREFIX = "dead."
 """The prefix of the headers that the Python client's `dead_letters` adds."""
@@ -21,13 +21,17 @@ BROKER_PREFIX = "__dlq.errors."
 """The prefix of the headers that the broker adds for a share group (KIP-1191)."""
 MAX_CLOCK_SKEW_MS = 5_000
 """A record that is this much newer than a letter is not its original: the topic was deleted and created again."""
-LETTER_BYTES = 16 << 10
-"""The space for the headers that a dead letter adds."""
+COPY_ERROR = "copy.error"
+"""After either prefix, the header that says why a letter has no copy of its record."""
+MAX_COPY_ERROR_LENGTH = 200
+COPY_TOPIC_CONFIGS = {"max.message.bytes": str(MAX_RECORDS_BYTES)}
+"""The configs of a topic for copies of other topics' records. It has the highest limit, because the limit of a record's
+own topic can change, and applies after compression."""
 LETTER_PREFIX, LETTER_SUFFIX = "dlq.", "-dead"
 """The beginning of the name of a share group's dead letter topic, and the end of the Python client's default."""
 LETTERS_ALLOWED = "errors.deadletterqueue.group.enable"
 """The config of a topic that takes dead letters."""
-LETTER_TOPIC_CONFIGS = {"retention.ms": "-1", LETTERS_ALLOWED: "true"}
+LETTER_TOPIC_CONFIGS = {"retention.ms": "-1", LETTERS_ALLOWED: "true", **COPY_TOPIC_CONFIGS}
 """The configs of every dead letter topic that Nebula creates."""
 LETTER_SOURCES = "nebula.letters.topics"
 """The config in which a dead letter topic lists the topics that its readers must be allowed to read too."""
@@ -138,7 +142,8 @@ def origin_of(key: bytes | None, value: bytes | None, headers: Sequence[HeaderPa
     topic = fields["topic"].decode(errors="replace")
     partition, offset = (_parse_number(fields.get(name, b"")) for name in ("partition", "offset"))
     if prefix == CLIENT_PREFIX:
-        return LetterOrigin(topic, partition, key, headers[:first], offset)
+        has_copy = all(name != prefix + COPY_ERROR for name, _text in headers[first:])
+        return LetterOrigin(topic, partition, key, headers[:first], offset, has_copy)
     if partition is None or offset is None:
         return None
     if key == b":".join(fields.get(name, b"") for name in ("group", "topic", "partition", "offset")):

@@ -26,7 +26,7 @@ from hashlib import blake2b
 from typing import NamedTuple
 from urllib.parse import quote, unquote
 
-from nebula.records.letters import LetterOrigin, topic_name_part
+from nebula.records.letters import COPY_TOPIC_CONFIGS, LetterOrigin, topic_name_part
 from nebula.records.record import HeaderPair
 from nebula.records.schedules import AT, MAX_TARGET_LENGTH
 
@@ -40,7 +40,7 @@ HEADERS = TOPIC, PARTITION, OFFSET, TIMESTAMP, ATTEMPTS, DELIVERIES, ELAPSED, DU
 RESERVED, ESCAPED = (PREFIX, "nebula."), "retry.header."
 GROUP_CONFIG, TOPICS_CONFIG = "nebula.retries.group", "nebula.retries.topics"
 STARTS_CONFIG = "nebula.retries.start.offsets"
-RETRY_TOPIC_CONFIGS = {"nebula.retention.consumed": "true"}
+RETRY_TOPIC_CONFIGS = {"nebula.retention.consumed": "true", **COPY_TOPIC_CONFIGS}
 """The configs of a new retry topic. Each attempt stores the whole job again, so finished ones are deleted at once."""
 
 

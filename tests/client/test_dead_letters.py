@@ -150,9 +150,9 @@ class LetterTests(SynchronousTestCase):
     @in_tier("gate")
     def test_a_letter_without_space_for_its_traceback(self) -> None:
         """If this failed, a record near the size limit could not be dead-lettered, and would stop its consumer."""
-        self.client.create_topic("small", 1, configs={"max.message.bytes": 1500})
+        self.client.create_topic("small", 1, configs={"max.message.bytes": 260})
         with self.client.dead_letters(next(self.client.consume("orders")), "small"):
-            raise ValueError("x" * 1000)
+            raise ValueError("x")
         (letter,) = self.client.consume("small", until_end=True)
         self.assertEqual(letter.headers[-1][0], "dead.error")
 
@@ -195,10 +195,10 @@ class LetterTests(SynchronousTestCase):
     @in_tier("gate")
     def test_no_space_in_a_transaction(self) -> None:
         """If this failed, a letter that fits only without its traceback would abort its transaction, each time."""
-        self.client.create_topic("small", 1, configs={"max.message.bytes": 1500})
+        self.client.create_topic("small", 1, configs={"max.message.bytes": 260})
         client = self.broker.client(transactional_id="t")
         with client.transaction(), client.dead_letters(next(self.client.consume("orders")), "small"):
-            raise ValueError("x" * 1000)
+            raise ValueError("x")
         self.assertEqual(next(self.client.consume("small", timeout=60)).headers[-1][0], "dead.error")
 
     def test_without_acknowledgements(self) -> None:

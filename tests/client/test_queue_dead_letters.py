@@ -8,9 +8,8 @@ from nebula.client.core.shares import dead_letter_topic
 from nebula.client.core.shares.dead_letter_topic import COPY_CONFIG, RECHECK_S, TOPIC_CONFIG
 from nebula.client.core.shares.session import REJECT
 from nebula.levels import DEFAULT_LETTERS
-from nebula.records.letters import LETTER_BYTES
 from nebula.wire import errors
-from tests.client.scripted import USUAL, config_response, one_row
+from tests.client.scripted import config_response, one_row
 from tests.client.scripted_queue import QueueCase
 
 TIER = "quick"
@@ -42,7 +41,7 @@ class SetUpTests(QueueCase):
         """If this failed, letters would expire, lack their record, or be refused for their size."""
         self.work(UNSET)
         configs = {"retention.ms": "-1", "errors.deadletterqueue.group.enable": "true"}
-        configs["max.message.bytes"] = str(50_000 + LETTER_BYTES)
+        configs["max.message.bytes"] = str(64 << 20)
         self.assertEqual(self.changes(apis.CREATE_TOPICS, "topics"), [configs])
         self.assertEqual(self.changes(apis.ALTER_CONFIGS, "resources"), [{TOPIC_CONFIG: "dlq.g", COPY_CONFIG: "true"}])
         self.assertEqual(self.warnings("dlq.g"), 0)
@@ -94,7 +93,7 @@ class SetUpTests(QueueCase):
         self.offer(0)
         (job,) = self.result(records.poll())
         self.assertEqual(self.sent(apis.DESCRIBE_CONFIGS), [])
-        self.respond(apis.DESCRIBE_CONFIGS, UNSET, USUAL, *[UNSET] * 10, named("dlq.g"))
+        self.respond(apis.DESCRIBE_CONFIGS, UNSET, *[UNSET] * 10, named("dlq.g"))
         rejected, closed = records.reject(job), records.close()
         self.assertEqual(self.acknowledged(0.2), [])
         self.assertEqual(self.acknowledged(), [(0, REJECT, {})])
@@ -108,20 +107,12 @@ class SetUpTests(QueueCase):
         self.result(self.result(self.client.consume("stars", group="g", protocol="share")).poll())
         self.assertEqual(len(self.sent(apis.ALTER_CONFIGS)), 1)
 
-    def test_letters_fit_the_largest_readable_limit(self):
-        """If this failed, the dead letter topic would refuse the large jobs of one of the group's topics."""
-        limits = [config_response("max.message.bytes", size) for size in ("10", "30", "20")]
-        self.respond(apis.DESCRIBE_CONFIGS, UNSET, one_row(errors.TOPIC_AUTHORIZATION_FAILED), *limits)
-        self.client.run(len, ["a", "b", "c", "stars"], group="g", protocol="share")
-        self.world.run(0.2)
-        self.assertEqual(self.changes(apis.CREATE_TOPICS, "topics")[0]["max.message.bytes"], str(30 + LETTER_BYTES))
-
     def test_every_leader_must_have_the_config(self):
         """If this failed, the second leader could give up a job without a dead letter."""
         self.begin(nodes=2, partitions=2)
         records = self.result(self.client.consume("stars", group="g", protocol="share"))
         self.offer(0)
-        self.respond(apis.DESCRIBE_CONFIGS, UNSET, USUAL, named("dlq.g"), UNSET, named("dlq.g"))
+        self.respond(apis.DESCRIBE_CONFIGS, UNSET, named("dlq.g"), UNSET, named("dlq.g"))
         self.result(records.reject(*self.result(records.poll())))
         nodes = [node for node, request in self.world.requests if request.api_key == apis.DESCRIBE_CONFIGS]
-        self.assertEqual(nodes[2:], [1, 2, 2])
+        self.assertEqual(nodes[1:], [1, 2, 2])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 from pathlib import Path
+from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -24,6 +25,8 @@ from nebula.testing.processes import eventually
 from tests.support.tiers import in_tier
 
 TIER = "gate"
+
+LARGE = Random(1).randbytes(2000).hex()
 
 
 def values(client, topic):
@@ -51,7 +54,7 @@ class ResendCase(SynchronousTestCase):
 
     def check_refused_letter(self, client, admin, **login):
         """The letters before one that is too large go back once, however often the resend fails."""
-        add_letters(admin, *(("orders", value, 0) for value in ("a", "b", "c", "x" * 2000, "d")))
+        add_letters(admin, *(("orders", value, 0) for value in ("a", "b", "c", LARGE, "d")))
         ends, dirty = [], self.broker.client(isolation="read_uncommitted", **login)
         for _ in range(2):
             self.assertRaisesRegex(ClientError, "bytes", client.resend_dead_letters, "dead")
@@ -60,7 +63,7 @@ class ResendCase(SynchronousTestCase):
         self.assertEqual(ends[0], ends[1], "a consumer with read_uncommitted gets no further copies")
         admin.alter_topic_configs("orders", {"max.message.bytes": 9000})
         self.assertEqual(client.resend_dead_letters("dead"), Resent({"orders": 2}, 0))
-        self.assertEqual(values(admin, "orders"), ["a", "b", "c", "x" * 2000, "d"])
+        self.assertEqual(values(admin, "orders"), ["a", "b", "c", LARGE, "d"])
 
 
 class RepetitionTests(ResendCase):

@@ -13,7 +13,8 @@ from nebula.client.core.jobs.queue.retry_topic import RetryTopic
 from nebula.client.core.shares.session import ACCEPT, RELEASE, RENEW
 from nebula.errors import ConnectionRefused, InvalidArgument, NoSuchTopic, NotAuthorised
 from nebula.records.retries import RetryState
-from tests.client.scripted import one_row
+from nebula.wire.errors import TOPIC_AUTHORIZATION_FAILED
+from tests.client.scripted import one_row, produced
 from tests.client.scripted_queue import ManualHandler, QueueCase
 from tests.client.test_worker_outcomes import GroupCase, raising
 
@@ -50,6 +51,14 @@ class RunJobsTests(QueueCase):
             self.work(handler, **options)
             self.assertEqual((len(self.values("stars-dead")), len(self.retries)), (letters, 1 - letters), options)
             self.assertEqual(self.acknowledged(), [(0, ACCEPT, {})])
+
+    def test_a_refused_letter_uses_a_delivery(self):
+        """If this failed, a job whose letter may not be written would stop one worker after the other, without end."""
+        running = self.work(handler := ManualHandler())
+        self.always(apis.PRODUCE, produced(TOPIC_AUTHORIZATION_FAILED, "stars-dead"))
+        handler.fail(0, GiveUp())
+        self.fails(NotAuthorised, running)
+        self.assertEqual(self.acknowledged(), [(0, RELEASE, {})])
 
     def test_the_handler_sees_its_attempt(self):
         """If this failed, a handler could not tell a first attempt from a later one."""

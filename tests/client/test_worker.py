@@ -385,7 +385,7 @@ class MistakeTests(WithBroker, SynchronousTestCase):
     def test_mistakes(self):
         """If this failed, a mistake would make a dead letter of every record,
         or commit records that were never handled."""
-        self.other.publish("in", "k", b"\0\0\0\0\1" + bytes(30_000))
+        self.other.publish("in", "k", b"\0\0\0\0\1" + bytes(30))
 
         async def coroutine(record):
             pass
@@ -410,7 +410,6 @@ class MistakeTests(WithBroker, SynchronousTestCase):
             self.assertRaisesRegex(
                 InvalidArgument, "registry_url", without_registry.run, print, "in", group="g", into=Order
             )
-        self.assertRaises(RecordTooLarge, self.other.run, lambda record: record.json(), "in", group="g")
         self.assertRaises(TransactionMisuse, self.broker.client(transactional_id="t").run, print, "in", group="g")
         self.assertEqual((self.lag(), self.letters()), (1, []))
 

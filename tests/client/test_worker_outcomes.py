@@ -21,7 +21,7 @@ from nebula.errors import (
     TransactionMisuse,
 )
 from nebula.errors.client import ClientError
-from nebula.records.letters import LETTER_BYTES, LETTERS_ALLOWED
+from nebula.records.letters import LETTERS_ALLOWED
 from nebula.wire import errors
 from tests.client.assigning_coordinator import AssigningCoordinator
 from tests.client.coordinator import Coordinator
@@ -194,13 +194,13 @@ class LetterTests(GroupCase):
             {row["name"]: row["value"] for row in body["topics"][0]["configs"]}
             for body in self.sent(apis.CREATE_TOPICS)
         ]
-        configs = {"retention.ms": "-1", "max.message.bytes": str(50_000 + LETTER_BYTES)}
+        configs = {"retention.ms": "-1", "max.message.bytes": str(64 << 20)}
         self.assertEqual((sent, self.values("failed")), ([configs | {LETTERS_ALLOWED: "true"}, configs], [b"0"]))
 
     def test_letter_that_is_too_large(self):
         """If this failed, a traceback would stop the worker, or a record would be committed without its letter."""
         refusal = produced(errors.MESSAGE_TOO_LARGE, "stars-dead")
-        self.respond(apis.PRODUCE, *[refusal] * 3)
+        self.respond(apis.PRODUCE, *[refusal] * 12)  # each of the three forms is sent with three codecs
         self.fails(RecordTooLarge, self.work(raising(KeyError()), tries=1))
         self.assertEqual(self.outcome(), (0, 0))
         self.result(self.work(raising(KeyError()), tries=1))
@@ -404,7 +404,8 @@ class BlockTests(GroupCase):
 
         for response, last_header in (
             (config_response("max.message.bytes", "50000"), "dead.traceback"),
-            (config_response("max.message.bytes", "300"), "dead.error"),
+            (config_response("max.message.bytes", "215"), "dead.error"),
+            (config_response("max.message.bytes", "100"), "dead.copy.error"),
             (one_row(errors.UNKNOWN_TOPIC_OR_PARTITION), "dead.traceback"),
             (one_row(errors.TOPIC_AUTHORIZATION_FAILED), "dead.error"),
         ):

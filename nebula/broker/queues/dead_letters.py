@@ -21,7 +21,7 @@ from nebula.cluster.topics import Topic
 from nebula.model import InvalidBatch, NebulaError, Offset
 from nebula.records.columns import records_between
 from nebula.records.compression import ZSTD
-from nebula.records.letters import BROKER_PREFIX
+from nebula.records.letters import BROKER_PREFIX, COPY_ERROR, MAX_COPY_ERROR_LENGTH
 from nebula.records.record import HeaderPair, Record
 from nebula.storage import CorruptLog
 
@@ -32,8 +32,6 @@ MAX_COPIES = 200
 """The records that are decoded in one reactor turn."""
 RETRY_S = 1.0
 """Seconds before a dead letter is retried while its topic is unavailable."""
-MAX_REASON_LENGTH = 200
-"""The maximum length of the header that explains why a dead letter has no copy of its record."""
 
 
 class GivenUpJob(NamedTuple):
@@ -130,7 +128,7 @@ class DeadLetters:
                     await publish(key, value, headers, codec=codec)
                     return
                 except InvalidBatch as refused:
-                    reason = reason or [(PREFIX + "copy.error", str(refused)[:MAX_REASON_LENGTH].encode())]
+                    reason = reason or [(PREFIX + COPY_ERROR, str(refused)[:MAX_COPY_ERROR_LENGTH].encode())]
         job = without_copy or job
         await publish(generated_key(job), b"" if is_compacted else None, [*job.headers(), *reason])
 

@@ -24,7 +24,7 @@ from nebula.broker.coordinators.calls import measure_lags
 from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.commands import EditConfigs
 from nebula.cluster.config_edits import LETTER_TOPICS, in_force
-from nebula.cluster.configs import MAX_BATCH, effective_config
+from nebula.cluster.configs import effective_config
 from nebula.cluster.shares import ShareSettings
 from nebula.cluster.topics import Topic
 from nebula.levels import DEFAULT_LETTERS
@@ -32,8 +32,6 @@ from nebula.model import Offset
 from nebula.records.letters import LETTER_SOURCES, LETTER_TOPIC_CONFIGS, LETTERS_ALLOWED, letter_sources, letter_topic
 
 APPLY_TIMEOUT_S = 2.0
-NEW_TOPIC_CONFIGS = {**LETTER_TOPIC_CONFIGS, "max.message.bytes": str(MAX_BATCH)}
-"""A job can be far larger than the limit of its own topic, which applies to compressed batches."""
 
 
 class LetterTarget(NamedTuple):
@@ -56,7 +54,7 @@ class LetterTopics:
         name, lists_sources = settings.dead_letter_topic, self._cluster.finalized(DEFAULT_LETTERS)
         topic = self._cluster.topic(name) or await self._create(name)
         if LETTERS_ALLOWED not in topic.own and name == letter_topic(group) and not await self._has_had_records(topic):
-            topic = await self._configure(topic, {**NEW_TOPIC_CONFIGS, **topic.own}, ())
+            topic = await self._configure(topic, {**LETTER_TOPIC_CONFIGS, **topic.own}, ())
         if effective_config(topic.configs, LETTERS_ALLOWED) != "true":
             raise ClusterChangeRefused(f"the topic {name} does not accept dead letters: {LETTERS_ALLOWED} is not true")
         if settings.dead_letter_copies_record is not None:
@@ -70,7 +68,7 @@ class LetterTopics:
         if not in_force(LETTER_TOPICS, self._cluster.state.cluster_configs):
             raise ClusterChangeRefused(f"there is no topic {name!r}, and {LETTER_TOPICS.name} is false")
         with suppress(TopicNameTaken):  # the leader of another partition was quicker
-            await self._creation.create(self._creation.plan(name, 1, configs=NEW_TOPIC_CONFIGS))
+            await self._creation.create(self._creation.plan(name, 1, configs=LETTER_TOPIC_CONFIGS))
         return await self._wait_for(name, lambda _topic: True)
 
     async def _has_had_records(self, topic: Topic) -> bool:

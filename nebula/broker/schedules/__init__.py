@@ -21,7 +21,8 @@ Rules:
    So two leaders cannot both commit one schedule.
 3. Nothing is delivered from or to a topic that is a mirror or is being restored,
    nor afterwards until the two copies are reconciled.
-4. A record that the target refuses stays pending. It is retried apart from the others.
+4. A record that the target refuses stays pending. It is retried apart from the others. Its size is no reason:
+   `max.message.bytes` applies when a schedule is accepted, and a large record keeps its compression.
 5. The retries of a paused queue stay pending, so that an operator can still count and discard them.
 
 - `service`: the schedule topics that this node leads; reports, metrics and health problems. Begin here.

@@ -50,11 +50,16 @@ class DeliveryPlan:
         self,
         records: Mapping[Entry, Record],
         next_times: Mapping[Entry, int | InvalidRule],
+        codecs: Mapping[Entry, int],
         target: Topic,
         check: CheckBatch,
         now_ms: int,
     ) -> None:
-        """:param next_times: for each recurring schedule, the time of its next occurrence, or why to refuse it."""
+        """
+        :param next_times: for each recurring schedule, the time of its next occurrence, or why to refuse it.
+        :param codecs: for each large record, the compression with which its schedule was accepted.
+        """
+        self._codecs = codecs
         self.target, self._next_times, self._check, self._now_ms = target, next_times, check, now_ms
         self.batches: dict[int, list[list[DueRecord]]] = {}
         """The records of each partition in order, in groups that fit into a batch."""
@@ -102,7 +107,7 @@ class DeliveryPlan:
     def _split_accepted(self, tp: TopicPartition, rows: list[DueRecord]) -> Iterator[list[DueRecord]]:
         """Split the records into groups that the partition accepts, and refuse the others."""
         try:
-            self._check(self.target, tp, build_batch(self._rows(rows)))
+            self._check(self.target, tp, build_batch(self._rows(rows), codec=self._codec(rows)))
         except InvalidBatch as refused:
             record_errors = refused.record_errors if isinstance(refused, RecordsRefused) else []
             problems = {row["batch_index"]: row["batch_index_error_message"] or str(refused) for row in record_errors}
@@ -130,6 +135,9 @@ class DeliveryPlan:
     def _rows(self, rows: Sequence[DueRecord]) -> list[PlainRow]:
         return [(due.schedule.key, due.schedule.value, due.schedule.headers, self._now_ms) for due in rows]
 
+    def _codec(self, rows: Sequence[DueRecord]) -> int:
+        return max(self._codecs.get(due.entry, 0) for due in rows) if self._codecs else 0
+
     def encoded(
         self, partition: int, is_wanted: Callable[[DueRecord], bool], producer: ProducerEpoch
     ) -> list[bytearray]:
@@ -137,7 +145,7 @@ class DeliveryPlan:
         batches, sequence = [], 0
         for group in self.batches[partition]:
             if wanted := [due for due in group if is_wanted(due)]:
-                batches.append(_transactional_batch(self._rows(wanted), producer, sequence))
+                batches.append(_transactional_batch(self._rows(wanted), producer, sequence, self._codec(group)))
                 sequence += len(wanted)
         return batches
 
@@ -159,8 +167,13 @@ class DeliveryPlan:
         return _transactional_batch([(*receipt.stored(), self._now_ms)], producer, receipt.tombstones)
 
 
-def _transactional_batch(rows: Sequence[PlainRow], producer: ProducerEpoch, sequence: int) -> bytearray:
+def _transactional_batch(rows: Sequence[PlainRow], producer: ProducerEpoch, sequence: int, codec: int = 0) -> bytearray:
     producer_id, epoch = producer
     return build_batch(
-        rows, producer_id=producer_id, producer_epoch=epoch, base_sequence=sequence, attributes=TRANSACTIONAL
+        rows,
+        codec=codec,
+        producer_id=producer_id,
+        producer_epoch=epoch,
+        base_sequence=sequence,
+        attributes=TRANSACTIONAL,
     )

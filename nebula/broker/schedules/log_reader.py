@@ -178,6 +178,10 @@ class ScheduleReader:
                 break
         return found
 
+    def codec_of(self, entry: Entry) -> int:
+        """The compression of the batch that has an entry's record."""
+        return next((header.codec for header in self._replica.log.headers_from(offset_of(entry))), 0)
+
     def in_order(self, entries: Sequence[Entry]) -> Iterator[tuple[Entry, Record | None, int]]:
         """Each of these entries, whose offsets ascend, with its record and the cost of reading that."""
         done = 0

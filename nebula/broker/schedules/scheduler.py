@@ -308,9 +308,12 @@ class Scheduler:
         for entry in [entry for entry, record in found.items() if record is None]:
             self.index.forget(entry)
         records = {entry: record for entry, record in found.items() if record is not None}
+        large_bytes = min(MAX_BYTES, int(effective_config(target.configs, "max.message.bytes"))) // 2
+        large = (entry for entry, record in records.items() if len(record.value or b"") > large_bytes)
+        codecs = {entry: self._reader.codec_of(entry) for entry in large}
         next_times = await self._next_times(records) if self.index.recurrences.states else {}
         await self._turns.next()
-        plan = DeliveryPlan(records, next_times, target, self._calls.admitted, self._clock.wall_ms())
+        plan = DeliveryPlan(records, next_times, codecs, target, self._calls.admitted, self._clock.wall_ms())
         for partition in list(plan.batches):
             group = target.partitions[partition].group
             if self._cluster.live_leader(group)[0] is None and not self._cluster.unled_lately(group):

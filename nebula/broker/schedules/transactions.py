@@ -22,6 +22,7 @@ from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.schedules.calls import TransactionAction, append_scheduled, coordinate_delivery
 from nebula.cluster.admission import Admission
+from nebula.cluster.configs import MAX_BATCH
 from nebula.cluster.topics import Topic
 from nebula.cluster.transactions import ProducerEpoch, TransactionRefused
 from nebula.cluster.transactions.records import TOPIC
@@ -85,6 +86,8 @@ class TransactionCalls:
     def admitted(self, topic: Topic, tp: TopicPartition, batch: bytearray) -> tuple[memoryview, Header]:
         """A batch as the topic would store it. :raises NebulaError: the topic refuses it."""
         admission, records = Admission.of(topic.configs), memoryview(batch)
+        if read_header(batch).count == 1:  # rule 4 of the package
+            admission = admission._replace(max_bytes=MAX_BATCH)
         header = validate_produced_batch(admission, str(tp), records, transactional_id=topic.name)
         if admission.schema_parts:
             self._schemas.check(topic.name, admission.schema_parts, records)

@@ -99,10 +99,10 @@ class HandlerPool:
         host: ClientHost,
         handler: Handler,
         options: PoolOptions,
-        publish: Callable[[dict[str, Any], str], Awaitable[Any]],
+        publish: Callable[[dict[str, Any]], Awaitable[Any]],
         tracer: ClientTracer | None,
     ) -> None:
-        """`publish` sends a dead letter, and takes the topic of its record too."""
+        """`publish` sends a dead letter."""
         if host.core.producer.transactions is not None:
             raise TransactionMisuse("a worker uses no transactions: run it on a client without transactional_id")
         if host.core.settings.acks == 0 and options.rules.errors:
@@ -314,7 +314,7 @@ class HandlerPool:
         """Make a job a dead letter. It is finished only after `on_dead_letter`, so a crash does not skip that."""
         source, record = self._source, job.message
         letter = self._options.route.letter(record, error, source.group, record.attempt)
-        if not await self._publish_with_retries(letter, record.topic):
+        if not await self._publish_with_retries(letter, job):
             source.settle(job, JobOutcome.RETURNED)
             return
         try:
@@ -331,21 +331,22 @@ class HandlerPool:
         self._source.stop(error)
         self._source.settle(job, outcome)
 
-    async def _publish_with_retries(self, letter: dict[str, Any], source: str) -> bool:
+    async def _publish_with_retries(self, letter: dict[str, Any], job: FetchedJob[Any]) -> bool:
         """Publish a dead letter, through any outage. False: the worker is over.
 
-        :raises ClientError: the letter is refused.
+        :raises ClientError: the letter is refused even without its record. That uses one of the job's deliveries.
         """
         while not self._source.is_over:
             try:
-                await self._publish(letter, source)
+                await self._publish(letter)
                 return True
             except ClientError as raised:
                 if not is_transient(raised):
                     self._environment.warn(
                         f"{letter['topic']} has refused a dead letter, so the worker stops and its record "
-                        f"stays in {source}"
+                        f"stays in {job.message.topic}"
                     )
+                    self._abort(job, JobOutcome.RELEASED, raised)
                     raise
                 self._environment.warn(f"a dead letter for {letter['topic']} will be sent again: {raised}")
                 await self._host.sleep(self._host.core.settings.retry_max)

@@ -115,7 +115,7 @@ class ResendTests(ConsoleCase):
     def test_a_refused_letter_stays_pending(self):
         """If this failed, a refused letter would be lost, or those before it would be sent twice."""
         self.node.create("small", max_message_bytes="100")
-        values = [b"a", bytes(200), b"c"]
+        values = [b"a", bytes(range(200)), b"c"]
         for value in values:
             self.letter(value, "small 0 0")
         self.assert_refused(409)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from base64 import b64encode
 from unittest.mock import Mock
 
@@ -23,6 +24,7 @@ from nebula.cluster.configs import FENCED, PROMOTION, RESTORING, UNFINISHED, UNR
 from nebula.cluster.transactions import TransactionRefused
 from nebula.model import InvalidBatch, NebulaError, NotLeading
 from nebula.records.batch import TRANSACTIONAL
+from nebula.records.compression import GZIP
 from nebula.records.partitioner import partition_of
 from nebula.records.record import build_batch
 from nebula.records.schedules import DELIVERED, DELIVERY_ID, Receipt, Schedule, delivery_id
@@ -279,17 +281,15 @@ class HindranceTests(ScheduleCase):
         """If this failed, a refused record would be lost, block the others, or go unreported."""
         self.node.configure(max_message_bytes="300", cleanup_policy="compact")
         fitting = [bytes([number]) * 150 for number in range(2)]
-        self.add(schedule(b"large", value=bytes(300)), *(schedule(each[:1], value=each) for each in fitting))
+        self.add(*(schedule(each[:1], value=each) for each in fitting))
         self.add(schedule(b"keyless", key=None), schedule(b"nowhere", partition=2))
-        self.assertEqual((self.delivered(), self.status("state", "pending")), (fitting, ("failing", 3)))
+        self.assertEqual((self.delivered(), self.status("state", "pending")), (fitting, ("failing", 2)))
         for late_ms, count in (FAILING_S * 1000 - 1, 0), (FAILING_S * 1000, 1):
             self.node.now_ms = START_MS + int(late_ms)
             self.assertEqual(len(list(self.service.problems())), count)
         self.add(cancellation(b"nowhere"))
         self.node.configure(max_message_bytes=None, cleanup_policy=None)
-        self.assertEqual(
-            (self.delivered()[2:], self.status("state", "pending")), ([bytes(300), b"keyless"], ("running", 0))
-        )
+        self.assertEqual((self.delivered()[2:], self.status("state", "pending")), ([b"keyless"], ("running", 0)))
 
     def test_a_partition_that_fails(self):
         """If this failed, its records would count as delivered, or those of other partitions would be repeated."""
@@ -374,13 +374,21 @@ class HindranceTests(ScheduleCase):
         patch.restore()
         self.assertEqual((self.delivered(), len(self.flushLoggedErrors(ZeroDivisionError))), ([b"a"], 1))
 
+    def test_size_does_not_hold_back_an_accepted_schedule(self):
+        """If this failed, a compressed schedule, or one from before a lower limit, would stay pending forever."""
+        large, noise = b"x" * 3_000_000, random.Random(1).randbytes(2000)
+        self.node.configure(**{"max.message.bytes": "1000"})
+        self.add(schedule(b"a", value=large, codec=GZIP), schedule(b"b", value=noise), schedule(b"c"))
+        self.assertEqual(self.delivered(), [large, noise, b"c"])
+        headers = self.node.replica().log.headers_from(0)
+        self.assertEqual([each.codec for each in headers if not each.is_control], [GZIP, 0, 0])
+
     def test_the_leader_of_the_target_validates_again(self):
         """If this failed, a delivery would bypass a config that changed after its records were checked."""
         batch = b64encode(build_batch([(None, b"x" * 300, (), START_MS)], **IN_TRANSACTION)).decode()
         call = self.node.peer_calls.ask, "n1", append_scheduled, self.node.cluster.topic("t").topic_id, 0, OWN, batch
         for name, value in (
             ("confluent.value.schema.validation", "true"),
-            ("max.message.bytes", "300"),
             ("cleanup.policy", "compact"),
         ):
             self.node.configure(**{name: value})

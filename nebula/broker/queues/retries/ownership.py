@@ -15,12 +15,12 @@ from nebula.broker.control.creation import TopicCreation, count_leaderships, pla
 from nebula.broker.control.view import ClusterView
 from nebula.broker.queues.retries.calls import scan_retries
 from nebula.cluster.commands import AddPartitions, EditConfigs
-from nebula.cluster.configs import MAX_BATCH, effective_config
+from nebula.cluster.configs import effective_config
 from nebula.cluster.groups.share import ShareGroup
 from nebula.cluster.topics import Topic
 from nebula.model import GroupID, Offset
 from nebula.records.group_resets import MAX_OFFSET
-from nebula.records.letters import LETTER_BYTES
+from nebula.records.letters import COPY_TOPIC_CONFIGS
 from nebula.records.retries import (
     GROUP_CONFIG,
     RETRY_TOPIC_CONFIGS,
@@ -57,12 +57,9 @@ class RetryOwnership:
         return names - {retry_topic(group.name)}
 
     async def create(self, group: ShareGroup, joining: Collection[str]) -> None:
-        """Create a retry topic, with space for the largest job and its new headers."""
+        """Create a retry topic for the group's topics, and those of a member that is `joining`."""
         name, topics = retry_topic(group.name), (*joining, *sorted(self._job_topics(group).difference(joining)))
-        topic_configs = (self._cluster.state.topics.topics[each].configs for each in topics)
-        size = max(int(effective_config(configs, "max.message.bytes")) for configs in topic_configs) + LETTER_BYTES
         configs = RetryOwner(group.name, topics).configs() | RETRY_TOPIC_CONFIGS
-        configs |= {"max.message.bytes": str(min(size, MAX_BATCH))}
         with suppress(TopicNameTaken):
             await self._creation.create(self._creation.plan(name, 1, configs=configs))
         await self._wait_until_applied(lambda: self._cluster.topic(name) is not None)
@@ -150,6 +147,7 @@ class RetryOwnership:
         subscriptions = {frozenset(filter(self._cluster.topic, each)) for each in subscriptions}
         if new := set[str]().union(*subscriptions).difference(topic.retries.topics, [topic.name]):
             await self._set_owner(topic, group.name, new)
+        await self._raise_limit(topic, topic.retries)
         count, wanted = len(topic.partitions), min(len(topic.retries.topics) + len(new), MAX_RETRY_PARTITIONS)
         if len(subscriptions) > 1 and count < wanted:
             state = self._cluster.state
@@ -157,6 +155,14 @@ class RetryOwnership:
                 added = place_partitions(state, wanted - count, len(topic.partitions[0].goal), count_leaderships(state))
                 await self._creation.create(AddPartitions(topic.name, count, tuple((0, nodes) for nodes in added)))
                 await self._cluster.wait_for_controller()
+
+    async def _raise_limit(self, topic: Topic, owner: RetryOwner) -> None:
+        """Give an older or adopted retry topic the limit of a new one, once a job's topic accepts more than it does."""
+        needed = max(map(_max_batch_bytes, filter(None, map(self._cluster.topic, owner.topics))), default=0)
+        edits = tuple((name, "set", value) for name, value in COPY_TOPIC_CONFIGS.items())
+        for each in (topic, self._cluster.state.topics.schedules_of(topic.name)):
+            if each is not None and _max_batch_bytes(each) < needed:
+                result_or_raise(await self._cluster.submit(EditConfigs("topic", each.name, edits)))
 
     async def skip_records(self, topic: Topic) -> None:
         """Let a later group of the same name begin after the present records of a retry topic."""
@@ -170,3 +176,7 @@ class RetryOwnership:
             edit = STARTS_CONFIG, "set", ",".join(map(str, starts))
             result_or_raise(await self._cluster.submit(EditConfigs("topic", topic.name, (edit,))))
             await self._wait_until_applied(is_applied)
+
+
+def _max_batch_bytes(topic: Topic) -> int:
+    return int(effective_config(topic.configs, "max.message.bytes"))

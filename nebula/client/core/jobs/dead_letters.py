@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from nebula.client.core.records.building import Message
 from nebula.errors.words import printable
-from nebula.records.letters import CLIENT_PREFIX
+from nebula.records.letters import CLIENT_PREFIX, COPY_ERROR, MAX_COPY_ERROR_LENGTH
 
 HEADER = CLIENT_PREFIX
 MAX_ERROR_LENGTH = 2000
@@ -75,6 +75,16 @@ class LetterRoute(NamedTuple):
 def without_traceback(letter: dict[str, Any]) -> dict[str, Any]:
     """A result of `LetterRoute.letter` for a topic that has no space for the traceback, which is its last header."""
     return letter | {"headers": letter["headers"][:-1]}
+
+
+def without_copy(letter: dict[str, Any], reason: str) -> dict[str, Any]:
+    """A result of `LetterRoute.letter` for a topic that refuses its record. A resend reads that from its origin.
+    The header dead.copy.error marks such a letter. Its key and its empty value are for a compacted topic."""
+    headers = without_traceback(letter)["headers"]
+    added = dict(headers[max(at for at, (name, _value) in enumerate(headers) if name == HEADER + "topic") :])
+    added[HEADER + COPY_ERROR] = reason[:MAX_COPY_ERROR_LENGTH].encode()
+    key = b":".join(added.get(HEADER + name, b"") for name in ("group", "topic", "partition", "offset"))
+    return letter | {"key": key, "value": b"", "headers": tuple(added.items())}
 
 
 def _traceback(error: Exception) -> str:

@@ -47,6 +47,18 @@ class ResendRoutes:
             self._routes[origin, group] = await self._choose(origin, group)
         return self._routes[origin, group]
 
+    async def avoid_origin(self, origin: str, group: str) -> bool:
+        """Route a group's letters through its retry topic, because `origin` has refused one for its size.
+        False if the group has none, or the resend's arguments name the topic."""
+        if self._to is not None or self._all_groups or not await self._has_retries_of(origin, group):
+            return False
+        self._routes[origin, group] = ResendRoute(retry_topic(group), group)
+        return True
+
+    async def _has_retries_of(self, origin: str, group: str) -> bool:
+        """A letter can name any group, so it must not reach a queue that does not read its topic."""
+        return bool(group) and {retry_topic(group), origin} <= await self._topics_of(group)
+
     async def reaches_only_readers(self, route: ResendRoute, origin: str) -> bool:
         """Whether those who get a record by this route read the topic `origin` anyway."""
         return route.topic == origin or (route.queue is not None and origin in await self._topics_of(route.queue))
@@ -63,8 +75,7 @@ class ResendRoutes:
             return retries
         if origin == retries.topic or not (problem := await self._other_readers(origin, group)):
             return ResendRoute(origin)
-        # A letter can name any group, so it must not reach a queue that does not read its topic.
-        if group and {retries.topic, origin} <= await self._topics_of(group):
+        if await self._has_retries_of(origin, group):
             return retries
         whose = f"of the group {group!r}" if group else "that name no group"
         raise ResendRefused(f"the letters {whose} would return to {origin}, {problem}")

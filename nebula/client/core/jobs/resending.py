@@ -39,6 +39,7 @@ from nebula.errors.client import (
     NotAuthorised,
     OffsetOutOfRange,
     ProducerFenced,
+    RecordTooLarge,
     ResendRefused,
     TimedOut,
     TransactionUnknown,
@@ -207,6 +208,7 @@ class Resend:
         """Take the transactional ID over, before the group's offsets are read."""
         settings = replace(self._core.settings, acks=-1, idempotence=True, transactional_id=self._coordinator.group)
         self._writer = self._core.sibling(settings)
+        self._transactions.is_resend = True
         await self._transactions.begin(self._deadline)
         await self._transactions.commit(self._writer.publisher, None, self._deadline)
 
@@ -261,6 +263,9 @@ class Resend:
                 await self._publish(part)
             except ClientError as error:
                 await transactions.abort(self._writer.publisher, None, self._core.loop.now + ABORT_S)
+                if len(part) == 1 and isinstance(error, RecordTooLarge) and await self._avoids_origin(part[0]):
+                    letters = [await self._routed(part[0]), *rest]
+                    continue
                 if len(part) == 1 or error.retriable or isinstance(error, ProducerFenced | TransactionUnknown):
                     raise
                 self._sends_singly = True
@@ -268,6 +273,13 @@ class Resend:
             await transactions.commit(self._writer.publisher, offsets, self._deadline)
             self._sent.update(each.topic for each in part)
             letters, ends = rest, ends if rest else {}
+
+    async def _avoids_origin(self, refused: ReturningLetter) -> bool:
+        """Whether a record that is too large for its topic can return through its group's retry topic."""
+        topic, failure = refused.topic, failure_of(refused.letter.headers)
+        if topic is None or failure is None or refused.queue is not None:
+            return False
+        return await self._routes.avoid_origin(topic, failure.group)
 
     async def _publish(self, letters: list[ReturningLetter]) -> None:
         """Publish the records. A refusal by a retry topic names the ACLs from which its permissions follow."""

@@ -133,8 +133,8 @@ class OutgoingBatch:
     """A batch of records for one partition."""
 
     __slots__ = (
-        "attempts", "closed", "created", "deadline", "doubt", "error", "indices", "producer", "rows", "serial", "size",
-        "targets", "width",
+        "attempts", "closed", "codec", "created", "deadline", "doubt", "error", "indices", "producer", "rows", "serial",
+        "size", "targets", "width",
     )  # fmt: skip
 
     def __init__(self, serial: float, now: float, deadline: float) -> None:
@@ -154,6 +154,8 @@ class OutgoingBatch:
         """No more records are added."""
         self.producer = (-1, -1, -1)
         """Producer id, epoch and first sequence number; -1 until they are assigned."""
+        self.codec = 0
+        """The codec that replaces the client's own, after the batch was too large with that."""
         self.attempts = 0
         self.doubt = False
         """Whether an attempt ended with an unknown outcome, so that the batch may be in the log."""
@@ -179,7 +181,7 @@ class OutgoingBatch:
     def bytes(self, codec: int, transactional: bool = False) -> bytearray:
         """The encoded batch. It is built again for each try:
         retries are rare, and a kept copy would double the memory."""
-        return build(self.rows, codec, self.producer, transactional)
+        return build(self.rows, self.codec or codec, self.producer, transactional)
 
     def stored(self, partition: int, base: int) -> None:
         """Report that the batch is committed at offset `base`."""

@@ -27,6 +27,9 @@ from nebula.errors.client import (
 )
 from nebula.errors.words import format_count
 from nebula.model import NebulaError
+from nebula.records.compression import GZIP, ZSTD
+from nebula.records.letters import failure_of
+from nebula.records.retries import RetryState
 from nebula.records.schedules import target_of
 from nebula.wire import errors
 
@@ -48,6 +51,9 @@ UNKNOWN_OUTCOME_ERRORS = {errors.REQUEST_TIMED_OUT, errors.NOT_ENOUGH_REPLICAS_A
 RECORD_ERRORS = {errors.INVALID_TIMESTAMP, errors.INVALID_RECORD}
 """Errors for which some records of a batch are to blame. The others are sent again without them."""
 SEQUENCE_ERRORS = {errors.OUT_OF_ORDER_SEQUENCE_NUMBER, errors.INVALID_PRODUCER_EPOCH, UNKNOWN_PRODUCER}
+COPY_CODECS = GZIP, ZSTD
+"""The codecs with which a dead letter, a retry or a resent record is sent again if it is too large, because its
+original may have been compressed. Every consumer can read the first."""
 Planned = list[tuple[PartitionQueue, OutgoingBatch]]
 
 
@@ -381,6 +387,11 @@ class Sender:
             self._on_sequence_gap(queue, batch, error)
         elif code == errors.MESSAGE_TOO_LARGE and len(batch.rows) > 1:
             self._split(queue, batch)
+        elif code == errors.MESSAGE_TOO_LARGE and (codec := self._next_codec(batch)):
+            queue.sent.remove(batch)
+            self._release_sequence(queue, batch)
+            batch.codec = codec
+            queue.put_back(batch)
         elif code in RECORD_ERRORS and len(batch.rows) > 1 and not batch.doubt:
             self._fail_rejected_records(queue, batch, error, row or {})
         elif error.retriable:
@@ -393,6 +404,13 @@ class Sender:
         else:
             unsupported = unsupported_rule(batch.rows[0][2], message) if len(batch.rows) == 1 else None
             self._give_up(queue, batch, unsupported or error)
+
+    def _next_codec(self, batch: OutgoingBatch) -> int:
+        """The next of `COPY_CODECS` for a batch of one record; 0 if none is left, or the record is not a copy."""
+        headers, is_resend = batch.rows[0][2], self._transactions is not None and self._transactions.is_resend
+        if not batch.targets or not (is_resend or failure_of(headers) or RetryState.of(headers)):
+            return 0
+        return next((codec for codec in COPY_CODECS if batch.codec < codec != self._codec), 0)
 
     def _retry(self, queue: PartitionQueue, batch: OutgoingBatch, error: ClientError, at_once: bool = False) -> None:
         if self._transactions is not None and self._transactions.aborts:

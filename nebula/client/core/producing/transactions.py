@@ -135,6 +135,8 @@ class ClientTransactions:
         if not name or settings.acks != -1 or not settings.idempotence:
             raise InvalidArgument("transactional_id must not be empty, and requires acks=-1 and idempotence=True")
         self.name = name
+        self.is_resend = False
+        """Whether the transactions send dead letters back, so that their records may be compressed to fit."""
         self.phase = TransactionPhase.NONE
         self.over: ClientError | None = None
         """Why this client can begin no transaction any more."""

@@ -42,7 +42,6 @@ class QueueDeadLetters:
     def __init__(self, cluster: Cluster, member: CoordinatedMembership, fetcher: QueueFetcher) -> None:
         self._cluster = cluster
         self._admin = TopicCalls(cluster)
-        self._member = member
         self._group = member.coordinator.group
         self._fetcher = fetcher
         self._topic = self._default_topic = letter_topic(self._group)
@@ -105,7 +104,7 @@ class QueueDeadLetters:
         elif config.value or config.default:
             name = self._topic = config.value or self._default_topic
             if await self._cluster.missing_topics([name], deadline):
-                await create_letter_topic(self._admin, name, self._member.topics, deadline, 1)
+                await create_letter_topic(self._admin, name, deadline, 1)
             if not config.value:
                 await self._admin.alter_group_configs(self._group, {TOPIC_CONFIG: name, COPY_CONFIG: "true"}, deadline)
                 await self._wait_for_leaders(deadline)

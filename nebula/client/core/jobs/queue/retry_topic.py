@@ -13,7 +13,6 @@ from urllib.parse import quote
 from nebula.client.core.administration.acls import OPERATIONS
 from nebula.client.core.administration.admin import TopicCalls
 from nebula.client.core.administration.groups import GroupCalls
-from nebula.client.core.administration.letter_topics import size_for_copies
 from nebula.client.core.connections.apis import METADATA
 from nebula.client.core.connections.cluster import Cluster
 from nebula.client.core.jobs.job import AttemptHistory, NextAttempt, RetryReason
@@ -37,6 +36,7 @@ from nebula.errors.client import (
 from nebula.errors.permissions import command
 from nebula.levels import OWNED_RETRIES, SCHEDULES
 from nebula.model import TopicPartition
+from nebula.records.letters import COPY_TOPIC_CONFIGS
 from nebula.records.retries import (
     CREATE_TOPIC,
     FIND_TOPIC,
@@ -170,10 +170,8 @@ class RetryTopic:
             case RetryTopicStatus.UNMANAGED if await cluster_level(cluster, deadline) < SCHEDULES:
                 raise UnsupportedByBroker(UNSUPPORTED)
             case RetryTopicStatus.UNMANAGED if await cluster.missing_topics([self.name], deadline):
-                admin = TopicCalls(cluster)
-                size = await size_for_copies(admin, self._topics, deadline)
                 with suppress(TopicExists):
-                    await admin.create(self.name, deadline, 1, configs={"max.message.bytes": size})
+                    await TopicCalls(cluster).create(self.name, deadline, 1, configs=COPY_TOPIC_CONFIGS)
 
     def set_up(self) -> Task[bytes]:
         """Make the topic ready for schedules, unless it is. The task fails with a ClientError if that is impossible."""
