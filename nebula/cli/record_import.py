@@ -21,7 +21,7 @@ from nebula.client.core.records.building import size_of
 from nebula.client.core.settings import CODECS
 from nebula.client.core.values import KeptTime
 from nebula.errors.client import ClientError, DeliveryUnknown, NoSuchTopic, NotAuthorised, TopicExists
-from nebula.records.lines import RecordLine
+from nebula.records.lines import LineHeaders, RecordLine
 from nebula.records.record import build_batch
 from nebula.text_files import UnclearText
 
@@ -30,7 +30,9 @@ if TYPE_CHECKING:
 
 MAX_BATCH_RECORDS, MAX_BATCH_BYTES = 5000, 4 << 20
 """The maximum records and bytes that are published together. Each batch waits for its acknowledgement."""
-ImportBatch = list[tuple[int, RecordLine]]
+ImportBatch = list[tuple[int, bytes | None, bytes | None, LineHeaders, int | None, int | None]]
+"""The line number, key, value, headers, timestamp and partition of each record. The garbage collector stops visiting
+plain tuples. With `RecordLine`, it took a third of the command's time."""
 
 
 class TopicRules:
@@ -125,16 +127,16 @@ class RecordImport:
         batch: ImportBatch = []
         size, check = 0, self._rules.check
         try:
-            for each in records:
-                number, record = each
+            for number, record in records:
                 if record is not None:
+                    key, value, headers, timestamp_ms, partition, _fields = record
                     try:
                         size += check(record)
-                        if record.partition is not None and record.partition >= self._needed_partitions:
-                            self._need_partition(record.partition)
+                        if partition is not None and partition >= self._needed_partitions:
+                            self._need_partition(partition)
                     except ValueError as error:
                         raise UnclearText(f"line {number:,}: {error}") from error
-                    batch.append((number, record))
+                    batch.append((number, key, value, headers, timestamp_ms, partition))
                 if (
                     len(batch) >= MAX_BATCH_RECORDS
                     or size >= MAX_BATCH_BYTES
@@ -168,7 +170,7 @@ class RecordImport:
         keeps = self._keeps_partitions
         rows = [
             (key, value, headers, KeptTime(ms) if ms and ms < MIN_UNAMBIGUOUS_MS else ms, partition if keeps else None)
-            for _number, (key, value, headers, ms, partition, _fields) in batch
+            for _number, key, value, headers, ms, partition in batch
         ]
         try:
             self.last_result = self._client.publish_many(self._topic, rows, partition=self._partition)[-1]

@@ -238,7 +238,8 @@ def _group_into_batches(
             index = turn % count if key is None else partition_of(key, count)
         checked_partition(index, topic)
         size = 32 + len(key or b"") + len(value or b"")
-        size += sum(10 + len(name.encode()) + len(each or b"") for name, each in headers)
+        for name, content in headers:
+            size += 10 + len(name.encode()) + len(content or b"")
         total += size
         if total > MAX_TOTAL_BYTES:
             raise RecordRequestRefused(413, f"The records of one request may have at most {MAX_TOTAL_BYTES >> 20} MiB.")
