@@ -43,10 +43,12 @@ def fields_of(value: Any) -> Mapping[Any, Any] | None:
 
     :raises ValueError: the value's class would read them back as another value.
     """
+    if (cls := value.__class__) is dict:
+        return value  # type: ignore[no-any-return]
+    if (names := _dataclass_names(cls)) is not None:
+        return _check_round_trip(cls, {name: getattr(value, name) for name in names}, False)  # type: ignore[no-any-return]
     if isinstance(value, Mapping):
         return value
-    if (names := _dataclass_names(cls := value.__class__)) is not None:
-        return _check_round_trip(cls, {name: getattr(value, name) for name in names}, by_alias=False)  # type: ignore[no-any-return]
     if not hasattr(value, "model_dump") or isinstance(value, type):
         return None
     check_dump(value, dumped := value.model_dump(by_alias=True))
@@ -55,7 +57,8 @@ def fields_of(value: Any) -> Mapping[Any, Any] | None:
 
 @lru_cache(maxsize=CACHED_CLASSES)
 def _dataclass_names(cls: Any) -> list[str] | None:
-    return [each.name for each in fields(cls)] if is_dataclass(cls) and not hasattr(cls, "model_dump") else None
+    is_plain = not issubclass(cls, Mapping) and not hasattr(cls, "model_dump") and is_dataclass(cls)
+    return [each.name for each in fields(cls)] if is_plain else None
 
 
 def _check_round_trip(cls: type, dumped: Any, by_alias: bool) -> Any:
@@ -137,7 +140,7 @@ def json_default(value: Any, by_alias: bool = False) -> Any:
             root.check_written(dumped, aliased or value.model_config.get("serialize_by_alias", False))
         return dumped
     if (members := fields_of(value)) is not None:
-        return dict(members)
+        return members if members.__class__ is dict else dict(members)
     if isinstance(value, Enum):
         return value.value
     if isinstance(value, set | frozenset):
@@ -153,7 +156,7 @@ def json_default(value: Any, by_alias: bool = False) -> Any:
 
 _encoder = partial(json.JSONEncoder, ensure_ascii=False, allow_nan=False, check_circular=False, separators=(",", ":"))
 """A circular value raises RecursionError."""
-ENCODERS = {by_alias: _encoder(default=partial(json_default, by_alias=by_alias)) for by_alias in (False, True)}
+ENCODERS = {False: _encoder(default=json_default), True: _encoder(default=partial(json_default, by_alias=True))}
 
 
 @lru_cache(maxsize=CACHED_CLASSES)

@@ -11,7 +11,14 @@ from typing import TYPE_CHECKING, Any, overload
 
 from nebula.client.core.records.building import Message
 from nebula.client.core.values import invalid_argument
-from nebula.client.serialization.instances import FROM_BINARY, FROM_JSON, classes_of, instance_of, parsed_json
+from nebula.client.serialization.instances import (
+    FROM_BINARY,
+    FROM_JSON,
+    classes_of,
+    instance_of,
+    parsed_json,
+    plain_model,
+)
 from nebula.client.serialization.model_schemas import with_optional_computed, with_types, with_untyped_additions
 from nebula.client.serialization.models import computed_names
 from nebula.errors.client import InvalidRecord, SchemaRefused, UndecodableRecord
@@ -236,6 +243,9 @@ def decode(record: Message, part: str, schema: Any, payload: bytes, into: Any, r
     :param reader: the parsed Avro schema whose aliases and defaults apply.
     :raises UndecodableRecord: the payload does not fit the schema, or the value does not fit `into`.
     """
+    is_json = schema is None or schema.kind == "JSON"
+    if is_json and reader is None and (model := plain_model(payload, into)) is not None:
+        return model
     classes = [] if into is None else classes_of(into)
     try:
         if classes and hasattr(classes[0], "DESCRIPTOR"):
@@ -250,7 +260,7 @@ def decode(record: Message, part: str, schema: Any, payload: bytes, into: Any, r
         plain = plain if reader is None else reader.resolved(plain)
         if into is None:
             return plain
-        return instance_of(into, plain, part, FROM_JSON if schema is None or schema.kind == "JSON" else FROM_BINARY)
+        return instance_of(into, plain, part, FROM_JSON if is_json else FROM_BINARY)
     except ValueError as error:
         raise undecodable(record, str(error)) from error
 
