@@ -23,11 +23,12 @@ FORMULA_START = r"^[=+\-@\t\r]"
 PLAIN_NUMBER = r"^[+-][0-9]+(\.[0-9]+)?([eE][+-]?[0-9]+)?$"
 """A spreadsheet runs a CSV cell that starts like a formula, unless it is a plain number.
 Both patterns are also valid for RE2."""
+_match_formula = re.compile(FORMULA_START).match
 
 
 def escape_formula(cell: str) -> str:
     """A CSV cell that a spreadsheet shows as text instead of running it."""
-    return f"'{cell}" if re.match(FORMULA_START, cell) and not re.fullmatch(PLAIN_NUMBER, cell) else cell
+    return f"'{cell}" if _match_formula(cell) and not re.fullmatch(PLAIN_NUMBER, cell) else cell
 
 
 class UnclearText(ValueError):

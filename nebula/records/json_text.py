@@ -10,6 +10,7 @@ import json
 import re
 from collections.abc import Callable, Iterator
 from decimal import Decimal, InvalidOperation
+from json.encoder import encode_basestring as _quote
 from typing import Any, Self
 
 WHITESPACE = " \t\r\n"
@@ -31,7 +32,7 @@ class JsonNumber(float):
     text: str
 
     def __new__(cls, text: str) -> Self:
-        number = super().__new__(cls, text)
+        number = float.__new__(cls, text)
         number.text = text
         return number
 
@@ -61,14 +62,17 @@ def dumps(value: Any, separators: tuple[str, str] = (",", ":"), convert: Callabl
     if isinstance(value, JsonNumber):
         return value.text
     if isinstance(value, dict):
-        pairs = (_encode(str(name)) + colon + dumps(each, separators, convert) for name, each in value.items())
+        pairs = [_quote(str(name)) + colon + dumps(each, separators, convert) for name, each in value.items()]
         return "{" + comma.join(pairs) + "}"
-    if isinstance(value, list | tuple):
-        return "[" + comma.join(dumps(each, separators, convert) for each in value) + "]"
-    return _encode(value if convert is None else convert(value))
+    if isinstance(value, (list, tuple)):
+        return "[" + comma.join([dumps(each, separators, convert) for each in value]) + "]"
+    value = value if convert is None else convert(value)
+    return _ENCODERS.get(value.__class__, _encode)(value)
 
 
 _encode = json.JSONEncoder(ensure_ascii=False).encode
+_ENCODERS: dict[type, Callable[[Any], str]] = {str: _quote, int: repr, bool: {True: "true", False: "false"}.__getitem__}
+"""`_encode` sets up an encoder for each value, which takes ten times as long as these."""
 
 
 def members(text: str) -> Iterator[tuple[str, Member]]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import csv
 import io
 import json
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 
 from nebula.broker.admin.responses.records import RecordPart, RecordRow, SearchLine
@@ -99,13 +99,13 @@ def _quoted(part: RecordPart | None) -> str:
     return "null" if part is None else _encode(_text(part))
 
 
-def _fields(name: str, value: object, depth: int = 0) -> Iterator[tuple[str, object]]:
-    """The fields of an object. Nested fields get dotted names."""
+def _add_fields(row: dict[str, object], name: str, value: object, depth: int = 0) -> None:
+    """Add the fields of an object to a row. Nested fields get dotted names."""
     if isinstance(value, dict) and value and depth < MAX_DEPTH:
         for inner, each in value.items():
-            yield from _fields(f"{name}.{inner.replace('.', '..')}", each, depth + 1)
+            _add_fields(row, f"{name}.{inner.replace('.', '..')}", each, depth + 1)
     else:
-        yield name, value
+        row[name] = value
 
 
 def _cell(value: object) -> object:
@@ -125,6 +125,8 @@ class RecordTable:
         self._buffered_rows: list[dict[str, object]] | None = []
         """The rows that wait for the header; None once that is sent."""
         self._bytes = 0
+        self._output = io.StringIO()
+        self._writer = csv.writer(self._output)
 
     def add(self, record: RecordRow) -> bytes:
         """Add a record, and return the bytes that can be sent now."""
@@ -134,9 +136,9 @@ class RecordTable:
             "offset": record["offset"],
             "time": _format_time(record["timestamp"]),
             "key": _text(record["key"]),
-            **dict(_fields("value", _text(record["value"]) if structure is None else structure)),
-            "headers": [[each["name"], _text(each["value"])] for each in record["headers"]] or None,
         }
+        _add_fields(row, "value", _text(record["value"]) if structure is None else structure)
+        row["headers"] = [[each["name"], _text(each["value"])] for each in record["headers"]] or None
         if self._buffered_rows is None:
             return self._lines([self._cells(row)])
         self._buffered_rows.append(row)
@@ -158,12 +160,12 @@ class RecordTable:
 
     def _cells(self, row: dict[str, object]) -> list[object]:
         other = {name: value for name, value in row.items() if name not in self._columns and value is not None}
-        return [*(_cell(row.get(name)) for name in self._columns), _cell(other or None)]
+        return [*map(_cell, map(row.get, self._columns)), _cell(other or None)]
 
     def _lines(self, rows: list[list[object]]) -> bytes:
-        text = io.StringIO()
-        csv.writer(text).writerows(rows)
-        return text.getvalue().encode("utf-8", "replace")
+        self._output.truncate(self._output.seek(0))
+        self._writer.writerows(rows)
+        return self._output.getvalue().encode("utf-8", "replace")
 
 
 def _format_time(ms: int) -> str | None:
