@@ -23,6 +23,7 @@ from contextlib import suppress
 from functools import partial
 from itertools import islice
 from math import inf
+from operator import attrgetter
 from typing import Any, NamedTuple, Protocol, TypeVar
 
 from twisted.internet.defer import Deferred, fail, maybeDeferred, succeed
@@ -65,6 +66,7 @@ BATCH_BYTES = 1 << 20
 DEPOSED = errors.FENCED_STATE_EPOCH
 """The error code for a reset of a group coordinator that has been replaced."""
 T = TypeVar("T")
+_SPAN_STATE = attrgetter("state")
 INITIALIZE, READ, WRITE, DELETE, DESCRIBE = "begin", "read", "write", "end", "look"
 """The operations on states, as calls between nodes spell them."""
 REPLACED, DEAD_LETTERS = "replaced", "letters"
@@ -143,7 +145,7 @@ class ShareStateShard(Shard):
         if state is not None:
             self.states[key] = state
             self.nbytes += _size(key, state)
-            if any(span.state == RecordState.ARCHIVING for span in state.spans):
+            if RecordState.ARCHIVING in map(_SPAN_STATE, state.spans):
                 self.with_dead_letters[key] = None
 
     def state_of(self, key: ShareKey) -> ShareState:

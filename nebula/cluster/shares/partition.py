@@ -40,6 +40,8 @@ from nebula.wire import errors
 
 NEVER = float("inf")
 _FIRST, _STATE = itemgetter(0), itemgetter(2)
+_new_tuple, _CODES = tuple.__new__, tuple(map(int, RecordState))
+"""Faster than the constructors of a named tuple and of an integer, for the loop over all spans of each write."""
 _NEVER_DELIVERED = AVAILABLE, 0, "", 0.0
 _ACCEPT_ALL = [AcknowledgeType.ACCEPT]
 
@@ -158,7 +160,7 @@ class SharePartition:
                 state, delivery_count, until = AVAILABLE, delivery_count - 1, 0.0
             if delivery_count or state is not AVAILABLE:
                 due_ms = wall_ms + round((until - now) * 1000) if until else 0
-                rows.append(StoredSpan(first, end, int(state), delivery_count, due_ms))
+                rows.append(_new_tuple(StoredSpan, (first, end, _CODES[state], delivery_count, due_ms)))
         return rows
 
     # ── acquisition ───────────────────────────────────────────────────────────────────────────────────────────────────
@@ -550,7 +552,7 @@ class SharePartition:
 
     def pending_dead_letters(self) -> list[RecordSpan]:
         """The spans whose dead letters are not written yet."""
-        return [span for span in self._spans if span.state is RecordState.ARCHIVING]
+        return [span for span in self._spans if span.state is ARCHIVING]
 
     def mark_dead_lettered(self, written: RecordSpan) -> None:
         """Archive records whose dead letters are written, or whose group no longer has a dead letter topic."""

@@ -57,6 +57,11 @@ class FieldLimitTests(QueueTestCase):
         self.successResultOf(self.begin("ShareAcknowledge", 2, self.body("a", {0: ACCEPT})))
         self.assertEqual((shard.state_of(key).start, shard.state_of(key).serial), (1, 1))
 
+    def test_many_spans_with_delays_are_stored(self):
+        """If this failed, the encoder of spans would differ from the schema by which they are read."""
+        spans = tuple(StoredSpan(2 * n, 2 * n + 1, RecordState.AVAILABLE, 1, n % 2 << 40) for n in range(200))
+        self.assertEqual(read_value(state_value(ShareState(0, spans=spans))).spans, spans)
+
     def test_more_settled_records_than_the_field_holds_are_stored(self):
         """If this failed, a partition would stop once 2^31 offsets were settled behind one unfinished job."""
         for count in (2**31 - 2, 2**31 - 1, 2**31, 2**40):
