@@ -1,9 +1,9 @@
 """Pauses and limits of a queue with 12 partitions on three nodes, as the handlers of two workers see them.
 
-python benchmarks/queue_limits.py [pause] [rate] [running]
+python benchmarks/queue_limits.py [pause] [rate] [running] [tenants]
 
 It prints a line of JSON for each measurement. The exit status is 1 if one misses its goal: no start later than 1 s
-after a pause, a limit that is never exceeded, and 90 % of it reached.
+after a pause, a limit that is never exceeded, and 90 % of it reached. `tenant_turns.py` has the goals of `tenants`.
 """
 
 from __future__ import annotations
@@ -18,6 +18,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from itertools import accumulate
 
+import tenant_turns
+
 from nebula.client import Message, NebulaClient
 from nebula.testing.processes import eventually
 from nebula.testing.watched import WatchedCluster
@@ -26,7 +28,7 @@ from nebula.wire.queue_restrictions import MAX_RATE, MAX_RUNNING
 PARTITIONS, WORKERS, HANDLERS = 12, 2, 4
 RATE, RUNNING = 100, 3
 WINDOW_S, WARM_UP_S = 10.0, 2.0
-FIGURES = ("pause", "rate", "running")
+FIGURES = ("pause", "rate", "running", "tenants")
 Figures = dict[str, float]
 
 
@@ -102,27 +104,29 @@ class MeasuredQueue:
         return {"job_s": job_s, "most": most, "mean": round(mean, 2), "met": most <= RUNNING and mean >= 0.9 * RUNNING}
 
 
+def measure(figure: str, options: argparse.Namespace) -> Iterator[Figures]:
+    """Measure a pause or a limit with jobs in all partitions, and a limit also with jobs in one."""
+    arguments = {"pause": (), "rate": (options.seconds,), "running": (options.seconds, options.job_seconds)}
+    with WatchedCluster(3) as cluster, NebulaClient(cluster.bootstrap) as client:
+        for filled in (PARTITIONS,) if figure == "pause" else (PARTITIONS, 1):
+            queue = MeasuredQueue(cluster.bootstrap, client, f"{figure}-{filled}", 0 if filled == 1 else None)
+            yield {"partitions_with_jobs": filled, **getattr(queue, figure)(*arguments[figure])}
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("figures", nargs="*", default=FIGURES, help="all by default")
     parser.add_argument("--seconds", type=float, default=30, help="the length of each measurement of a limit")
     parser.add_argument("--job-seconds", type=float, default=0.2, help="the length of a job, for `running`")
+    tenant_turns.add_options(parser)
     options = parser.parse_args()
     if not set(options.figures) <= set(FIGURES) or options.seconds < WINDOW_S or options.job_seconds <= 0:
         parser.error(f"choose among {', '.join(FIGURES)}, at least {WINDOW_S:g} seconds, and jobs that take some time")
-    arguments = {"pause": (), "rate": (options.seconds,), "running": (options.seconds, options.job_seconds)}
-    cluster, is_met = WatchedCluster(3), True
-    try:
-        cluster.start()
-        with NebulaClient(cluster.bootstrap) as client:
-            for figure in dict.fromkeys(options.figures):
-                for filled in (PARTITIONS,) if figure == "pause" else (PARTITIONS, 1):
-                    queue = MeasuredQueue(cluster.bootstrap, client, f"{figure}-{filled}", 0 if filled == 1 else None)
-                    found = getattr(queue, figure)(*arguments[figure])
-                    print(json.dumps({"figure": figure, "partitions_with_jobs": filled, **found}), flush=True)
-                    is_met &= found["met"]
-    finally:
-        cluster.close()
+    is_met = True
+    for figure in dict.fromkeys(options.figures):
+        for found in tenant_turns.measure(options) if figure == "tenants" else measure(figure, options):
+            print(json.dumps({"figure": figure, **found}), flush=True)
+            is_met &= bool(found["met"])
     return int(not is_met)
 
 
