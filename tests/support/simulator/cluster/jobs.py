@@ -84,7 +84,7 @@ class JobWorker(User):
         raise NotImplementedError
 
     async def handle(self, record: Any) -> None:
-        cluster, job = self.cluster, record.key.decode()
+        cluster, (job, seconds) = self.cluster, self.cluster.job_in(record)
         earlier = cluster.runs_of(job)
         if earlier and not record.redelivered:
             cluster.fail(f"guarantee 3: {job} has run before, and does not say so")
@@ -92,7 +92,7 @@ class JobWorker(User):
         cluster.note(f"{self.name} starts {job}, delivery {record.deliveries}")
         outcome = "cancelled"
         try:
-            await self.pause(1e6 if job.startswith("hung") and not earlier else float(record.value))
+            await self.pause(1e6 if job.startswith("hung") and not earlier else float(seconds))
             if job.startswith("poison"):
                 cluster.clock.later(0.0, lambda: self.kill("crashed"))
                 await self.pause(1e6)
@@ -338,7 +338,14 @@ class JobCluster(SimulatedCluster):
             for number, kind in enumerate(kinds)
         }
         self.jobs |= jobs
+        self._publish(queue, jobs)
+
+    def _publish(self, queue: str, jobs: dict[str, str]) -> None:
         self.do(self.admin.publish_many(queue, list(jobs.items())))
+
+    def job_in(self, record: Any) -> tuple[str, str]:
+        """The name and the value of a record's job."""
+        return (record.key or b"").decode(), record.text()
 
     def _duration(self, kind: str) -> float:
         return SHORT_S if kind == "short" else round(self.rng.uniform(0.01, 0.5), 3)
@@ -376,10 +383,10 @@ class JobCluster(SimulatedCluster):
         return rows[0].pending if rows else None
 
     async def dead_letters(self) -> dict[str, str]:
-        """The value of each dead letter, by its key."""
+        """The value of each dead letter, by its job's name."""
         topics = [name for name in await self.admin.topics() if name.endswith("-dead") or name.startswith("dlq.")]
         letters = [each for name in topics async for each in await self.admin.consume(name, until_end=True)]
-        return {(each.key or b"").decode(): each.text() for each in letters}
+        return dict(map(self.job_in, letters))
 
 
 class JobWorld(JobCluster):
