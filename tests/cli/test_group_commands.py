@@ -162,6 +162,12 @@ class GroupTests(FakeClusterCase):
         self.reports["groups/"] = {"failures": failures | {"dead_letters": 0, "uncounted": 2}}
         self.expect(0, "explain billing", "It may have dead letters: the letters in 2 partitions")
 
+    def test_turns_and_the_limit_per_key_are_named(self):
+        """If this failed, nothing would say why a key's jobs wait beside idle workers."""
+        self.responses["describe_group"] = GroupInfo("billing", "Stable", "share", "", [MEMBER], protocol="share")
+        self.responses["group_configs"] = configs({"nebula.max.running.jobs.per.key": "2"})
+        self.expect(0, "explain billing", "Its keys take turns.", "It is limited to 2 running jobs per key.")
+
     def test_advice_for_a_queue(self):
         """If this failed, an advised command would be refused, or differ from the one that the manual teaches."""
         self.responses |= {"describe_group": GroupInfo("billing", "Empty", "share", "", []), "group_lag": []}

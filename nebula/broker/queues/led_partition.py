@@ -208,9 +208,9 @@ class LedSharePartition:
 
     def _log_changed(self) -> None:
         if self.queue.fair is not None:
-            return self.queue.fair.note_appended(self)
+            self.queue.fair.note_appended(self)
         self.notify_available()
-        if not self.queue.waiting:  # the next fetch visits the partition in any case
+        if not self.queue.waiting and self.queue.fair is None:  # the next fetch visits the partition in any case
             self._unwatch()
 
     def _unwatch(self) -> None:

@@ -38,7 +38,7 @@ def restriction_findings(client: NebulaClient, node: int | None) -> Iterator[Fin
 
 
 def describe_restrictions(client: NebulaClient, group: str) -> list[str] | None:
-    """A line for a queue's pause, and one for its limits, if it has them. None if they cannot be read.
+    """A line each for a queue's pause, turns and limits, if it has them. None if they cannot be read.
 
     They are read from the group's configs, because the report of all queues needs a permission for the cluster.
     """
@@ -47,6 +47,7 @@ def describe_restrictions(client: NebulaClient, group: str) -> list[str] | None:
         own = {each.name: each.value for each in configs if each.value and not each.default}
         restrictions = QueueRestrictions.of(own, int(time.time() * 1000))
         lines = [f"It is {restrictions.describe_pause()}. {_advice(group)}"] if restrictions.paused else []
+        lines += ["Its keys take turns."] if restrictions.is_fair else []
         return [*lines, f"It is {restrictions.describe_limits()}."] if restrictions.is_limited else lines
     return None
 

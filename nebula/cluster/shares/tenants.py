@@ -142,7 +142,7 @@ class FairPartition:
     @property
     def is_out_of_gaps(self) -> bool:
         """Whether rule 3 keeps a line from its turn."""
-        return bool(self._parked)
+        return bool(self._parked) or self.gaps >= MAX_GAPS
 
     # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────────────
 

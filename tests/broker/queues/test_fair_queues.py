@@ -92,6 +92,32 @@ class TurnTests(FairQueueCase):
             self.send(key)
             self.assertEqual(self.keys(self.successResultOf(fetch)), key)
 
+    def test_a_job_that_must_be_loaded_wakes_its_member(self):
+        """If this failed, a job in tiered storage or on a cold disk would wait for its member's next fetch."""
+        self.send("aa")
+        self.take(1)
+        self.wait(1)
+        replica = self.node.replicas.by_name[TopicPartition("t", 0)]
+        patch = self.patch(type(replica.cold_reads), "must_wait", lambda *_arguments: True)
+        fetch = self.waiting_fetch(1, "m")
+        self.assertNoResult(fetch)
+        patch.restore()
+        replica.wake_readers()
+        self.node.run()
+        self.assertEqual(self.keys(self.successResultOf(fetch)), "a")
+
+    def test_a_reset_repeats_the_turns(self):
+        """If this failed, the lines of the old position would hide the jobs that a reset repeats."""
+        self.send("aaab")
+        self.assertEqual(self.take(2), "ab")
+        self.take(0, (0, 0, ACCEPT), (3, 3, ACCEPT), max_wait_ms=0)
+        self.fetch("m", -1)
+        self.beat("m", -1)
+        topic = {"topic_name": "t", "partitions": [{"partition_index": 0, "start_offset": 0}]}
+        self.ask("AlterShareGroupOffsets", 0, {"group_id": "g", "topics": [topic]})
+        self.beat("next", 0, ["t"])
+        self.assertEqual((self.take(2, member="next"), self.take(9, member="next")), ("ab", "aa"))
+
     def test_turns_can_be_switched(self):
         """If this failed, a change of the config would lose or repeat jobs, or miss those that are running."""
         self.send("aaaabbbb")

@@ -9,7 +9,7 @@ import tempfile
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from itertools import accumulate
+from itertools import accumulate, cycle
 from pathlib import Path
 from typing import IO, Any, Self
 
@@ -160,27 +160,33 @@ class QueueTests(SynchronousTestCase):
 class ExcerptTests(SynchronousTestCase):
     """Kafka's consumers get parts of batches."""
 
+    keys: tuple[str | None, ...] = (None,)
+    """The keys that the jobs get in rotation. With several, they take turns."""
+
     def setUp(self) -> None:
         self.broker, self.made = self.enterContext(Broker()), []
         self.values = [f"job-{number:0200}" for number in range(300)]
         excerpt = IndexedBatch.excerpt
         self.patch(IndexedBatch, "excerpt", lambda *arguments: self.made.append(1) or excerpt(*arguments))
         self.broker.client().create_topic("work", 1)
-        self.broker.client().alter_group_configs("g", {"share.auto.offset.reset": "earliest"})
+        configs = {"share.auto.offset.reset": "earliest", "nebula.fair.keys": len(self.keys) > 1}
+        self.broker.client().alter_group_configs("g", configs)
         for first, compression in (0, None), (100, "gzip"), (200, "zstd"):
-            batch = [(None, value) for value in self.values[first : first + 100]]
+            batch = list(zip(cycle(self.keys), self.values[first : first + 100], strict=False))
             self.broker.client(compression=compression).publish_many("work", batch)
 
     def test_java(self) -> None:
         """If this failed, Java's consumer would lose, repeat or refuse the jobs of an excerpt."""
         with Workers(self.broker, 1, "max.poll.records=7", "share.acquire.mode=record_limit") as workers:
             eventually("each job is handled", lambda: len(workers.handled) >= len(self.values), 240)
-            self.assertEqual((workers.handled, len(self.made) > 30), (self.values, True))
+            self.assertEqual((sorted(workers.handled), len(self.made) > 30), (self.values, True))
+            self.assertEqual(workers.handled == self.values, len(self.keys) == 1)
             self.assertNotRegex(workers.output_so_far, "(?m)^(ended|failed) ")
 
     def test_librdkafka(self) -> None:
         """If this failed, librdkafka would lose, repeat or refuse scattered jobs that it has released."""
         settings = {"group.id": "g", "share.acknowledgement.mode": "explicit", "check.crcs": True}
+        settings |= {"max.poll.records": 7} if len(self.keys) > 1 else {}
         again, accepted = set(self.values[::7]), []
         with ShareConsumer({"bootstrap.servers": self.broker.bootstrap, **settings}) as consumer:
             consumer.subscribe(["work"])
@@ -196,6 +202,12 @@ class ExcerptTests(SynchronousTestCase):
 
             eventually("each job is accepted", handle, 240)
         self.assertEqual((sorted(accepted), len(self.made) >= 3), (list(enumerate(self.values)), True))
+
+
+class FairExcerptTests(ExcerptTests):
+    """Kafka's consumers get scattered jobs of several batches in one response."""
+
+    keys = (*["flood"] * 20, "second", "flood", "third")
 
 
 class OwnClientTests(SynchronousTestCase):
