@@ -282,6 +282,8 @@ Time = int | float | datetime
 MAX_RECORD = 64 << 20
 """The maximum record size. Brokers close the connection without a response if a request exceeds 100 MB."""
 RECORD_FORMS = "(key, value), optionally followed by headers, timestamp_ms and partition"
+FIELD_DEFAULTS: tuple[Any, ...] = None, None, (), None, None
+NOT_RECORDS = str, bytes, Mapping, Set
 MIN_UNAMBIGUOUS_MS = RECENT_SECONDS.stop
 """The smallest integer timestamp that is certainly in milliseconds."""
 
@@ -341,13 +343,12 @@ def _record_fields(record: Any) -> tuple[Any, ...]:
         if when.__class__ is int and when < MIN_UNAMBIGUOUS_MS:
             when = KeptTime(when)
         return record.key, record.value, record.headers, when, None
-    if not isinstance(record, Iterable) or isinstance(record, str | bytes | Mapping | Set):
+    if record.__class__ is not tuple and (not isinstance(record, Iterable) or isinstance(record, NOT_RECORDS)):
         raise InvalidRecord(f"it is of type {type(record).__name__}; it should be {RECORD_FORMS}")
     given = tuple(record)
     if not 2 <= len(given) <= 5:
         raise InvalidRecord(f"it has {len(given)} parts; it should be {RECORD_FORMS}")
-    defaults = (), None, None  # of headers, timestamp_ms and partition
-    return (*given, *defaults[len(given) - 2 :])
+    return given + FIELD_DEFAULTS[len(given) :]
 
 
 def topic_name(topic: Any) -> str:
