@@ -1,6 +1,6 @@
 """CPU time for each record through the CLI, HTTP and the three Python clients, beside a peer or a baseline.
 
-    python benchmarks/interfaces.py [--records 10000] [--rounds 3] [--inputs small-flat,large-nested] [--only REGEX]
+    python benchmarks/interfaces.py [--records 10000] [--rounds 2] [--inputs small-flat,large-nested] [--only REGEX]
 
 The worst ratio comes first. The two sides of a row take turns, and each figure is the best of its rounds, in µs. A name
 with "(node)" counts the node and its child processes; all others count this process. Commands run in this process, so
@@ -388,6 +388,8 @@ class ClientWork:
             return result if asyncio.iscoroutine(result := handle(job)) else None  # the worker waits for outputs
 
         worker = getattr(self._client, method)
+        if method == "run":  # a new classic group would wait three seconds for further members
+            options["protocol"] = "consumer"
         await result_of(worker(handler, self._scene.source, group=next(self._scene.names), stop=stop, **options))
         return min(records, next(numbers) - 1)
 
@@ -489,7 +491,7 @@ def measure(row: Row, node: int, rounds: int) -> tuple[float, float]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--records", type=int, default=10_000)
-    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--rounds", type=int, default=2)
     parser.add_argument("--inputs", default=",".join(INPUTS), help="of %(default)s")
     parser.add_argument("--only", default="", metavar="REGEX", help="the rows whose names match")
     given = parser.parse_args()
