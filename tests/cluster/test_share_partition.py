@@ -7,6 +7,7 @@ import random
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cluster.shares import AcknowledgeType, RecordState, SharePartition, ShareRefused, ShareSettings, StoredSpan
+from nebula.cluster.shares import partition as partition_module
 from nebula.cluster.shares.acknowledgements import AcknowledgementBatch
 from nebula.wire import errors
 from tests.support.tiers import in_tier
@@ -417,3 +418,17 @@ class _RandomRun:
             offset = span.end
         assert offset == partition.end
         assert all(row[0] == row[1] == 0 for row in self.rows[offset:])
+
+
+class ManySpansTests(SynchronousTestCase):
+    def test_the_short_search_finds_the_same_delivery(self) -> None:
+        """If this failed, a partition with many spans would deliver a suspect record with others, or none at all."""
+        for rng in map(random.Random, range(300)):
+            states = rng.choices((RecordState.AVAILABLE, RecordState.ARCHIVED), k=8)
+            stored = [StoredSpan(at, at + 1, state, rng.choice((0, 0, 0, 1, 2, 3))) for at, state in enumerate(states)]
+            settings = SETTINGS._replace(delivery_count_limit=rng.choice((1, 3, 4)))
+            partition, flags, found = SharePartition(0, stored), rng.choices((False, True), k=2), []
+            for count in 0, 100:
+                self.patch(partition_module, "MANY_SPANS", count)
+                found.append(partition.next_delivery(settings, *flags))
+            self.assertEqual(*found)

@@ -6,7 +6,7 @@ from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
-from itertools import dropwhile, takewhile
+from itertools import chain, dropwhile, islice, takewhile
 from operator import itemgetter
 
 from nebula.cluster.shares.acknowledgements import (
@@ -39,7 +39,9 @@ from nebula.model import NebulaError, Offset
 from nebula.wire import errors
 
 NEVER = float("inf")
-_FIRST, _STATE = itemgetter(0), itemgetter(2)
+MANY_SPANS = 100
+"""The number of spans from which it is faster to find the last delivered one than to examine all."""
+_FIRST, _STATE, _DELIVERY_COUNT = itemgetter(0), itemgetter(2), itemgetter(3)
 _new_tuple, _CODES = tuple.__new__, tuple(map(int, RecordState))
 """Faster than the constructors of a named tuple and of an integer, for the loop over all spans of each write."""
 _NEVER_DELIVERED = AVAILABLE, 0, "", 0.0
@@ -200,9 +202,13 @@ class SharePartition:
         """The first offset that is available and not delayed, whatever the limit of record locks."""
         return next((span.first for span in self._deliverable()), self.end)
 
-    def _deliverable(self) -> Iterator[RecordSpan]:
-        """The available spans that are not delayed."""
-        return (span for span in self._spans if span.state is AVAILABLE and not span.until)
+    def _deliverable(self, first: int = 0, end: int | None = None) -> Iterator[RecordSpan]:
+        """The available spans that are not delayed, between two indexes."""
+        return (span for span in islice(self._spans, first, end) if span.state is AVAILABLE and not span.until)
+
+    def _delivered_span_count(self) -> int:
+        """The number of spans up to the last one that has been delivered. After a discard, thousands can follow."""
+        return bytes(map(bool, map(_DELIVERY_COUNT, self._spans))).rfind(1) + 1
 
     def _isolate_crashed(
         self, spans: Iterable[RecordSpan], suspect_from: int, last_attempt: int, only_crashed: bool
@@ -235,7 +241,11 @@ class SharePartition:
         have used half of their deliveries. Each further delivery has half as many of them, and the last has only one.
         With `only_crashed`, a record that was in no crash is never suspect (rule 7).
         """
-        return self._delivery(self._deliverable(), settings, skips_last_attempts, only_crashed) or (
+        spans = self._deliverable()
+        if len(self._spans) > MANY_SPANS and not self.uncounted.crashes:  # one that is new stands for all later ones
+            count = self._delivered_span_count()
+            spans = chain(self._deliverable(0, count), islice(self._deliverable(count), 1))
+        return self._delivery(spans, settings, skips_last_attempts, only_crashed) or (
             DeliveryRange(self.end) if self.acquirable_count(1, settings) else None
         )
 
@@ -298,7 +308,9 @@ class SharePartition:
         self._extend(end)
         found: list[Acquired] = []
         for span in self._between(first, end):
-            if span.state is not RecordState.AVAILABLE or span.until or limit <= 0:
+            if limit <= 0:
+                break
+            if span.state is not RecordState.AVAILABLE or span.until:
                 continue
             if span.delivery_count >= settings.delivery_count_limit:
                 self._update(span, lambda part: _given_up(part, settings))
@@ -593,7 +605,10 @@ class SharePartition:
         low, high = max(first, self.start), min(end, self.end)
         if low >= high:
             return []
-        return [span.part(low, high) for span in self._spans[self._index(low) : self._index(high - 1) + 1]]
+        spans = self._spans[self._index(low) : self._index(high - 1) + 1]
+        for at in {0, len(spans) - 1}:
+            spans[at] = spans[at].part(low, high)
+        return spans
 
     def _update(self, part: RecordSpan, change: Callable[[RecordSpan], RecordSpan]) -> None:
         """Change a part of one span."""
@@ -635,7 +650,7 @@ class SharePartition:
                 or (span.state is not ARCHIVING and span.first < self._renewed_end)
             )
 
-        prefix = list(takewhile(is_skippable, self._spans))
+        prefix = list(takewhile(is_skippable, self._spans[: self._delivered_span_count() + 1]))
         discounted = [
             RecordSpan(span.first, span.end, ACKNOWLEDGED) if span.state in TERMINAL_STATES else span for span in prefix
         ]

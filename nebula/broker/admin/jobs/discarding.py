@@ -27,12 +27,12 @@ from nebula.broker.queues.partition_manager import LedSharePartitions
 from nebula.broker.replicas.replica import Replica
 from nebula.cluster.shares import RecordSpan, SharePartition
 from nebula.cluster.shares.records import ShareKey
-from nebula.cluster.shares.spans import ARCHIVED, AVAILABLE, UNBOUNDED, OffsetRange
+from nebula.cluster.shares.spans import AVAILABLE, UNBOUNDED, OffsetRange
 from nebula.model import NotLeading, Offset
 from nebula.records.retries import retry_topic
 
-MAX_ARCHIVED_RANGES = 5000
-"""The archived spans up to which a preview plans further ones. They add 100 kB to each write of the state.
+MAX_ARCHIVED_RANGES = 2000
+"""The complete spans up to which a preview plans further ones. Each adds work to each fetch and each write.
 The discard itself allows twice as many, so that it can apply a plan although the state has changed."""
 STEP_RANGES = 500
 """The ranges of one step, which are archived in one reactor turn."""
@@ -110,7 +110,7 @@ class JobDiscarder:
         if "ready" in request.states:
             waiting.append(OffsetRange(state.end, UNBOUNDED))
         held = [each.first for each in state.spans if not each.state.is_terminal and not _is_in(each, request.states)]
-        archived = request.splits + sum(each.state is ARCHIVED for each in state.spans)
+        archived = request.splits + sum(each.state.is_terminal for each in state.spans)
         room = MAX_ARCHIVED_RANGES * (2 if execute else 1) - archived
         found = await self._search(request, replica, _intersection(waiting, ranges), room)
         jobs = len(found.offsets) if led is None else await self._archive(led, state, found)
