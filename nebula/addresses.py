@@ -44,6 +44,7 @@ def is_address(text: str) -> bool:
         return False
 
 
+@lru_cache(PARSE_CACHE_SIZE)
 def is_loopback(host: str) -> bool:
     """Whether `host` is reachable only from this machine."""
     return host == "localhost" or (is_address(host) and ip_address(plain_address(host)).is_loopback)

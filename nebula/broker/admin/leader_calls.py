@@ -14,6 +14,7 @@ from nebula.broker.admin.partition_search import NotHere
 from nebula.broker.admin.tables import BadRequest
 from nebula.broker.admin.user_clients import refusal_of
 from nebula.broker.calls.errors import PeerGone
+from nebula.broker.calls.retries import retried
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.shard import coordinating_partition
 from nebula.broker.health.failures.calls import get_resent_offsets
@@ -21,7 +22,7 @@ from nebula.broker.health.monitoring.calls import describe_group, describe_group
 from nebula.broker.health.monitoring.report_types import DetailedGroupReport
 from nebula.broker.kafka.api_table import Calls
 from nebula.broker.kafka.connection import Caller
-from nebula.broker.process.clock import Clock, pause
+from nebula.broker.process.clock import Clock
 from nebula.cluster.groups.records import TOPIC as OFFSETS_TOPIC
 from nebula.errors.client import from_kafka
 from nebula.model import GroupID, NotLeading, Offset
@@ -130,8 +131,8 @@ def _without_bytes(response: Any) -> Any:
 # An action of the console waits for a new controller, coordinator or leader, as a client does.
 
 T = TypeVar("T")
-RETRY_TIMEOUT_S, PAUSE_S = 30.0, 0.1
-"""Seconds after which no further attempt begins, as in the Python client, and seconds between attempts."""
+RETRY_TIMEOUT_S = 30.0
+"""Seconds after which no further attempt begins, as in the Python client."""
 
 
 class LeaderMoving(BadRequest):
@@ -141,16 +142,15 @@ class LeaderMoving(BadRequest):
         super().__init__(text, "Try again in a few seconds.", 503)
 
 
+MOVING = LeaderMoving, NotHere, NotLeading, PeerGone, TimeoutError
+
+
 async def with_retries(clock: Clock, attempt: Callable[[], Awaitable[T]]) -> T:
     """Return the result of `attempt`, retrying while leaders move.
 
     :raises LeaderMoving: they are still moving at the timeout.
     """
-    deadline = clock.seconds() + RETRY_TIMEOUT_S
-    while True:
-        try:
-            return await attempt()
-        except (LeaderMoving, NotHere, NotLeading, PeerGone, TimeoutError) as error:
-            if clock.seconds() >= deadline:
-                raise LeaderMoving(str(error) or "The request timed out.") from error
-        await pause(clock, PAUSE_S)
+    try:
+        return await retried(clock, attempt, lambda error: isinstance(error, MOVING), RETRY_TIMEOUT_S)
+    except MOVING as error:
+        raise LeaderMoving(str(error) or "The request timed out.") from error

@@ -24,5 +24,6 @@ Rules that must not be broken:
 - `json_types`: validates JSON values against type annotations, and restores their tuples.
 - `errors`: the errors of calls, and how a refusal travels.
 - `peer_calls`: one node's handlers, and the methods that make calls.
+- `retries`: repeats a call while its receiver's role moves.
 - `transport_calls`: the calls that the transport itself needs.
 """
