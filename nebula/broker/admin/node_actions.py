@@ -7,7 +7,7 @@ from operator import attrgetter
 
 from attrs import define
 
-from nebula.broker.admin.node_plans import NamedNode, Placement, check_removable, plan_drain_moves
+from nebula.broker.admin.node_plans import NamedNode, NodesByPartition, check_removable, plan_drain_moves
 from nebula.broker.admin.responses.changes import ChangedValue
 from nebula.broker.admin.tables import ActionBody, ActionOutcome, BadRequest, suggest_name, text
 from nebula.broker.admin.user_clients import UserClients
@@ -57,7 +57,7 @@ class NodeRemoval:
             for name in snapshot.nodes
         }
 
-    def _placement(self, nodes_of: Callable[[PartitionPlacement], Iterable[NodeName]]) -> Placement:
+    def _placement(self, nodes_of: Callable[[PartitionPlacement], Iterable[NodeName]]) -> NodesByPartition:
         return {
             TopicPartition(topic.name, index): [*map(self._snapshot.id_of, nodes_of(info))]
             for topic in self._snapshot.state.topics.topics.values()

@@ -12,7 +12,7 @@ from nebula.model import TopicPartition
 from nebula.supervisor.names import machine_of
 
 MAX_NAMED_PARTITIONS = 3
-Placement = Mapping[TopicPartition, Sequence[int]]
+NodesByPartition = Mapping[TopicPartition, Sequence[int]]
 """The nodes that each partition has once the moves in progress have finished."""
 
 
@@ -35,7 +35,11 @@ def machines(nodes: Iterable[NamedNode]) -> dict[int, str]:
 
 
 def plan_drain_moves(
-    placement: Placement, nodes: Sequence[NamedNode], racks: Mapping[int, str], node: NamedNode, allow_fewer: bool
+    placement: NodesByPartition,
+    nodes: Sequence[NamedNode],
+    racks: Mapping[int, str],
+    node: NamedNode,
+    allow_fewer: bool,
 ) -> dict[TopicPartition, list[int]]:
     """Plan the moves that empty a node. :raises InvalidReplication: no other node can take some of its replicas."""
     targets = [each.id for each in nodes if each.accepts_replicas and each != node]
@@ -51,11 +55,11 @@ def plan_drain_moves(
     return moves
 
 
-def count_replicas(placement: Placement, node: NamedNode) -> int:
+def count_replicas(placement: NodesByPartition, node: NamedNode) -> int:
     return sum(node.id in replicas for replicas in placement.values())
 
 
-def check_removable(placement: Placement, node: NamedNode, is_dry: bool) -> None:
+def check_removable(placement: NodesByPartition, node: NamedNode, is_dry: bool) -> None:
     """:raises InvalidRequest: the node has replicas, or a dry run finds it running. Else the controller checks that."""
     if count := count_replicas(placement, node):
         raise InvalidRequest(

@@ -28,16 +28,16 @@ Apply = Callable[[float], Coroutine[Any, Any, object]]
 SCHEMAS_WARNING = "This deletes all schemas of the registry. Records that use them can then no longer be decoded."
 
 
-class Plan(Protocol):
+class Applicable(Protocol):
     @property
     def apply(self) -> Apply: ...
 
 
-PlanT = TypeVar("PlanT", bound=Plan)
-Planner = Callable[[Core, float], Coroutine[Any, Any, PlanT]]
+PlanT = TypeVar("PlanT", bound=Applicable)
+MakePlan = Callable[[Core, float], Coroutine[Any, Any, PlanT]]
 
 
-async def run_plan(planner: Planner[PlanT], execute: bool, core: Core, deadline: float) -> PlanT:
+async def run_plan(planner: MakePlan[PlanT], execute: bool, core: Core, deadline: float) -> PlanT:
     """Make a plan and, with `execute`, apply it. So a change is reported with the figures of its preview."""
     plan = await planner(core, deadline)
     if execute:
