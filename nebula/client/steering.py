@@ -38,6 +38,7 @@ class JobSteering(Administration):
 
         :param state: only jobs that are "running", "retrying", "dead" or "ready".
         :param error: only jobs whose last error contains this text. With a leading `=`, it is the whole error.
+            A leading `~` ignores the case of letters.
             In a text without other digits than status codes, `#` stands for any number.
         :param key: only jobs with this key.
         :param top_keys: also sum up the jobs by key, for so many keys in each state. This reads jobs for up to 2 s.

@@ -29,6 +29,8 @@ MAX_SELECTED_JOBS = 100
 """The job IDs in one selection. A request, and the metadata of a resend's commit, must hold them."""
 EXACT = "="
 """The prefix of an error filter that must match the whole error."""
+ANY_CASE = "~"
+"""The prefix of an error filter that ignores the case of letters."""
 _NUMBER = re.compile(r"\b(?:\dx)?[0-9a-f]*\d[0-9a-f]*(?:-[0-9a-f]{4,})*\b|\d+")
 """A decimal or hexadecimal number, or a UUID."""
 STATUS_CODE = r"(?ai)(?:HTTP|HTTP ?Error|status|(?:status|error)[ _]?code)[ :=]{1,3}([0-9]{3})"
@@ -74,7 +76,8 @@ def has_digits(text: str) -> bool:
 
 def matches_error(filter_text: str, error: str) -> bool:
     """Whether an error contains a filter's text. In a filter whose only digits are status codes, `#` stands for any
-    number. After `EXACT`, the text is the error's whole first line, or its pattern.
+    number. After `EXACT`, the text is the error's whole first line, or its pattern. After `ANY_CASE`, the case
+    of letters does not matter.
 
     A filter may be copied from a terminal, which shows control characters as escapes, and no spaces at a line's end.
     """
@@ -86,6 +89,8 @@ def matches_error(filter_text: str, error: str) -> bool:
         forms += [printable(each) for each in forms]
     if is_exact:
         return any(filter_text[1:].rstrip(" ") == each.rstrip(" ") for each in forms)
+    if filter_text.startswith(ANY_CASE):
+        return any(filter_text[1:].casefold() in each.casefold() for each in forms)
     return any(filter_text in each for each in forms)
 
 
@@ -151,7 +156,11 @@ class JobSelection(NamedTuple):
         if jobs is not None and (error is not None or key is not None):
             raise ValueError("jobs are selected either by their IDs, or by an error and a key")
         if error is not None:
-            if not isinstance(error, str) or not error or (text := error.removeprefix(EXACT)) != first_line(text):
+            if (
+                not isinstance(error, str)
+                or error in ("", ANY_CASE)
+                or (text := error.removeprefix(EXACT)) != first_line(text)
+            ):
                 raise ValueError(f"an error filter is one line of 1 to {MAX_ERROR_LENGTH} characters")
             return cls(error=error.encode(errors="backslashreplace").decode(), key=_parse_key(key))
         if jobs is None:

@@ -43,6 +43,13 @@ class ErrorFilterTests(SynchronousTestCase):
         """If this failed, discarding the jobs with one status would discard those with another."""
         self.assertFalse(matches_error(r"\x1b[31mHTTP 404", ERRORS[2]))
 
+    def test_a_filter_in_any_case(self):
+        """If this failed, the console's search would miss errors, or a plain filter would discard more jobs."""
+        matches = [
+            matches_error(each, "TimeoutError: user 7") for each in ("~timeout", "~USER #", "~user 8", "timeout")
+        ]
+        self.assertEqual(matches, [True, True, False, False])
+
     def test_status_codes_stay_in_patterns(self):
         """If this failed, one sum would have both the jobs to retry and those to discard, or each ID would have one."""
         for error, pattern in (
@@ -59,6 +66,7 @@ class ErrorFilterTests(SynchronousTestCase):
             ("=HTTP 404 for user #", [True, False]),
             ("=HTTP # for user #", [False, False]),
             ("HTTP # for user #", [True, True]),
+            ("~http # FOR user", [True, True]),
             ("=HTTP 503 for user 7", [False, None]),
             ("503", [None, True]),
             ("=timeout", [False, False]),

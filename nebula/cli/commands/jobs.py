@@ -45,7 +45,9 @@ SLOW = "still working; after an interruption, the command can be repeated"
 
 group_argument = click.argument("group", shell_complete=names.groups)
 error_option = click.option(
-    "--error", metavar="TEXT", help="Only jobs whose last error contains TEXT. With a leading =, it is the whole error."
+    "--error",
+    metavar="TEXT",
+    help="Only jobs whose last error contains TEXT. With a leading =, it is the whole error. A leading ~ ignores case.",
 )
 key_option = click.option("--key", metavar="KEY", help="Only jobs with this key, as `nebula job list` shows it.")
 all_groups_option = click.option(

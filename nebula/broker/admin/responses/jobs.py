@@ -62,7 +62,7 @@ class JobsResponse(TypedDict):
 
 JOB_LIST_PARAMETERS = {
     "state": "only jobs in this state: `running`, `retrying`, `dead` or `ready`",
-    "error": "only jobs whose last error contains this text; with a leading `=`, the whole error",
+    "error": "only jobs whose last error contains this text; a leading `=` means the whole error, `~` any case",
     "key": "only jobs with this key",
     "top_keys": "the number of keys to name for each state: none by default, at most 100. This takes up to 2 s",
     "job": "only the job with this ID, with its record",
