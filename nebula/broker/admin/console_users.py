@@ -4,22 +4,25 @@ If clients must authenticate, so must console users, and the same ACLs apply."""
 from __future__ import annotations
 
 import base64
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from hashlib import sha256
-from typing import cast
+from typing import TYPE_CHECKING, cast
 
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.python.failure import Failure
 
 from nebula.broker.admin.tables import BadRequest, not_caught_up
-from nebula.broker.kafka.auth.authentication import Authenticator
+from nebula.broker.kafka.auth.authentication import CERTIFICATE, Authenticator
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.auth.exchange import AuthenticatedUser, CredentialsRejected, CredentialsUnverifiable, Reply
 from nebula.broker.kafka.connection import ANONYMOUS, Caller, KafkaConnection, RefusedBatches
 from nebula.broker.replicas.commit_budget import BudgetAccount
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.errors.client import NotAuthorised
+
+if TYPE_CHECKING:
+    from cryptography import x509
 
 PLAIN = "PLAIN"
 """The SASL mechanism that corresponds to HTTP's Basic authentication."""
@@ -80,6 +83,23 @@ class CredentialsRequired(BadRequest):
     code = "NEB-2404"
 
 
+class ShownCertificate(str):
+    """The client certificate of one connection. It stands for the `Authorization` header of requests that have none.
+    A header is a plain string, so no client can imitate this."""
+
+    certificate: x509.Certificate
+    disconnect: Callable[[], object]
+    user: AuthenticatedUser | None = None
+    client_ca_version: int | None = None
+    """That of the `Authenticator` at the connection's first request."""
+
+    @classmethod
+    def of(cls, certificate: x509.Certificate, disconnect: Callable[[], object]) -> ShownCertificate:
+        shown = cls(CERTIFICATE)
+        shown.certificate, shown.disconnect = certificate, disconnect
+        return shown
+
+
 class ConsoleUsers:
     """Authenticates HTTP requests, caches the results, and checks the users' permissions."""
 
@@ -97,6 +117,9 @@ class ConsoleUsers:
         Returns None if there is nothing to verify. Failures count like those of Kafka clients.
         """
         if not authorization or not self._authorizer.enabled or self._cached_user(authorization) is not None:
+            return None
+        if isinstance(authorization, ShownCertificate):
+            self._prove_certificate(authorization, host)
             return None
 
         def proved(reply: Reply) -> None:
@@ -121,13 +144,31 @@ class ConsoleUsers:
             return None
         return maybeDeferred(self._authenticator.by_password, host, user, password).addCallbacks(proved, failed)
 
+    def _prove_certificate(self, shown: ShownCertificate, host: str) -> None:
+        authenticator = self._authenticator
+        if shown.client_ca_version is None:
+            shown.client_ca_version = authenticator.client_ca_version
+            try:
+                shown.user = authenticator.by_certificate(shown.certificate)
+            except CredentialsRejected as rejected:
+                authenticator.failed(host, CERTIFICATE, rejected)
+            else:
+                authenticator.succeeded(host, CERTIFICATE, shown.user.user)
+        elif shown.user is not None:  # only a new handshake can show whether it is still trusted
+            shown.disconnect()
+
     def _cached_user(self, authorization: str) -> AuthenticatedUser | None:
         """The user who sends this header, if the password was checked and is still the user's,
-        or the token has not ended."""
-        proved, key = self._verified.get(_digest(authorization), (None, None))
-        if proved is None or (proved.until_ms is not None and proved.until_ms <= self._authenticator.wall_ms()):
+        or the token or the certificate is still valid."""
+        authenticator = self._authenticator
+        if isinstance(authorization, ShownCertificate):
+            proved, is_valid = authorization.user, authorization.client_ca_version == authenticator.client_ca_version
+        else:
+            proved, key = self._verified.get(_digest(authorization), (None, None))
+            is_valid = proved is not None and authenticator.key_of(proved, PLAIN) == key
+        if proved is None or (proved.until_ms is not None and proved.until_ms <= authenticator.wall_ms()):
             return None
-        return proved if self._authenticator.key_of(proved, PLAIN) == key else None
+        return proved if is_valid else None
 
     def reader(self, authorization: str, host: str) -> Caller:
         """The user whose name and password are in an HTTP request's `Authorization` header;
@@ -141,7 +182,8 @@ class ConsoleUsers:
         if not self._authorizer.enabled:
             return http_caller(ANONYMOUS, host)
         proved = self._cached_user(authorization)
-        if proved is None and authorization and self._authenticator.lacks_acls:
+        is_unknown = authorization and (proved is None or isinstance(authorization, ShownCertificate))
+        if is_unknown and self._authenticator.lacks_acls:
             raise not_caught_up()
         if proved is None and (token := _bearer_token(authorization)) and self._authenticator.is_unverifiable(token):
             raise BadRequest(

@@ -7,6 +7,7 @@ read, and health probes are answered even when all other requests get 503.
 
 from __future__ import annotations
 
+from functools import cached_property
 from typing import Any
 
 from twisted.internet.interfaces import IAddress, IDelayedCall, IReactorTime
@@ -14,6 +15,8 @@ from twisted.internet.protocol import connectionDone
 from twisted.protocols.policies import ProtocolWrapper, WrappingFactory
 from twisted.python.failure import Failure
 from twisted.web.server import Request, Site
+
+from nebula.broker.admin.console_users import ShownCertificate
 
 MAX_CONNECTIONS = 256
 """The default of the setting `http_connections`."""
@@ -67,6 +70,13 @@ class PromptConnection(ProtocolWrapper):
         self.factory.working.add(self)
         request.notifyFinish().addBoth(self._end_response)
         return True
+
+    @cached_property
+    def certificate(self) -> str:
+        """The client's `ShownCertificate`; empty if it has none. It is known once a request has arrived."""
+        transport: Any = self.transport
+        shown = transport.getPeerCertificate() if hasattr(transport, "getPeerCertificate") else None
+        return "" if shown is None else ShownCertificate.of(shown.to_cryptography(), transport.abortConnection)
 
     def _end_response(self, _outcome: object) -> None:
         self.responses -= 1

@@ -241,13 +241,9 @@ class Authenticator(ClusterListener):
         """A mechanism for which the user has a password."""
         return next(iter(sorted(self._passwords(user))), next(iter(HASHES)))
 
-    def by_certificate(self, connection: KafkaConnection) -> AuthenticatedUser | None:
-        """Identify the client by its certificate; None if it presented none.
-
-        :raises CredentialsRejected: no rule maps it to a user.
-        """
-        certificate = connection.certificate() if connection.certificate is not None else None
-        return user_of(certificate, self._rules) if certificate is not None else None
+    def by_certificate(self, certificate: x509.Certificate) -> AuthenticatedUser:
+        """Identify a client by a certificate that TLS has verified. :raises CredentialsRejected: no rule matches."""
+        return user_of(certificate, self._rules)
 
     def failed(self, address: str, mechanism: str, failure: CredentialsRejected) -> None:
         """Count a failed authentication and write it to the audit log.
@@ -551,8 +547,9 @@ class AuthenticationSession:
         if not self._must_check_certificate:
             return True
         self._must_check_certificate = False
+        certificate = self._connection.certificate() if self._connection.certificate is not None else None
         try:
-            proved = self._authenticator.by_certificate(self._connection)
+            proved = self._authenticator.by_certificate(certificate) if certificate is not None else None
         except CredentialsRejected as error:
             self._authenticator.failed(self._connection.address, CERTIFICATE, error)
             self._refuse(f"cannot authenticate: {error}")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import ssl
 from base64 import b64encode
@@ -65,6 +66,14 @@ class RevocationTests(SynchronousTestCase):
         (self.folder / "alice.pem").write_bytes(alice.key_as() + pem(alice))
         self.tls.load_cert_chain(self.folder / "alice.pem")
         connected = self.enterContext(WireClient(self.cluster.client_address("n1"), tls=self.tls))
+        browser = HTTPSConnection("127.0.0.1", self.cluster.port("n1") + 3000, context=self.tls, timeout=60)
+        self.addCleanup(browser.close)
+
+        def console_user() -> object:
+            browser.request("GET", "/api/me")
+            return json.load(browser.getresponse())["user"]
+
+        self.assertEqual(console_user(), "alice.example")
         other = sign(["other"])
         self.client_ca.write_bytes(pem(self.authority, other))
         eventually("the first reload", lambda: self.cluster.log("n1").count(" after a change") >= 1)
@@ -72,4 +81,6 @@ class RevocationTests(SynchronousTestCase):
         reloads = self.cluster.log("n1").count(" after a change")
         self.client_ca.write_bytes(pem(other))
         eventually("the second reload", lambda: self.cluster.log("n1").count(" after a change") > reloads)
+        for _connection in "open", "new":
+            self.assertRaises(OSError, console_user)
         self.assertRaises(OSError, connected.metadata, None)
