@@ -43,7 +43,7 @@ class ProcessClusterTests(SynchronousTestCase):
                 self.assertIn(f"{kind!r} is not available here", refusal.read().decode())
         call("actions/chaos", do="cut", node="n1")
         status = call("chaos")
-        self.assertEqual(status["deeds"], ["cut", "slow", "fill", "heal"])
+        self.assertEqual(status["deeds"], ["cut", "slow", "fill", "reconnect", "heal"])
         self.assertEqual([fault["do"] for fault in status["mishaps"]], ["cut"])
         with open(os.path.join(cluster.directory, "n1.log")) as file:
             imports = file.read()

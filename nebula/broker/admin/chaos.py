@@ -47,7 +47,12 @@ class Chaos:
 
     def _actions(self) -> list[str]:
         path = self._path()
-        return [*(PROCESS_ACTIONS if path and os.path.exists(path) else ()), *(FAULTS if path else ()), "heal"]
+        return [
+            *(PROCESS_ACTIONS if path and os.path.exists(path) else ()),
+            *(FAULTS if path else ()),
+            "reconnect",
+            "heal",
+        ]
 
     def status(self) -> ChaosResponse:
         """The available faults, and the active ones."""
@@ -79,6 +84,8 @@ class Chaos:
         for name in (node, *filter(None, [other])):
             if name not in nodes:
                 raise BadRequest(f"There is no node {name!r}.", suggest_name(name, nodes), 404)
+        if action == "reconnect":
+            return self._reconnect(node, execute)
         if action in FAULTS:
             return self._inject(InjectedFault(action, node, other, time.time() + self._duration_s(body)), execute)
         return (
@@ -98,6 +105,12 @@ class Chaos:
             others = [each for each in active_faults(self._path()) if each[:3] != fault[:3]]
             write_faults(self._path(), [*others, fault])
         return ActionOutcome(f"For {fault.until - time.time():.0f} s, {_describe_fault(fault)}.")
+
+    def _reconnect(self, node: NodeName, execute: bool) -> ActionOutcome:
+        if execute:
+            faults = active_faults(self._path())
+            write_faults(self._path(), [each for each in faults if each.do != "cut" or node not in each[1:3]])
+        return ActionOutcome(f"The links of {node} {'work' if execute else 'would work'} again.")
 
     async def _heal(self, execute: bool) -> ActionOutcome:
         """Undo all injected faults."""

@@ -327,6 +327,9 @@ class Console(NodeService):
             with self._readers.without_suggestions(reader):
                 raise no_topic(name, self._snapshot)
         search_request = parse_search(query, len(topic.partitions), self._wall_ms())
+        if not self._settings.console_values and any(query_text(query, each) for each in ("key", "value", "header")):
+            problem = "A search would reveal what the setting console_values hides."
+            raise BadRequest(problem, "Search only by time and partition.", 403)
         if self._searches >= MAX_SEARCHES:
             raise BadRequest(
                 f"{self._searches} searches are already running.", "Wait for one to finish, or stop one.", 503

@@ -136,8 +136,8 @@ class PartitionSearcher:
     ) -> SearchedPiece:
         """Search one piece of a partition, from `low` up to at most `high`. With `whole`, values are not truncated.
 
-        Records of aborted and open transactions are marked if `wanted` has "marked".
-        Nodes of earlier releases do not get them.
+        Records of aborted and open transactions are marked if `wanted` has "marked", and counted if it has
+        "uncommitted". Nodes of earlier releases do not get them.
         """
         replica = self._replica(topic, partition)
         low = max(low, replica.log_start)
@@ -153,10 +153,10 @@ class PartitionSearcher:
             raise NotHere(f"{topic}-{partition} cannot be read on this node: {error}") from error
         until = min(high, end) if chunks else high
         uncommitted = UncommittedRecords(replica.producers.state.transactions.open, aborted.between(low, until))
-        tp, marked = TopicPartition(topic, partition), bool(wanted.get("marked"))
+        tp, flags = TopicPartition(topic, partition), (bool(wanted.get("marked")), bool(wanted.get("uncommitted")))
         rows = partial(self._rows, tp, bool(wanted.get(RAW)), whole)
         return await self._run(
-            self._scan_chunks(chunks, tp, (low, until), RecordFilter.of(wanted), rows, uncommitted, marked)
+            self._scan_chunks(chunks, tp, (low, until), RecordFilter.of(wanted), rows, uncommitted, *flags)
         )
 
     async def describe(self, tp: TopicPartition, record: Record, is_raw: bool) -> RecordRow:
@@ -194,6 +194,7 @@ class PartitionSearcher:
         rows: Callable[[list[Record], Uncommitted | None], list[RecordRow]],
         uncommitted: UncommittedRecords,
         marked: bool,
+        counts_uncommitted: bool,
     ) -> Generator[None, None, SearchedPiece]:
         """Scan the chunks, on the search thread."""
         self._load_decoders()
@@ -205,15 +206,16 @@ class PartitionSearcher:
                 if header.is_control or not header.count:  # a gap has no timestamp
                     continue
                 state = uncommitted.state(header)
+                is_counted = state is None or counts_uncommitted
                 if marked or state is None:
                     matches = self._matching_records(tp.topic, chunk, at, header, span, wanted)
                     space = MAX_MATCHES - len(found)
                     found += rows(matches[:space], state)
                     if len(matches) > space:
                         until = matches[space].offset
-                        count += until - max(span[0], header.base_offset)
+                        count += is_counted * _count_records(chunk, at, header, span[0], until)
                         return SearchedPiece(found, until, count, nbytes, min(oldest, header.base_timestamp))
-                count += max(0, min(span[1], header.end_offset) - max(span[0], header.base_offset))
+                count += is_counted * _count_records(chunk, at, header, *span)
                 oldest = min(oldest, header.base_timestamp)
                 if time.perf_counter() - began > STEP_S:
                     yield
@@ -279,6 +281,15 @@ class PartitionSearcher:
         if not is_decoded:
             return list(filter(wanted.matches, records))
         return [each[0] for each in with_decoded_parts(schemas, topic, records, parts) if wanted.matches(_shown(*each))]
+
+
+def _count_records(chunk: Buffer, at: int, header: Header, low: Offset, high: Offset) -> int:
+    """The records of a batch between two offsets. Compaction may have removed some."""
+    if low <= header.base_offset and header.end_offset <= high:
+        return header.count
+    if header.count == header.width:
+        return max(0, min(high, header.end_offset) - max(low, header.base_offset))
+    return sum(low <= record.offset < high for record in batch_records(chunk, at, header))
 
 
 def _shown(record: Record, decoded: Mapping[str, tuple[str, str]]) -> Record:

@@ -33,6 +33,7 @@ PIECE_BYTES = PART_BYTES // 2
 """The target size of a piece. It is half of one read, because the sizes of records vary."""
 PARTITIONS_PER_TURN = 100
 """The number of partitions whose ends are requested per reactor turn."""
+NO_END_MS = 1 << 62
 MAX_DOWNLOAD_RECORDS = 1 << 62
 """A download is streamed, so it has all matches unless `limit` says otherwise."""
 FindReplica = Callable[[int], NodeName]
@@ -111,7 +112,7 @@ def parse_search(query: Query, partitions: int, now_ms: int) -> SearchRequest:
         query_text(query, "value"),
         query_text(query, "header"),
         int((since or 0) * 1000),
-        1 << 62 if until is None else int(until * 1000),
+        NO_END_MS if until is None else int(until * 1000),
     )
     default_limit, max_limit = (MAX_DOWNLOAD_RECORDS, MAX_DOWNLOAD_RECORDS) if download else (100, 10_000)
     return SearchRequest(
@@ -170,23 +171,15 @@ class Search:
         }
 
     async def _lines(self) -> AsyncIterator[SearchLine]:
-        parts = [await self._part(index) for index in self._request.partitions]
-        ends = {part.index: part.end for part in parts}
-        self._total = sum(part.high - part.low for part in parts)
-        began = reported_at = self._clock.seconds()
-        pending = [(self._order(part), part.index, part) for part in parts if not part.done]  # a heap
-        while pending and self._sent < self._limit:
-            part = heappop(pending)[2]
-            await self._piece(part)
-            if not part.done:
-                heappush(pending, (self._order(part), part.index, part))
-            for line in self._ready(pending[0][0] if pending else math.inf):
+        to_ms, indexes = self._wanted.to_ms, self._request.partitions
+        parts = [await self._part(index, self._request.offset, to_ms) for index in indexes]
+        # A record that follows a newer one may be in the time range too. Few are, so they are looked for last.
+        later = [await self._part(part.index, max(part.low, part.end)) for part in parts] if to_ms < NO_END_MS else []
+        ends = {part.index: part.end for part in (*parts, *later)}
+        self._total = sum(max(0, part.high - part.low) for part in (*parts, *later))
+        for each in parts, later:
+            async for line in self._scan(each):
                 yield line
-            now = self._clock.seconds()
-            if now - reported_at >= PROGRESS_INTERVAL_S:
-                reported_at = now
-                yield self._progress()
-            await pause(self._clock, max(0.0, began + self._bytes / BYTES_PER_S - now))
         self._newest = False  # new records are sent as they arrive
         while self._request.live and self._sent < self._limit:
             yield self._progress()
@@ -201,25 +194,40 @@ class Search:
                 yield line
             await pause(self._clock, LIVE_POLL_S)
 
+    async def _scan(self, parts: list[SearchedPartition]) -> AsyncIterator[SearchLine]:
+        began = reported_at = self._clock.seconds()
+        earlier_bytes = self._bytes
+        pending = [(self._order(part), part.index, part) for part in parts if not part.done]  # a heap
+        while pending and self._sent < self._limit:
+            part = heappop(pending)[2]
+            await self._piece(part)
+            if not part.done:
+                heappush(pending, (self._order(part), part.index, part))
+            for line in self._ready(pending[0][0] if pending else math.inf):
+                yield line
+            now = self._clock.seconds()
+            if now - reported_at >= PROGRESS_INTERVAL_S:
+                reported_at = now
+                yield self._progress()
+            await pause(self._clock, max(0.0, began + (self._bytes - earlier_bytes) / BYTES_PER_S - now))
+
     def _order(self, part: SearchedPartition) -> float:
         return -part.reached if self._newest else part.reached
 
-    async def _part(self, index: int, since: Offset | None = None) -> SearchedPartition:
-        """A partition from the beginning of the time range on, or from an offset on."""
+    async def _part(self, index: int, first: Offset | None, to_ms: int = NO_END_MS) -> SearchedPartition:
+        """A partition from the beginning of the time range or from an offset on, until its first record of a time."""
         if index % PARTITIONS_PER_TURN == PARTITIONS_PER_TURN - 1:
             await self._turns.next()
-        first = self._request.offset if since is None else since
-        period = self._wanted.from_ms, self._wanted.to_ms
         low, high, record_bytes = await self._calls.ask(
-            self._find_replica(index), find_time_range, self._topic, index, *period
+            self._find_replica(index), find_time_range, self._topic, index, self._wanted.from_ms, to_ms
         )
-        return SearchedPartition(
-            index, (low if first is None else max(low, first), high, record_bytes), self._newest and since is None
-        )
+        return SearchedPartition(index, (max(low, first or 0), high, record_bytes), self._newest)
 
     def _search_range(self, index: int, low: Offset, high: Offset) -> Awaitable[SearchedPiece]:
-        node, wanted = self._find_replica(index), {**self._wanted.said, "marked": True}
-        return self._calls.ask(node, search_records, self._topic, index, low, high, wanted, self._request.whole)
+        wanted = {**self._wanted.said, "marked": True, "uncommitted": self._request.uncommitted}
+        return self._calls.ask(
+            self._find_replica(index), search_records, self._topic, index, low, high, wanted, self._request.whole
+        )
 
     async def _piece(self, part: SearchedPartition) -> None:
         rows, count, nbytes = await part.piece(partial(self._search_range, part.index))

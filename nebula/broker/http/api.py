@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from typing import IO, Any, Protocol, cast
 from urllib.parse import urlsplit
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, TimeoutError
 from twisted.internet.interfaces import IPushProducer, IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -20,6 +20,7 @@ from nebula.broker.admin.responses.changes import ActionResponse
 from nebula.broker.admin.responses.paths import ApiPages
 from nebula.broker.admin.responses.records import SearchLine
 from nebula.broker.admin.source import Query, SendMessage, parse_query
+from nebula.broker.calls.errors import PeerGone
 from nebula.broker.http.downloads import encoded, form_of
 from nebula.broker.http.events import Streams, message
 from nebula.model import NebulaError
@@ -84,14 +85,15 @@ class JsonResource(Resource):
     def error_response(self, error: Any, request: Request) -> tuple[int, bytes]:
         """Build the API's error response.
         The details of an unexpected error go to the node's log, not into the response."""
-        status = getattr(error, "status", 500)
-        code = "NEB-0000"
-        text = "The request failed with an internal error."
-        remedy = "Read the node's log."
-        if status == 500:
-            self.log.failure("{uri} failed", uri=request.path)
+        if isinstance(error, TimeoutError):
+            error = PeerGone("another node has not responded in time")
+        if isinstance(error, NebulaError):  # one without a status comes from a node or a partition that is unavailable
+            status, code = getattr(error, "status", 503), error.code
+            text, remedy = str(error), getattr(error, "remedy", "Try again, and run `nebula doctor`.")
         else:
-            code, text, remedy = error.code, str(error), error.remedy
+            self.log.failure("{uri} failed", uri=request.path)
+            status, code = 500, "NEB-0000"
+            text, remedy = "The request failed with an internal error.", "Read the node's log."
         if status == 401:
             request.setHeader(b"www-authenticate", CHALLENGE)
         return status, encoded({"error": {"code": code, "text": text, "todo": remedy or None}})
@@ -321,9 +323,9 @@ def send(request: Request, status: int, body: bytes) -> None:
 
 
 def credentials_of(request: Request) -> tuple[str, str]:
-    """Return the request's Authorization header and client address."""
+    """Return the request's Authorization header, or else its client certificate, and the client's address."""
     header = (request.getHeader(b"authorization") or b"").decode("latin-1")
-    return header, str(getattr(request.getClientAddress(), "host", ""))
+    return header or cast(Any, request.transport).certificate, str(getattr(request.getClientAddress(), "host", ""))
 
 
 def query_of(request: Request) -> dict[str, list[str]]:

@@ -173,6 +173,9 @@ class RestrictedConsoleTests(AccessCase):
         record = finish(self.node, self.search())[0]["record"]
         hidden = {"kind": "hidden", "text": "", "bytes": 6, "cut": False}
         self.assertEqual([record["key"], record["value"], record["headers"][0]["value"]], [hidden] * 3)
+        for part in "key", "value", "header":
+            query = {"topic": ["orders"], part: ["secret"]}
+            self.assertEqual(self.assertRaises(BadRequest, self.console.records, query, self.me).status, 403)
         identity = self.get("me")
         self.assertEqual(
             [identity["values"], identity["writes"], self.get("topics", "orders")["may_publish"]], [False] * 3

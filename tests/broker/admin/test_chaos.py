@@ -97,6 +97,8 @@ class ChaosTests(SynchronousTestCase):
             ("slow", {"seconds": MAX_FAULT_S}, (set(), SLOW_S, False)),
             ("cut", {"node": "n2"}, ({"n2"}, SLOW_S, False)),
             ("heal", {"preview": True}, ({"n2"}, SLOW_S, False)),
+            ("reconnect", {"node": "n2"}, (set(), SLOW_S, False)),
+            ("cut", {"node": "n2"}, ({"n2"}, SLOW_S, False)),
             ("fill", {}, ({"n2"}, SLOW_S, True)),
             ("heal", {}, (set(), 0, False)),
         ):

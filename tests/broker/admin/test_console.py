@@ -464,6 +464,19 @@ class SearchTests(ConsoleCase):
         self.find(key="late", uncommitted="1")
         self.assertEqual([row["transaction"] for row in self.rows], [None, "open", None, "aborted", None])
 
+    def test_a_time_range_has_backfilled_records(self) -> None:
+        """If this failed, `to` would hide a record that was published after a newer one."""
+        self.append(100)
+        self.append(51)
+        for order in "newest", "oldest":
+            self.assertCountEqual(self.find(from_="50", to="53", order=order)[0], [50, 51, 51, 52])
+
+    def test_only_records_are_counted(self) -> None:
+        """If this failed, "Searched all N records" would count markers or aborted records."""
+        self.append(100, 1, count=5)
+        self.end(1, False)
+        self.assertEqual([self.find(uncommitted=flag)[1]["records"] for flag in "01"], [60, 65])
+
     def test_records_behind_an_open_transaction(self) -> None:
         """If this fails, a search or a download ends at an open transaction, and looks complete."""
         self.append(100, 1)

@@ -88,7 +88,7 @@ class PieceTests(SynchronousTestCase):
         for span, expected in {
             (1, 9): ([1, 2], 3, 2),
             (1, 2): ([1], 2, 1),
-            (3, 9): ([3], 5, 2),
+            (3, 9): ([3], 5, 1),
             (5, 9): ([], 5, 0),
         }.items():
             piece = self.scan(*span)

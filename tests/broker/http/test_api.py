@@ -6,12 +6,13 @@ import json
 from typing import Any
 from unittest import mock
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, TimeoutError
 from twisted.web.http import Request
 
 from nebula.broker.admin.tables import BadRequest
 from nebula.broker.http.events import MAX_STREAMS
 from nebula.broker.http.server import MAX_BODY_BYTES, MAX_DISCARDED_BYTES, HttpServer
+from nebula.model import NotLeading
 from tests.broker.http.test_server import SiteCase
 
 TIER = "quick"
@@ -45,6 +46,8 @@ class FakeConsole:
     async def answer(self, path: list[str], query: Any, reader: str) -> dict[str, Any]:
         if path == ["wrong"]:
             raise BadRequest("There is no /api/wrong.", "Did you mean 'right'?", 404)
+        if error := {"late": TimeoutError, "leaderless": NotLeading}.get(path[0]):
+            raise error("n2")
         if path == ["broken"]:
             raise ValueError("a secret")
         return {"path": path, **query}
@@ -94,6 +97,12 @@ class ApiTests(SiteCase):
         status, body = self.answer("/api/broken")
         self.assertEqual((status, "secret" in body), (500, False))
         self.assertEqual(len(self.flushLoggedErrors(ValueError)), 1)
+
+    def test_an_unavailable_node_is_no_internal_error(self) -> None:
+        """If this failed, a page would say "internal error" while a node is slow or a leader is elected."""
+        for path in "late", "leaderless":
+            status, body = self.answer(f"/api/{path}")
+            self.assertEqual((status, json.loads(body)["error"]["todo"]), (503, "Try again, and run `nebula doctor`."))
 
     def test_streams(self) -> None:
         """If this fails, a browser's EventSource gets nothing, or a closed page is fed indefinitely."""

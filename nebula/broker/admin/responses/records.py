@@ -53,7 +53,7 @@ class SearchProgress(TypedDict):
 
     records: Annotated[int, "records scanned so far"]
     bytes: Annotated[int, "bytes scanned so far"]
-    of_records: Annotated[int, "total records to scan"]
+    of_records: Annotated[int, "an upper bound of the records to scan"]
     found: Annotated[int, "matching records"]
     done: Annotated[bool, "whether this is the last line"]
     why: Annotated[str | None, "why the search ended: `end`, `limit`, or an error"]

@@ -41,7 +41,7 @@ function Add({ close }) {
   const change = (name, value) => setRule({ ...rule, [name]: value });
   const whole = rule.user && (rule.name || rule.kind === "cluster");
   const tick = (name, on, said) => html`<label class="row"><input type="checkbox" checked=${rule[name] === on} onChange=${(e) => change(name, e.target.checked === on)} />${said}</label>`;
-  return html`<${Ask} title="Add an ACL" name="right-add" press="Add" body=${whole ? trimmed(rule) : null} close=${close}><${Asked} value=${rule} change=${change} />
+  return html`<${Ask} title="Add an ACL" name="right-add" press="Add" eager body=${whole ? trimmed(rule) : null} close=${close}><${Asked} value=${rule} change=${change} />
     <div class="row">${rule.kind !== "cluster" && tick("prefix", true, "Match the name as a prefix")}${tick("allow", false, "Deny")}</div></${Ask}>`;
 }
 

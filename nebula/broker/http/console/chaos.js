@@ -34,7 +34,7 @@ function useCount() {
 
 /** The faults that can be injected into a node, by its state. @type {Record<string, string[]>} */
 const DEEDS = { up: ["kill", "freeze", "cut", "slow", "fill"], silent: ["thaw", "kill"], away: ["start"] };
-const WORDS = { kill: "Kill", freeze: "Freeze", thaw: "Thaw", start: "Start", cut: "Cut off", slow: "Slow disk", fill: "Fill disk" };
+const WORDS = { kill: "Kill", freeze: "Freeze", thaw: "Thaw", start: "Start", cut: "Cut off", slow: "Slow disk", fill: "Fill disk", reconnect: "Reconnect" };
 
 /** The counted records. @param {{at: number}} props */
 function Count({ at }) {
@@ -56,11 +56,14 @@ export function Chaos({ cluster }) {
   // The second press of a double click would meet whichever button has come to stand there.
   const order = (what, node, other) => (event) => event.detail > 1 || act("chaos", { do: what, node, other }).then(() => setError(null), setError);
   const can = (what) => chaos?.deeds.includes(what) && (what !== "cut" || nodes.length > 1);
+  // A node that is cut off looks like one that is down.
+  const isCut = (name) => chaos?.mishaps.some((one) => one.do === "cut" && [one.node, one.other].includes(name));
+  const deedsFor = ({ node, state }) => [...(DEEDS[state] || []), ...(isCut(node) ? ["reconnect"] : [])];
   const pairs = nodes.length > 2 ? nodes.flatMap(({ node }, i) => nodes.slice(i + 1).map((other) => [node, other.node])) : [];
   return html`<div class="title"><h1>Chaos</h1><small>Inject faults, and check that no record is lost.</small><button type="button" class="main end" onClick=${order("heal")}>Heal everything</button></div>
     ${can("kill") && html`<${Count} at=${at} />`}
     <div class="grid over chaos"><div class="stack"><${Sheet} title="Nodes">${nodes.map((node) => html`<div class="row deeds"><span><${Who} node=${node.node} state=${node.state} /></span><span>${nodeState(node)}</span>
-        ${(DEEDS[node.state] || []).filter(can).map((what) => html`<button type="button" class=${what === "kill" ? "grave" : ""} onClick=${order(what, node.node)} aria-label=${`${WORDS[what]} ${node.node}`}>${WORDS[what]}</button>`)}</div>`)}
+        ${deedsFor(node).filter(can).map((what) => html`<button type="button" class=${what === "kill" ? "grave" : ""} onClick=${order(what, node.node)} aria-label=${`${WORDS[what]} ${node.node}`}>${WORDS[what]}</button>`)}</div>`)}
         ${can("cut") && pairs.length > 0 && pairs.length < 11 && html`<div class="row deeds"><span>Cut one link</span>${pairs.map(([a, b]) => html`<button type="button" onClick=${order("cut", a, b)}>${a} – ${b}</button>`)}</div>`}
         <p class="soft" style="margin-top:10px">${can("cut") ? "Links and disks" : "Disks"} heal by themselves after a minute.${nodes.length > 1 ? ` This page is served by ${cluster.seen_from}. If you break that node, continue on another node's console.` : ""}
           ${chaos && !can("kill") && html` To kill and freeze nodes, start <code>nebula demo --keep</code>.`}</p>

@@ -30,6 +30,6 @@ export function Configs({ kind, name, configs, writes }) {
       { key: "name", name: "Config", show: (row) => (writes ? html`<button type="button" class="name linked" onClick=${() => edit(row)}>${row.name}</button>` : html`<b>${row.name}</b>`) },
       { key: "value", name: "Value", show: (row) => html`<span class="mono">${row.value || "–"}</span>${row.means ? html` <span class="soft nowrap">${row.means}</span>` : ""}${row.set ? html` <span class="tag">override</span>` : ""}` },
       { key: "about", name: "Description", wide: true, show: (row) => html`<span class="soft">${worded(row.about)}</span>` }]} /></div>` : html`<p class="empty">No config matches “${query.q}”.</p>`}
-    ${open && html`<${Ask} title=${open.name} name=${`${kind}-configure`} press="Change" close=${() => setOpen(null)} body=${{ [kind]: name, configs: { [open.name]: value === "" ? null : value } }}>
+    ${open && html`<${Ask} title=${open.name} name=${`${kind}-configure`} press="Change" eager close=${() => setOpen(null)} body=${{ [kind]: name, configs: { [open.name]: value === "" ? null : value } }}>
       <p class="soft">${worded(open.about)}</p><label class="field"><span>Value (units such as 3d or 1g are accepted; empty restores the default)</span><input value=${value} onInput=${(e) => setValue(e.target.value)} /></label></${Ask}>`}`;
 }

@@ -50,6 +50,12 @@ export function clock(ts, millis = false) {
   return at.toDateString() === new Date().toDateString() ? whole : `${day(at)} ${whole}`;
 }
 
+/** The time zone of `clock`: "UTC+05:30". */
+export function zone() {
+  const minutes = -new Date().getTimezoneOffset();
+  return minutes ? `UTC${minutes < 0 ? "−" : "+"}${two(Math.floor(Math.abs(minutes) / 60))}:${two(Math.abs(minutes) % 60)}` : "UTC";
+}
+
 /** "2026-12-20". @param {Date} at */
 const day = (at) => `${at.getFullYear()}-${two(at.getMonth() + 1)}-${two(at.getDate())}`;
 

@@ -52,20 +52,22 @@ const COLUMNS = [
 /** `start` is the partition that the form begins with. @param {{group: any, start?: any, close: () => void}} props */
 function Reset({ group, start, close }) {
   const topics = [...new Set(group.partitions.map(({ topic }) => topic))].sort((a, b) => Number(a === `retry.${group.group}`) - Number(b === `retry.${group.group}`));
-  const [topic, setTopic] = useState(start?.topic ?? topics[0]);
+  const [topic, setTopic] = useState(start?.topic ?? topics[0] ?? "");
   const [partition, setPartition] = useState(start ? String(start.partition) : "");
   const [where, setWhere] = useState(start ? "offset" : "earliest");
   const [time, setTime] = useState(local(Date.now() / 1000 - 3600));
   const [offset, setOffset] = useState(String(start?.committed ?? ""));
-  const rows = group.partitions.filter((row) => row.topic === topic);
+  const rows = useWatch(topic ? `/api/topics/${encodeURIComponent(topic)}` : null).value?.partitions ?? group.partitions.filter((row) => row.topic === topic);
   const choose = (chosen) => (setPartition(chosen), chosen === "" && ["offset", "next"].includes(where) && setWhere("earliest"));
+  const pick = (event) => (setTopic(event.target.value.trim()), choose(""));
   const target = where === "offset" ? { to: { [partition]: Number(offset) } } : { to: where === "time" ? new Date(time).getTime() / 1000 : where, ...(partition === "" ? {} : { partition: Number(partition) }) };
-  const body = where === "offset" && !/^\d+$/.test(offset) ? null : { group: group.group, topic, ...target };
+  const body = !topic || (where === "offset" && !/^\d+$/.test(offset)) ? null : { group: group.group, topic, ...target };
   return html`<${Ask} title=${`Reset offsets of ${group.group}`} name="group-reset" press="Reset" close=${close} body=${group.members.length ? null : body}>
     ${group.members.length > 0 && html`<p class="note warn">The group has ${plural(group.members.length, "active member")}. Stop the consumers first: offsets can be reset only while the group is empty.</p>`}
-    <div class="filter"><label class="field"><span>Topic</span><select value=${topic} onChange=${(e) => (setTopic(e.target.value), choose(""))}>${topics.map((one) => html`<option value=${one} selected=${one === topic}>${one}</option>`)}</select></label>
+    <div class="filter"><label class="field"><span>Topic</span>${topics.length ? html`<select value=${topic} onChange=${pick}>${topics.map((one) => html`<option value=${one} selected=${one === topic}>${one}</option>`)}</select>`
+        : html`<input value=${topic} onInput=${pick} spellcheck=${false} autocapitalize="off" autofocus />`}</label>
       <label class="field"><span>Partition</span><select value=${partition} onChange=${(e) => choose(e.target.value)}><option value="">all</option>${rows.map((row) => html`<option value=${row.partition}>${row.partition}</option>`)}</select></label>
-      <label class="field"><span>Reset to</span><select value=${where} onChange=${(e) => setWhere(e.target.value)}><option value="earliest">earliest</option><option value="latest">latest</option><option value="time">a time</option><option value="offset" disabled=${partition === ""}>an offset</option><option value="next" disabled=${partition === ""}>after the next record</option></select></label></div>
+      <label class="field"><span>Reset to</span><select value=${where} onChange=${(e) => setWhere(e.target.value)}><option value="earliest">earliest</option><option value="latest">latest</option><option value="time">a time</option><option value="offset" disabled=${partition === ""}>an offset</option><option value="next" disabled=${partition === ""}>skip 1 record</option></select></label></div>
     ${where === "time" && html`<label class="field"><span>Time</span><input type="datetime-local" step="1" value=${time} onChange=${(e) => e.target.value && setTime(e.target.value)} /></label>`}
     ${where === "offset" && html`<div class="part"><label class="field"><span>Offset</span><input inputmode="numeric" value=${offset} onInput=${(e) => setOffset(e.target.value.trim())} /></label>
       <button type="button" onClick=${() => setWhere("next")}>Skip one record</button></div>`}</${Ask}>`;
@@ -132,7 +134,7 @@ function Lag({ group, reset, resend }) {
 function summary({ queue, restrictions, topics, lag, seconds, trend, caught_up_in_s: soon }) {
   if (queue) return `A queue (share group)${topics.length ? ` on ${topics.join(", ")}` : ""}${restrictions?.limits ? `, ${restrictions.limits}` : ""}`;
   if (!lag) return lag == null ? "The lag is not known." : "No lag";
-  return `Lag of ${plural(lag, "record")}${seconds ? `, the oldest ${span(seconds)} old` : ""}${trend ? `, ${trend}` : ""}${soon ? `, caught up in about ${span(soon)}` : ""}`;
+  return `Lag of at most ${plural(lag, "record")}${seconds ? `, the oldest ${span(seconds)} old` : ""}${trend ? `, ${trend}` : ""}${soon ? `, caught up in about ${span(soon)}` : ""}`;
 }
 
 /** @param {{name: string, tab?: string, writes: boolean}} props */
@@ -151,7 +153,7 @@ function Group({ name, tab, writes }) {
   const onlyDelayed = queue && !queue.ready && !queue.uncounted && !group.members.length; // they count as lag, but no worker could take them
   const problem = onlyDelayed ? "" : problemOf(group, group.members.length);
   return html`<div class="title"><h1>${printable(name)}</h1><small>${summary(group)}</small>
-      <${GroupState} group=${group} problem=${problem} />${writes && html`<span class="row" style="margin-left:auto">${queue && html`<button type="button" onClick=${() => setOpen("pause")}>${paused ? "Resume" : "Pause"}…</button>`}<button type="button" disabled=${!group.partitions.length} onClick=${() => reset(null)}>Reset…</button><button type="button" class="grave" onClick=${() => setOpen("delete")}>Delete…</button></span>`}</div>
+      <${GroupState} group=${group} problem=${problem} />${writes && html`<span class="row" style="margin-left:auto">${queue && html`<button type="button" onClick=${() => setOpen("pause")}>${paused ? "Resume" : "Pause"}…</button>`}<button type="button" onClick=${() => reset(null)}>Reset…</button><button type="button" class="grave" onClick=${() => setOpen("delete")}>Delete…</button></span>`}</div>
     ${problem && html`<p class="note warn" role="status" style="margin-bottom:20px"><${Sign} is="warn" word="" /> ${problem}</p>`}
     ${paused && html`<p class="note warn" role="status" style="margin-bottom:20px"><${Sign} is="off" word="" /> The queue is paused until ${until ? clock(until / 1000) : "it is resumed"}. No job starts.</p>`}
     <${Tabs} label=${name} at=${tab || "status"} tabs=${[["status", queue ? "Status" : "Lag and members", to(["groups", name])], ["jobs", "Jobs", to(["groups", name, "jobs"])], ...(configs.length ? [["settings", "Configs", to(["groups", name, "settings"])]] : [])]} />

@@ -112,6 +112,9 @@ function Job({ group, path, id, state, buttons }) {
       ${buttons(verbs(), { jobs: [id] })}</div>`}</${Window}>`;
 }
 
+/** The error filter for a typed text. @param {string} text */
+const inAnyCase = (text) => (text.startsWith("=") ? text : `~${text}`);
+
 /** @param {{group: any, writes: boolean}} props */
 export function Jobs({ group, writes }) {
   const { state, error: wanted, key, cursor, job, as } = useRoute().query;
@@ -123,8 +126,8 @@ export function Jobs({ group, writes }) {
   const list = useRef(null);
   useEffect(() => void (wanted && list.current.scrollIntoView({ block: "start" })), [wanted]);
   const show = (query) => (setTyped(null), ask({ cursor: null, ...typed, ...query }, false));
-  const search = (name, label, shown) => html`<input type="search" aria-label=${label} placeholder=${label} value=${typed?.[name] ?? shown ?? ""}
-    onInput=${(e) => (e.target.value ? setTyped({ ...typed, [name]: e.target.value }) : show({ [name]: null }))} />`;
+  const search = (name, label, shown) => html`<input type="search" aria-label=${label} placeholder=${label} value=${(typed?.[name] ?? shown ?? "").replace(name === "error" ? /^~/ : "", "")}
+    onInput=${(e) => (e.target.value ? setTyped({ ...typed, [name]: name === "error" ? inAnyCase(e.target.value) : e.target.value }) : show({ [name]: null }))} />`;
   const buttons = (verbs, selection, only) => writes && html`<span class="row">${verbs.map((verb) => html`<button type="button" onClick=${() => (ask({ job: null, as: null }), setAction({ verb, selection: { ...selection, state: (verb === "discard" && only) || undefined } }))}>${VERBS[verb]}…</button>`)}</span>`;
   const errors = (value?.errors || []).filter((row) => !key && (!state || row.state === state));
   const verbs = verbsOf(group, state).filter((verb) => value?.rows.some((row) => verbsOfJob(group, row).includes(verb)));
@@ -150,7 +153,7 @@ export function Jobs({ group, writes }) {
           <button type="button" disabled=${!value.next} onClick=${() => show({ cursor: value.next })}>Next</button></nav>`}`}</${Sheet}></div>
     ${job && html`<${Job} key=${job} group=${group} path=${path} id=${job} state=${as} buttons=${buttons} />`}
     ${action && html`<${Ask} title=${`${VERBS[action.verb]}: ${describeSelection(action)}`} name=${`job-${action.verb}`} press=${VERBS[action.verb]}
-      body=${{ group: group.group, ...action.selection }} close=${() => setAction(null)} done=${() => setChanges(changes + 1)} stays>${chosen && html`<p class="note job">${chosen}</p>`}${filter && html`<p class="note job">${filter.replace(/^=/, "")}</p>`}
+      body=${{ group: group.group, ...action.selection }} close=${() => setAction(null)} done=${() => setChanges(changes + 1)} stays>${chosen && html`<p class="note job">${chosen}</p>`}${filter && html`<p class="note job">${filter.replace(/^[=~]/, "")}</p>`}
       ${action.verb === "resend" && html`<${Choice} on=${!!action.selection.all_groups} change=${(on) => setAction({ ...action, selection: { ...action.selection, all_groups: on } })}>${ALL_GROUPS}</${Choice}>`}
       ${action.verb !== "discard" && group.restrictions?.paused && html`<p class="soft">The queue is paused, so the jobs start when it is resumed.</p>`}</${Ask}>`}`;
 }

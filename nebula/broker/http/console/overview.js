@@ -2,7 +2,7 @@
 /** Overview: is it well, and what do I do? */
 
 import { html, useEffect, useState } from "./vendor/preact.js";
-import { clock, plural, short, span } from "./format.js";
+import { clock, plural, short, span, zone } from "./format.js";
 import { Map_ } from "./map.js";
 import { COLUMNS } from "./nodes.js";
 import { api, ask, to, useRoute } from "./route.js";
@@ -79,7 +79,7 @@ function Timeline({ name, close }) {
 /** @param {{rows: any[]}} props */
 export function Lately({ rows }) {
   const { query } = useRoute();
-  return html`<${Sheet} title="Recent events">${rows.length
+  return html`<${Sheet} title="Recent events" more=${`local time, ${zone()}`}>${rows.length
   ? html`<ol class="events">${rows.map((row) => html`<li key=${`${row.ts}${row.text}`} class=${weightOf(row)}><time datetime=${new Date(row.ts * 1000).toISOString()}>${clock(row.ts)}</time>
       <${Sign} is=${weightOf(row) === "severe" ? "warn" : "note"} word="" /><p>${row.events > 1 || row.kind === "group" ? html`<button type="button" class="linked" onClick=${() => ask({ line: `${row.ts}~${row.node}` })}>${row.text}</button>` : row.text}</p></li>`)}</ol>`
   : html`<p class="soft">Nothing has happened since the nodes started.</p>`}${query.line && html`<${Timeline} name=${query.line} close=${() => ask({ line: null })} />`}</${Sheet}>`;

@@ -47,6 +47,9 @@ function Marked({ text, find }) {
   return html`${from ? "…" : ""}${text.slice(from, at)}<mark>${wanted}</mark>${text.slice(at + wanted.length, at + 400)}`;
 }
 
+/** A key or a value in a row. @param {{content: import("./search.js").Content | null, find?: string}} props */
+const Part = ({ content, find }) => (!content || content.kind === "hidden" ? html`<span class="soft">${content ? "(hidden)" : "null"}</span>` : html`<${Marked} text=${content.text} find=${find} />`);
+
 /** @param {Found} record */
 const nameOf = (record) => `${record.partition}/${record.offset}`;
 
@@ -81,8 +84,8 @@ function Row({ record, query, errors, again, resend }) {
   const open = query.open === name;
   const { key, value } = record;
   return html`<tr data-open=${open ? "" : null} class=${open ? "at" : ""} onClick=${(e) => e.target.closest("button") || ask({ open: open ? null : name })}><td class="nowrap"><button type="button" class="name" data-close=${open ? "" : null} aria-expanded=${open ? "true" : "false"} onClick=${() => ask({ open: open ? null : name })}>${clock(record.ts, true)}</button></td>
-      <td class="num wide">${record.partition}</td><td class="num wide">${record.offset}</td><td class="key">${key ? html`<${Marked} text=${key.text} find=${query.key} />` : html`<span class="soft">null</span>`}</td>
-      <td class=${errors ? "value wide" : "value"}>${record.transaction && html`<b class="warn">${record.transaction === "open" ? "not committed yet" : "aborted"}</b> `}${value ? html`<${Marked} text=${value.text} find=${query.value} />` : html`<span class="soft">null</span>`}</td>${errors && html`<td class="error"><p>${errorOf(record)}</p></td>`}</tr>
+      <td class="num wide">${record.partition}</td><td class="num wide">${record.offset}</td><td class="key"><${Part} content=${key} find=${query.key} /></td>
+      <td class=${errors ? "value wide" : "value"}>${record.transaction && html`<b class="warn">${record.transaction === "open" ? "not committed yet" : "aborted"}</b> `}<${Part} content=${value} find=${query.value} /></td>${errors && html`<td class="error"><p>${errorOf(record)}</p></td>`}</tr>
     ${open && html`<tr class="at"><td colspan=${errors ? 6 : 5}><${Details} record=${record} again=${again} resend=${resend} /></td></tr>`}`;
 }
 
@@ -111,11 +114,10 @@ export function Records({ topic, partitions, published, again, resend }) {
       <label class="field"><span>Partition</span><select value=${query.partition || ""} onChange=${(e) => ask({ partition: e.target.value, open: null })}><option value="">all</option>${Array.from({ length: partitions }, (_, at) => html`<option value=${at}>${at}</option>`)}</select></label>
       <button type="button" aria-pressed=${query.live ? "true" : "false"} onClick=${() => ask({ live: query.live ? null : 1 })}>Live</button></form>
     <${Progress} found=${found.length} searched=${searched} oldest=${filter.order === "oldest"} busy=${busy} live=${!!query.live} uncommitted=${!!query.uncommitted} stop=${stop} refresh=${() => setRound(round + 1)} />
-    ${filter.to && html`<p class="soft">In each partition, this covers the records before the first one that is newer than “To”.</p>`}
     ${error && html`<${Wrong} error=${error} />`}${searched?.done && searched.why && !["end", "limit"].includes(searched.why) && html`<p class="note warn">${searched.why}</p>`}
     ${found.length > 0 && html`<div class="wrap"><table class=${errors ? "records letters" : "records"}><caption class="aside">Records of ${topic}</caption><thead><tr><th scope="col">Time</th><th scope="col" class="num wide">Part.</th><th scope="col" class="num wide">Offset</th><th scope="col">Key</th><th scope="col" class=${errors ? "value wide" : "value"}>Value</th>${errors && html`<th scope="col" class="error">Error</th>`}</tr></thead>
       <tbody>${found.map((record) => html`<${Row} key=${nameOf(record)} record=${record} query=${query} errors=${errors} again=${again} resend=${resend} />`)}</tbody></table></div>
       <p class="row" style="margin-top:12px">${more && html`<button type="button" onClick=${() => ask({ limit: Math.min(10000, limit * 3) })}>Show more</button>`}
         ${[["csv", "CSV"], ["json", "JSON lines"]].map(([form, said]) => html`<a class="button" download href=${api("/api/records", { topic, ...filter, limit: null, live: null, uncommitted: null, download: form }).slice(1)}>Download ${said}</a>`)}${filter.uncommitted && html`<span class="soft">Downloads have only committed records.</span>`}</p>`}
-    ${!found.length && !busy && !error && html`<p class="empty">${filter.live ? "No record has arrived." : searched && !searched.done ? "Nothing was found before the search was stopped." : narrow ? `No record matches.${filter.from || filter.to ? " Check the time range." : ""}` : searched?.records ? "None of its records is committed." : "This topic has no records yet."}</p>`}`;
+    ${!found.length && !busy && !error && html`<p class="empty">${filter.live ? "No record has arrived." : searched && !searched.done ? "Nothing was found before the search was stopped." : narrow ? `No record matches.${filter.from || filter.to ? " Check the time range." : ""}` : searched?.of_records ? "It has no committed records." : "This topic has no records yet."}</p>`}`;
 }

@@ -169,16 +169,16 @@ async function read(response) {
   throw body?.error || { text: `The node responded with status ${response.status}.`, todo: "Check its log." };
 }
 
-const unreachable = () => {
+const unreachable = (doubt = "") => {
   silent();
-  throw { text: "This node does not respond.", todo: "Open the console of another node, on its port P+3000." };
+  throw { text: `This node does not respond.${doubt}`, todo: "Open the console of another node, on its port P+3000." };
 };
 
 /** @param {string} path @param {AbortSignal} [signal] */
-export const get = (path, signal) => fetch(path.slice(1), { signal }).catch(signal ? undefined : unreachable).then(read);
+export const get = (path, signal) => fetch(path.slice(1), { signal }).catch(signal ? undefined : () => unreachable()).then(read);
 
 /** Change something. @param {string} name @param {object} body @returns {Promise<{done: boolean, text: string, command: string, changes?: any[], plan: object | null}>} */
 export const act = (name, body) =>
   fetch(`api/actions/${name}`, {
     method: "POST", headers: { "content-type": "application/json", "x-nebula-console": "1" }, body: JSON.stringify(body),
-  }).catch(unreachable).then(read);
+  }).catch(() => unreachable("preview" in body ? "" : " The change may have been made.")).then(read);

@@ -201,7 +201,8 @@ export function useOnce() {
 /**
  * Ask before something is changed: what it would do comes from the node, and the command that does the same.
  * `body` is null while something is missing. With `stays` the window shows the result instead of closing.
- * Confirming applies the plan of the preview. With `eager`, Enter also confirms a preview that has not arrived yet.
+ * Confirming applies the plan of the preview. With `eager`, Enter also confirms a preview that has not arrived yet, unless that warns.
+ * Otherwise such an Enter moves the focus to the button when the preview is there.
  * @param {{title: string, name: string, body: object | null, press: string, grave?: boolean, stays?: boolean, eager?: boolean, close: () => void, done?: (answer: any) => void, children?: any}} props
  */
 export function Ask({ title, name, body, press, grave, stays, eager, close, done, children }) {
@@ -211,6 +212,7 @@ export function Ask({ title, name, body, press, grave, stays, eager, close, done
   const [attempt, setAttempt] = useState(0);
   const [outdated, setOutdated] = useState(null);
   const early = useRef("");
+  const button = useRef(null);
   const [result, setResult] = useState(null);
   const said = JSON.stringify(body);
   useEffect(() => {
@@ -218,13 +220,18 @@ export function Ask({ title, name, body, press, grave, stays, eager, close, done
     setSeen(null);
     setError(null);
     if (!body) return;
-    act(name, { ...body, preview: true }).then((answer) => late || (setSeen({ ...answer, said }), early.current === said && confirm(answer)), (wrong) => late || setError(wrong));
+    act(name, { ...body, preview: true }).then((answer) => late || arrived(answer), (wrong) => late || setError(wrong));
     return () => void (late = true);
   }, [name, said, attempt]);
+  const arrived = (answer) => {
+    setSeen({ ...answer, said });
+    if (early.current === said) eager && !answer.warning ? confirm(answer) : button.current.focus();
+    early.current = "";
+  };
   const again = (wrong) => ((early.current = ""), setOutdated(wrong), setAttempt(attempt + 1));
   const confirm = ({ plan }) => once(() => act(name, { ...body, plan }).then((answer) => (done?.(answer), stays ? setResult(answer) : close()),
     (wrong) => (wrong.code === OUTDATED ? again(wrong) : setError(wrong))));
-  const go = (event) => (event.preventDefault(), seen?.said === said ? confirm(seen) : eager && (early.current = said));
+  const go = (event) => (event.preventDefault(), seen?.said === said ? confirm(seen) : (early.current = said));
   if (result) return html`<${Window} title=${title} close=${close}><div class="form"><p class="note ok" role="status">${result.text}</p><div class="row"><button type="button" onClick=${close}>Done</button></div></div></${Window}>`;
   return html`<${Window} title=${title} close=${close}><form onSubmit=${go}>
     ${children}
@@ -234,7 +241,7 @@ export function Ask({ title, name, body, press, grave, stays, eager, close, done
       ${seen.changes?.length > 0 && html`<div class="wrap" style="max-height:230px;overflow:auto" tabindex="0"><table><thead><tr><th>Name</th><th class="num">Current</th><th class="num">New</th></tr></thead>
         <tbody>${seen.changes.map((row) => html`<tr><td>${row.what}</td><td class="num">${row.from ?? "–"}</td><td class="num">${row.to ?? "–"}</td></tr>`)}</tbody></table></div>`}
       ${seen.command && html`<${Command} text=${seen.command} />`}`}
-    <div class="row"><button class=${grave || seen?.warning ? "grave" : "main"} disabled=${busy || !body || !(seen || eager) || !!error}>${press}</button>
+    <div class="row"><button ref=${button} class=${grave || seen?.warning ? "grave" : "main"} disabled=${busy || !body || !!error} aria-disabled=${!(seen || eager)}>${press}</button>
       ${error && html`<button type="button" onClick=${() => again(null)}>Check again</button>`}
       <button type="button" onClick=${close}>Cancel</button></div>
   </form></${Window}>`;

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import atexit
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -15,7 +16,7 @@ from queue import SimpleQueue
 from threading import Thread
 from typing import Any, ParamSpec
 
-from playwright.sync_api import Browser, Page, sync_playwright
+from playwright.sync_api import Browser, Locator, Page, sync_playwright
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing.processes import PATIENT_S, START_S
@@ -77,6 +78,11 @@ class BrowserTestCase(SynchronousTestCase):
     def addCleanup(self, f: Callable[P, object], *args: P.args, **kwargs: P.kwargs) -> None:  # type: ignore[override]  # as unittest and trial, which differ
         super().addCleanup(beside(f), *args, **kwargs)
 
+    def open_console(self, address: str, **options: Any) -> ConsoleTab:
+        tab = ConsoleTab(address, **options)
+        self.addCleanup(tab.page.close)
+        return tab
+
 
 @cache
 def browser() -> Browser:
@@ -122,6 +128,23 @@ class ConsoleTab:
     def go(self, place: str) -> None:
         """Another page of the console."""
         self.page.evaluate("place => { location.hash = place }", place)
+
+    def wait_for(self, text: str) -> None:
+        self.page.locator("main, dialog").get_by_text(text).locator("visible=true").first.wait_for()
+
+    def button(self, name: str) -> Locator:
+        return self.page.get_by_role("button", name=name, exact=True).last
+
+    def buttons(self, pattern: str) -> list[str]:
+        """The texts of the buttons whose names begin with a regular expression."""
+        return self.page.get_by_role("button", name=re.compile(f"^({pattern})")).all_inner_texts()
+
+    def press(self, name: str) -> None:
+        """Click a button. A dialog may be loaded on demand, and have a button with the name of one on the page."""
+        opens = name.endswith("…") or (name == "Publish" and not self.page.locator("dialog[open]").count())
+        self.button(name).click()
+        if opens:
+            self.page.locator("dialog[open]").wait_for()
 
     def violations(self) -> list[str]:
         """Return axe-core's findings as text. It runs outside the page's content security policy,

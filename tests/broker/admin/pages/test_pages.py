@@ -153,8 +153,8 @@ class PageTests(BrowserTestCase):
         page.locator("dialog").wait_for(state="detached")
         page.get_by_role("button", name="Add an ACL").click()
         dialog = page.locator("dialog")
-        dialog.get_by_label("User", exact=True).fill("alice")
-        dialog.get_by_label("Name", exact=True).fill("orders")
+        dialog.get_by_label("User", exact=True).fill("alice ")
+        dialog.get_by_label("Name", exact=True).fill(" orders ")
         self.wait_for_text(tab, "right-add would be done")
         dialog.get_by_role("button", name="Add").click()
         dialog.wait_for(state="detached")
@@ -188,7 +188,11 @@ class PageTests(BrowserTestCase):
         )
         tab.page.get_by_role("button", name="Kill n3").dblclick()
         tab.page.get_by_role("button", name="n2 – n3").click()
+        self.assertEqual(len(tab.buttons("Reconnect")), 2)
+        tab.press("Reconnect n2")
+        tab.check_view("chaos")
         orders = [{"do": "kill", "node": "n3"}, {"do": "cut", "node": "n2", "other": "n3"}]
+        orders.append({"do": "reconnect", "node": "n2"})
         eventually("the orders", lambda: [body for _, body in change_scene("chaos", "actions")] == orders)
         tab = self.open_tab("three", "#/chaos")
         self.wait_for_text(tab, "What may I stop?")
@@ -241,6 +245,16 @@ class PageTests(BrowserTestCase):
         self.assertEqual(row.locator(".cell.off").count(), 1)
         change_scene("three", "reset")
 
+    def test_a_selected_node_that_dies(self) -> None:
+        """If this failed, "What may I stop?" would keep its answer for a node that is gone."""
+        change_scene("three", "reset")
+        self.addCleanup(change_scene, "three", "reset")
+        tab = self.open_tab("three")
+        tab.page.get_by_role("checkbox", name="n1").check()
+        tab.page.locator("[aria-live] .note").wait_for()
+        change_scene("three", "down?n1=away")
+        tab.wait_for("Select the nodes that you plan to stop")
+
     def test_the_range_of_the_history_slider(self) -> None:
         """If this fails, most of the slider leads to a time that no node remembers, and a user who pulls it sees
         nothing but question marks."""
@@ -277,8 +291,16 @@ class PageTests(BrowserTestCase):
         self.assertEqual(result, [[1, "!"], [3, "2"], [9, "!"]])
 
     def test_a_drain(self) -> None:
-        """If this fails, nobody sees how far a drain is."""
-        self.wait_for_text(self.open_tab("three", "#/nodes/n3"), "12 replicas still to move away")
+        """If this fails, nobody sees how far a drain is, or the dialog lacks the choice that its refusal names."""
+        change_scene("three", "reset")
+        tab = self.open_tab("three", "#/nodes/n3")
+        tab.wait_for("12 replicas still to move away")
+        tab.wait_for("Other nodes lead its partitions for a few seconds")
+        tab.press("Drain…")
+        tab.page.get_by_label("Allow fewer replicas").check()
+        tab.press("Drain")
+        tab.page.locator("dialog").wait_for(state="detached")
+        self.assertEqual(change_scene("three", "actions"), [["node-drain", {"node": "n3", "fewer": True}]])
 
     def test_letters_that_stay(self) -> None:
         """If this fails, once n3 has left the cluster, n4 has its letter and its colour, and looks like it."""

@@ -37,14 +37,6 @@ class WorkflowTests(BrowserTestCase):
         self.dialog = self.page.locator("dialog")
         self.addCleanup(self.page.close)
 
-    def wait_for_text(self, text: str) -> None:
-        self.page.locator("main, dialog").get_by_text(text).first.wait_for()
-
-    def press(self, name: str) -> None:
-        self.page.get_by_role("button", name=name, exact=True).last.click()
-        if name.endswith("…"):  # its dialog is loaded on demand, and may have a button with the name of one on the page
-            self.page.locator("dialog[open]").wait_for()
-
     def register(self, subject: str, schema: str) -> bytes:
         """Returns the prefix of records that have this schema."""
         return b"\0" + broker().request(f"/subjects/{subject}/versions", {"schema": schema})["id"].to_bytes(4)
@@ -61,21 +53,21 @@ class WorkflowTests(BrowserTestCase):
         self.client.publish("reminders", "eve", "Report", cron="0 3 1 1 *", zone="Asia/Tokyo", schedule_id="yearly")
         self.client.publish("reminders", "eve", "Probe", every=timedelta(minutes=90), schedule_id="probe")
         self.tab.go("#/schedules")
-        self.wait_for_text("reminders has 1 scheduled record past due")
-        self.wait_for_text("failing")
+        self.tab.wait_for("reminders has 1 scheduled record past due")
+        self.tab.wait_for("failing")
         self.tab.check_view("schedules")
         self.page.get_by_role("link", name="reminders", exact=True).click()
-        self.wait_for_text("late by up to")
+        self.tab.wait_for("late by up to")
         self.tab.go("#/topics/reminders/schedules")
-        self.wait_for_text("Configs")
-        self.wait_for_text("Records are waiting: the schedule at offset 1: reminders has no partition 1")
-        self.wait_for_text("0 3 1 1 * Asia/Tokyo")
-        self.wait_for_text("every 90 minutes")
+        self.tab.wait_for("Configs")
+        self.tab.wait_for("Records are waiting: the schedule at offset 1: reminders has no partition 1")
+        self.tab.wait_for("0 3 1 1 * Asia/Tokyo")
+        self.tab.wait_for("every 90 minutes")
         self.tab.check_view("schedules-topic")
         self.page.get_by_role("link", name="invoice-7").click()
         self.page.locator(".opened").get_by_text("Please pay").wait_for()
         self.tab.go("#/raft?q=r")  # the partitions of all tests may need several pages
-        self.wait_for_text("__schedules.reminders-0")
+        self.tab.wait_for("__schedules.reminders-0")
         names = self.page.locator("td .name").all_inner_texts()
         internal = [name for name in names if name.startswith("__")]
         self.assertEqual(names[-len(internal) - 1 :], ["controller", *internal])
@@ -94,14 +86,14 @@ class WorkflowTests(BrowserTestCase):
         self.tab.go("#/topics/ids?open=0%2F0")
         lines = ["id: 1234567890123456789", "price: 10.10", "7: 1e400", "id2: 1", 'id2: "a\\"}"']
         self.assertEqual(self.page.locator(".tree").inner_text().splitlines(), lines)
-        self.press("text")
+        self.tab.press("text")
         self.assertEqual("".join(self.page.locator(".opened pre").inner_text().split()), "".join(text.split()))
         for number in ("1234567890123456789", "10.10"):
             self.tab.go("#/topics/ids?open=0%2F0")
-            self.wait_for_text("2 found")
-            self.press("tree")
-            self.press(number)
-            self.wait_for_text("1 found")
+            self.tab.wait_for("2 found")
+            self.tab.press("tree")
+            self.tab.press(number)
+            self.tab.wait_for("1 found")
 
     def test_publish_again(self) -> None:
         """If this fails, a record that is published again without an edit differs from the original in a byte or in its
@@ -118,11 +110,11 @@ class WorkflowTests(BrowserTestCase):
         for key, value, headers in records:
             offset = self.client.publish("again", key, value, headers=headers, partition=2)["offset"]
             self.tab.go(f"#/topics/again?partition=2&offset={offset}&open=2%2F{offset}")
-            self.press("Publish again…")
+            self.tab.press("Publish again…")
             if value == avro:
                 self.tab.check_view("publish")
-            self.press("Publish")
-            self.wait_for_text(f"Published to again-2 at offset {offset + 1}")
+            self.tab.press("Publish")
+            self.tab.wait_for(f"Published to again-2 at offset {offset + 1}")
             self.page.keyboard.press("Escape")
             self.dialog.wait_for(state="detached")
         stored = [
@@ -131,7 +123,7 @@ class WorkflowTests(BrowserTestCase):
         self.assertEqual(stored, [record for record in records for _ in range(2)])
         self.client.publish("again", None, "x" * 70_000, partition=0)
         self.tab.go("#/topics/again?open=0%2F0")
-        self.wait_for_text("cannot publish it again")
+        self.tab.wait_for("cannot publish it again")
 
     def test_schemas(self) -> None:
         """If this fails, a decoded record does not lead to its schema,
@@ -140,10 +132,10 @@ class WorkflowTests(BrowserTestCase):
         self.client.publish("payments", "k1", self.register("payments-value", AVRO % "") + b"\x54")
         self.register("payments-value", AVRO % CURRENCY)
         self.tab.go("#/schemas?q=pay")
-        self.wait_for_text("Avro, version 2")
+        self.tab.wait_for("Avro, version 2")
         self.tab.check_view("subjects")
         self.tab.go("#/topics/payments?open=0%2F0")
-        self.press("hex")
+        self.tab.press("hex")
         self.assertRegex(self.page.locator(".opened pre").inner_text(), r"00 00 00 00 0\d 54")
         self.tab.check_view("record")
         self.page.locator(".opened").get_by_role("link", name="Schema").click()
@@ -151,13 +143,13 @@ class WorkflowTests(BrowserTestCase):
         self.page.get_by_role("heading", name="Version 1").wait_for()
         self.tab.check_view("schema")
         self.page.get_by_label("Compare with").select_option("2")
-        self.wait_for_text("5 lines added, 0 removed")
+        self.tab.wait_for("5 lines added, 0 removed")
         self.assertIn('"currency"', " ".join(self.page.locator(".diff ins").all_inner_texts()))
         self.tab.check_view("diff")
         diff = "async () => (await import('./console/schemas.js')).diff([...'abcde'], [...'xacdyf']).flat().join('')"
         self.assertEqual(self.page.evaluate(diff), "+x a-b c d-e+y+f")
         self.tab.go("#/schemas/missing")
-        self.wait_for_text("Subject 'missing' not found")
+        self.tab.wait_for("Subject 'missing' not found")
 
     def test_dead_letters_by_error(self) -> None:
         """If this fails, the letters of a failing handler are not on their group's page,
@@ -183,7 +175,7 @@ class WorkflowTests(BrowserTestCase):
         for group in ("archive", "webhooks"):
             self.tab.go(f"#/groups/{group}")
             self.page.get_by_role("heading", name=group).wait_for()
-            self.wait_for_text("holds 15 dead letters of this group")
+            self.tab.wait_for("holds 15 dead letters of this group")
             self.assertEqual(
                 self.page.get_by_role("table", name="by error").locator("td.num").all_inner_texts(), ["12", "3"]
             )
@@ -192,11 +184,11 @@ class WorkflowTests(BrowserTestCase):
         jobs = self.page.get_by_role("table", name="Jobs", exact=True).inner_text()
         self.assertEqual((jobs.count("hooks.example is down"), jobs.count("no customer")), (3, 0))
         self.tab.go("#/groups/webhooks")
-        self.press("Send back…")
-        self.wait_for_text("15 records would be sent back to retry.webhooks")
-        self.press("Send back")
-        self.press("Done")
-        self.wait_for_text("None is waiting to be sent back")
+        self.tab.press("Send back…")
+        self.tab.wait_for("15 records would be sent back to retry.webhooks")
+        self.tab.press("Send back")
+        self.tab.press("Done")
+        self.tab.wait_for("None is waiting to be sent back")
 
     def start_failing_worker(self, is_up: threading.Event) -> list[int]:
         """Run 40 jobs that fail until `is_up` is set. Returns the list of those that have succeeded."""
@@ -220,9 +212,9 @@ class WorkflowTests(BrowserTestCase):
         return done
 
     def confirm(self, button: str, preview: str) -> None:
-        self.wait_for_text(preview)
-        self.press(button)
-        self.press("Done")
+        self.tab.wait_for(preview)
+        self.tab.press(button)
+        self.tab.press("Done")
 
     def test_a_flood_of_one_key(self) -> None:
         """If this fails, an operator cannot see whose jobs fill a queue, or cannot discard only those."""
@@ -243,46 +235,46 @@ class WorkflowTests(BrowserTestCase):
         """If this fails, an operator cannot get from the overview to the error, pause the queue,
         and run the retries."""
         done = self.start_failing_worker(is_up := threading.Event())
-        self.wait_for_text("has 38 jobs waiting for a retry and 2 dead letters")
+        self.tab.wait_for("has 38 jobs waiting for a retry and 2 dead letters")
         self.tab.check_view("outage-overview")
         self.page.get_by_role("list", name="need attention").get_by_role("link", name="senders").click()
-        self.press("Pause…")
-        self.wait_for_text("senders would be paused until it is resumed")
-        self.press("Pause")
-        self.wait_for_text("The queue is paused until it is resumed")
+        self.tab.press("Pause…")
+        self.tab.wait_for("senders would be paused until it is resumed")
+        self.tab.press("Pause")
+        self.tab.wait_for("The queue is paused until it is resumed")
         self.tab.check_view("outage-queue")
         self.page.get_by_role("link", name="ConnectionError: <b>partner</b> is down").click()
         rows = self.page.get_by_role("table", name="Jobs", exact=True).locator("tbody tr")
-        self.wait_for_text("<i>user")
+        self.tab.wait_for("<i>user")
         self.assertEqual(rows.count(), 30)
         self.tab.check_view("outage-jobs")
-        self.press("Next")
+        self.tab.press("Next")
         eventually("the second page", lambda: rows.count() == 5)
 
         self.page.get_by_role("link", name="LookupError: user #").click()
-        self.press("invoices-0@3")
+        self.tab.press("invoices-0@3")
         self.dialog.get_by_text("<i>user3</i>").wait_for()
         self.tab.check_view("outage-job")
-        self.press("Discard…")
-        self.wait_for_text("never runs again")
+        self.tab.press("Discard…")
+        self.tab.wait_for("never runs again")
         self.tab.check_view("outage-discard")
         self.confirm("Discard", "1 job of senders would be discarded")
 
         is_up.set()
         self.page.get_by_label("Error contains").fill("")
-        self.press("retrying 37")
+        self.tab.press("retrying 37")
         eventually("all retries", lambda: rows.count() == 30)
-        self.press("Run now…")
+        self.tab.press("Run now…")
         self.confirm("Run now", "37 jobs of senders would be made due now")
-        self.press("dead 2")
-        self.press("invoices-0@1")
+        self.tab.press("dead 2")
+        self.tab.press("invoices-0@1")
         self.dialog.get_by_text("Traceback").wait_for()
         self.tab.check_view("outage-letter")
-        self.press("Send back…")
+        self.tab.press("Send back…")
         self.confirm("Send back", "1 record would be sent back")
         self.assertEqual(done, [])
-        self.press("Resume…")
-        self.press("Resume")
+        self.tab.press("Resume…")
+        self.tab.press("Resume")
         eventually("the jobs", lambda: len(done) >= 38)
         self.assertEqual(sorted(done), [1, 2, *range(4, 40)])
 
@@ -290,23 +282,23 @@ class WorkflowTests(BrowserTestCase):
         """If this fails, a queue with delayed jobs looks stuck, or its dead letters cannot be sent back."""
         broker().stuck_queue("mails").close()
         self.tab.go("#/groups/mails")
-        self.wait_for_text("the next is due in 60 min")
-        self.wait_for_text("holds 1 dead letter")
+        self.tab.wait_for("the next is due in 60 min")
+        self.tab.wait_for("holds 1 dead letter")
         self.assertEqual(self.page.locator(".fact dd:not(.more)").all_inner_texts(), ["0", "0", "1", "1"])
         self.assertEqual(self.page.locator("main .note.warn").count(), 0)
         self.tab.check_view("queue")
-        self.press("Send back…")
-        self.wait_for_text("1 record would be sent back to mails")
+        self.tab.press("Send back…")
+        self.tab.wait_for("1 record would be sent back to mails")
         self.tab.check_view("resend")
-        self.press("Send back")
-        self.wait_for_text("1 record went back to mails")
-        self.press("Done")
+        self.tab.press("Send back")
+        self.tab.wait_for("1 record went back to mails")
+        self.tab.press("Done")
         self.page.locator(".fact", has_text="Ready").get_by_text("1", exact=True).wait_for()
         self.page.get_by_role("link", name="Configs").click()
-        self.press("share.delivery.count.limit")
+        self.tab.press("share.delivery.count.limit")
         self.dialog.get_by_label("Value").fill("9")
-        self.wait_for_text("share.delivery.count.limit=9")
-        self.press("Change")
+        self.tab.wait_for("share.delivery.count.limit=9")
+        self.tab.press("Change")
         self.page.get_by_role("row", name="share.delivery.count.limit 9 override").wait_for()
 
     def test_a_queue_without_workers(self) -> None:
@@ -356,11 +348,11 @@ class WorkflowTests(BrowserTestCase):
             self.client.publish("orders", None, "order", partition=partition)
         self.client.reset_group("billing", "orders", "earliest")
         self.tab.go("#/groups/billing")
-        self.press("Set the offset of orders-1")
-        self.press("Skip one record")
-        self.wait_for_text("billing would skip 1 record of orders")
+        self.tab.press("Set the offset of orders-1")
+        self.tab.press("Skip one record")
+        self.tab.wait_for("billing would skip 1 record of orders")
         self.tab.check_view("reset")
-        self.press("Reset")
+        self.tab.press("Reset")
         self.dialog.wait_for(state="detached")
         self.assertEqual([row["committed"] for row in broker().request("/api/groups/billing")["partitions"]], [0, 1])
 
@@ -370,34 +362,34 @@ class WorkflowTests(BrowserTestCase):
         self.client.create_topic("rooms", 1, configs={"cleanup.policy": "compact"})
         self.addCleanup(self.client.delete_topic, "__schedules.rooms")
         self.tab.go("#/topics/rooms")
-        self.press("Publish")
+        self.tab.press("Publish")
         self.dialog.get_by_label("Value", exact=True).fill("booked")
-        self.press("Publish")
-        self.wait_for_text("NEB-1003")
+        self.tab.press("Publish")
+        self.tab.wait_for("NEB-1003")
         self.dialog.get_by_label("Key", exact=True).fill("r1")
         self.dialog.get_by_role("button", name="Publish", exact=True).dblclick()
-        self.wait_for_text("Searched all 1 record,")
-        self.press("Close")
+        self.tab.wait_for("Searched all 1 record,")
+        self.tab.press("Close")
         self.assertEqual(len(list(self.client.consume("rooms", until_end=True))), 1)
         self.tab.go("#/topics/rooms/partitions")
-        self.press("Add partitions…")
+        self.tab.press("Add partitions…")
         self.dialog.get_by_label("Partitions in all").fill("3")
-        self.wait_for_text("rooms would have 3 partitions")
+        self.tab.wait_for("rooms would have 3 partitions")
         self.client.add_partitions("rooms", 2)
-        self.press("Add partitions")
-        self.wait_for_text("Nothing was changed")
-        self.wait_for_text("rooms would have 3 partitions")
+        self.tab.press("Add partitions")
+        self.tab.wait_for("Nothing was changed")
+        self.tab.wait_for("rooms would have 3 partitions")
         self.tab.check_view("partitions-outdated")
-        self.press("Add partitions")
+        self.tab.press("Add partitions")
         eventually("the partitions", lambda: len(self.client.describe_topic("rooms").partitions) == 3)
         for name in "clean", "inspect":
             self.client.publish("rooms", "r1", name, at=timedelta(days=1), schedule_id=name)
         self.tab.go("#/schedules/rooms?q=insp")
-        self.wait_for_text("These are 1 of 2 schedules")
+        self.tab.wait_for("These are 1 of 2 schedules")
         self.tab.check_view("schedules-found")
-        self.press("Cancel inspect")
-        self.press("Cancel the schedule")
-        self.wait_for_text("No schedule matches")
+        self.tab.press("Cancel inspect")
+        self.tab.press("Cancel the schedule")
+        self.tab.wait_for("No schedule matches")
 
     def test_configs(self) -> None:
         """If this fails, retention is hard to find among the configs,
@@ -408,9 +400,9 @@ class WorkflowTests(BrowserTestCase):
         self.tab.check_view("configs")
         self.page.get_by_label("Filter configs").fill("retention.ms")
         self.page.get_by_role("button", name="cleanup.policy").wait_for(state="detached")
-        self.press("retention.ms")
+        self.tab.press("retention.ms")
         self.dialog.get_by_label("Value").fill("1h")
-        self.wait_for_text("This deletes records older than 1 hour")
+        self.tab.wait_for("This deletes records older than 1 hour")
         self.assertEqual(self.dialog.locator("tbody td").all_inner_texts(), ["retention.ms", "604800000", "3600000"])
         self.tab.check_view("retention")
 
@@ -430,23 +422,23 @@ class WorkflowTests(BrowserTestCase):
             self.page.get_by_role("row", name="Blocking").locator(".sign.bad").wait_for()
             self.tab.check_view("transactions")
             self.page.set_viewport_size({"width": 390, "height": 844})
-            self.press("Abort bills-1")
-            self.press("Abort")
-            self.wait_for_text("No transaction is open")
+            self.tab.press("Abort bills-1")
+            self.tab.press("Abort")
+            self.tab.wait_for("No transaction is open")
         self.assertEqual(self.client.open_transactions(), [])
 
     def test_focus_and_phone(self) -> None:
         """If this fails, keyboard users start each page at its top,
         or the filters push the records off a phone's screen."""
         self.client.publish("news", None, "hello")
-        self.wait_for_text("Nodes")
+        self.tab.wait_for("Nodes")
         self.page.keyboard.press("Tab")
         self.assertEqual(self.page.evaluate("document.activeElement.textContent"), "Skip to content")
         self.tab.go("#/topics?q=news")
         self.page.get_by_role("link", name="news").press("Enter")
-        self.wait_for_text("hello")
+        self.tab.wait_for("hello")
         eventually("the focus", lambda: self.page.evaluate("document.activeElement.tagName") == "MAIN")
         self.page.set_viewport_size({"width": 390, "height": 844})
         self.assertLess(self.page.locator("table.records").bounding_box()["y"], 844 / 2)
-        self.press("Filters")
+        self.tab.press("Filters")
         self.page.get_by_label("Key contains").wait_for()

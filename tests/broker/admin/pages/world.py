@@ -336,7 +336,7 @@ class World:
         row = {"do": "cut", "node": "n2", "other": "n3", "until": self.began + 3600, "text": "n2 cannot reach n3"}
         return {
             "at": time.time(),
-            "deeds": ["kill", "freeze", "thaw", "start", "cut", "slow", "fill", "heal"],
+            "deeds": ["kill", "freeze", "thaw", "start", "cut", "slow", "fill", "reconnect", "heal"],
             "mishaps": [row],
         }
 
