@@ -11,7 +11,7 @@ from itertools import chain
 
 from nebula.cli.output import format_count, printable
 from nebula.cli.record_lines import NumberedRecords, origin_names
-from nebula.records.json_text import Member
+from nebula.records.json_text import JsonMember
 from nebula.records.lines import FIELDS, NULL, ORIGIN_FIELDS, RecordLine, foreign_fields, parse_fields
 from nebula.text_files import SAVE, UnclearText
 
@@ -150,7 +150,7 @@ class Columns:
             self._check_cells(cells, line)
         row = dict(zip(self._names, cells, strict=False))
         row.pop("", None)
-        fields: dict[str, Member] = {}
+        fields: dict[str, JsonMember] = {}
         if self._are_fields:  # empty cells are omitted
             for name in self._other_fields:
                 if cell := row[name].strip():

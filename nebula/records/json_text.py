@@ -21,7 +21,7 @@ _match_next_name = re.compile(r"[ \t\r\n]*,[ \t\r\n]*" + _PLAIN_NAME).match
 """These two match everything before a value of an object, if its name has no escapes."""
 _scan_value: Callable[[str, int], tuple[Any, int]] = vars(json.JSONDecoder(parse_float=len, parse_int=len))["scan_once"]
 """Validates a value and finds its end. Numbers are not converted, so they may have any length."""
-Member = tuple[str, str | None]
+JsonMember = tuple[str, str | None]
 """A value's source text, and its content if it is a string."""
 
 
@@ -75,7 +75,7 @@ _ENCODERS: dict[type, Callable[[Any], str]] = {str: _quote, int: repr, bool: {Tr
 """`_encode` sets up an encoder for each value, which takes ten times as long as these."""
 
 
-def members(text: str) -> Iterator[tuple[str, Member]]:
+def members(text: str) -> Iterator[tuple[str, JsonMember]]:
     """The name and the value of each member of a JSON object or array, in order.
     The items of an array have empty names.
 

@@ -24,7 +24,7 @@ from json.encoder import encode_basestring_ascii as _quote
 from typing import Any, NamedTuple
 
 from nebula.model import Buffer
-from nebula.records.json_text import WHITESPACE, Member, members
+from nebula.records.json_text import WHITESPACE, JsonMember, members
 from nebula.records.record import RECENT_SECONDS
 
 BASE64 = "base64:"
@@ -41,7 +41,7 @@ NUMBER = re.compile(r"-?[0-9]{1,19}(\.[0-9]{1,30})?([eE][+-]?[0-9]{1,2})?")
 LONG_NUMBER = re.compile(r"[0-9]{9}")
 """The start of a text that is a number of milliseconds. Python would read some of those as dates in the year 1701."""
 LineHeaders = tuple[tuple[str, bytes | None], ...]
-NULL: Member = "null", None
+NULL: JsonMember = "null", None
 
 
 class RecordLine(NamedTuple):
@@ -141,7 +141,7 @@ def parse_line(line: bytes) -> RecordLine | None:
     return parse_fields(fields)
 
 
-def parse_fields(fields: Mapping[str, Member]) -> RecordLine:
+def parse_fields(fields: Mapping[str, JsonMember]) -> RecordLine:
     """The record that has these fields. A key or value that is a string needs no source text.
 
     :raises ValueError: a field is invalid.
@@ -179,14 +179,14 @@ def _decode_line(line: bytes) -> str:
         raise ValueError("it is not UTF-8, and may be in a legacy code page; save the file as UTF-8") from None
 
 
-def _fields_in(text: str) -> dict[str, Member]:
+def _fields_in(text: str) -> dict[str, JsonMember]:
     start = text.lstrip(WHITESPACE)[:1]
     if start == "[":
         raise ValueError("it has no value, because it is an array; `jq -c '.[]'` turns an array into lines")
     if start != "{":
         json.loads(text)  # a syntax error is the better explanation
         raise ValueError("it has no value, because it is not a JSON object")
-    row: dict[str, Member] = {}
+    row: dict[str, JsonMember] = {}
     for name, value in members(text):
         if name in row:
             raise ValueError(f"it has the field {name[:50]!r} twice")
@@ -196,13 +196,13 @@ def _fields_in(text: str) -> dict[str, Member]:
     return row
 
 
-def _unquoted(member: Member) -> str:
+def _unquoted(member: JsonMember) -> str:
     """The content of a JSON string, or the source text of any other value."""
     source, text = member
     return source if text is None else text
 
 
-def _field_bytes(member: Member) -> bytes | None:
+def _field_bytes(member: JsonMember) -> bytes | None:
     source, text = member
     if text is not None:
         return from_text(text)
@@ -231,7 +231,7 @@ def _parse_headers(source: str) -> Iterator[tuple[str, bytes | None]]:
         yield name, _field_bytes(value)
 
 
-def _header_pair(source: str) -> tuple[str, Member]:
+def _header_pair(source: str) -> tuple[str, JsonMember]:
     """The name and the value from `[name, value]`, or from a table's `{"name": …, "value": …}`."""
     match list(islice(members(source), 3)) if source.startswith(("{", "[")) else None:
         case [("", name), ("", value)] | [("name", name), ("value", value)] | [("value", value), ("name", name)]:
@@ -240,7 +240,7 @@ def _header_pair(source: str) -> tuple[str, Member]:
     raise ValueError(f"its headers contain {source[:40]!r}, which is not a [name, value] pair")
 
 
-def _parse_number(member: Member) -> Decimal | int | None:
+def _parse_number(member: JsonMember) -> Decimal | int | None:
     """A number, also one that is quoted or written as 3.0: pandas does that in columns with gaps."""
     if len(source := member[0]) < 20 and source.isdigit():
         return int(source)
@@ -248,7 +248,7 @@ def _parse_number(member: Member) -> Decimal | int | None:
     return Decimal(text) if NUMBER.fullmatch(text) else None
 
 
-def _parse_partition(member: Member) -> int | None:
+def _parse_partition(member: JsonMember) -> int | None:
     if (source := member[0]) == "null":
         return None
     number = _parse_number(member)
@@ -257,7 +257,7 @@ def _parse_partition(member: Member) -> int | None:
     return int(number)
 
 
-def _parse_timestamp(member: Member, is_copy: bool) -> int | None:
+def _parse_timestamp(member: JsonMember, is_copy: bool) -> int | None:
     """Milliseconds from a number or an ISO 8601 date. -1 means none.
 
     :param is_copy: the line has an offset, so it is a copy of a stored record,
