@@ -4,8 +4,8 @@
 
 The worst ratio comes first. The two sides of a row take turns, and each figure is the best of its rounds, in µs. A name
 with "(node)" counts the node and its child processes; all others count this process. Commands run in this process, so
-that their start is left out. Large inputs have a twentieth of the records, and so have the rows that wait for each.
-It needs Linux.
+that their start is left out. Large inputs have a twentieth of the records, and rows that wait for each record a
+fiftieth. It needs Linux.
 """
 
 from __future__ import annotations
@@ -48,9 +48,7 @@ from nebula.client import GiveUp, Message, aio, deferred
 from nebula.client.checked_calls import at_once
 from nebula.testing.watched import WatchedCluster
 
-FEWER = 20
-"""Large inputs, and the rows that wait for each record, have this many times fewer records."""
-STREAMS = 50
+STREAMS, STREAMED_RECORDS = 50, 20
 HEADERS = ("traceparent", b"00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"), ("type", b"order"), ("v", b"1")
 SCALARS = {int: ("long", "INT64"), float: ("double", "DOUBLE"), str: ("string", "STRING"), bool: ("boolean", "BOOL")}
 """The types of Avro and Protobuf."""
@@ -147,9 +145,9 @@ class Scene:
     def __init__(self, stack: ExitStack, cluster: WatchedCluster, name: str, records: int) -> None:
         self.stack, self.cluster, self.client = stack, cluster, cluster.client()
         self.folder = Path(stack.enter_context(TemporaryDirectory()))
-        self.values = list(map(INPUTS[name], range(max(1, records // FEWER) if name.startswith("large") else records)))
+        self.values = list(map(INPUTS[name], range(max(1, records // 20) if name.startswith("large") else records)))
         self.rows = [(b"k%d" % each["id"], compact(each)) for each in self.values]
-        self.count, self.few = len(self.rows), self.rows[: max(1, records // FEWER)]
+        self.count, self.few = len(self.rows), self.rows[: max(1, records // 50)]
         self.names = (f"{name.replace('-', '_')}_{number}" for number in count())
         self.source, self.sink = self.topic(self.rows), self.topic()
         self.producer = confluent_kafka.Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True})
@@ -289,7 +287,7 @@ def http_rows(s: Scene) -> Iterator[Row]:
     yield Row(get("console download, CSV", f"{download}csv", 1), read, s.count)
     yield Row(search("console search by field", "status=failed"), search("by text", "failed"), s.count)
     with ExitStack() as stack:
-        few, streams, consumers = s.few[:FEWER], s.topic(), s.topic()
+        few, streams, consumers = s.few[:STREAMED_RECORDS], s.topic(), s.topic()
         by_http = partial(fan_out, s, streams, few, [open_stream(s, stack, streams) for _ in range(STREAMS)])
         readers = [iter(stack.enter_context(s.cluster.client()).consume(consumers)).__next__ for _ in range(STREAMS)]
         by_kafka = partial(fan_out, s, consumers, few, readers)
