@@ -2,10 +2,14 @@
 
 import asyncio
 import random
+import re
+import threading
 from dataclasses import dataclass
+from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
+import nebula
 from nebula.client import PauseQueue, Retry
 from nebula.testing import Broker
 
@@ -141,6 +145,31 @@ class AsyncioJobTests(SynchronousTestCase):
         self.run_due(handle, into=Mail, retry_undecodable=True, raise_errors=False)
         self.broker.advance(seconds=5)
         self.assertEqual([job.attempt for job in self.run_due(handle, into=dict[str, str])], [2])
+
+    def test_errors_that_are_no_exceptions(self):
+        """If this failed, a library's panic or a cancelled `asyncio.run` would end a blocking worker."""
+        self.publish("panic", "cancelled", "fine")
+        stop = threading.Event()
+
+        async def cancelled():
+            raise asyncio.CancelledError
+
+        def handle(job):
+            if job.text() == "panic":
+                raise type("PanicException", (BaseException,), {})("index out of bounds")
+            asyncio.run(cancelled()) if job.text() == "cancelled" else stop.set()
+
+        self.client.run_jobs(handle, "jobs", group="g", tries=1, stop=stop)
+        letters = sorted(self.client.consume("jobs-dead", until_end=True), key=lambda each: each.value)
+        self.assertEqual([letter.text() for letter in letters], ["cancelled", "panic"])
+        self.assertIn("index out of bounds", str(letters[1].headers))
+
+    def test_no_module_uses_the_shared_random_generator(self):
+        """If this failed, the client or Celery's transport could read or change a program's seeded sequence."""
+        root = Path(nebula.__file__).parent
+        sources = [*root.glob("*.py"), *root.glob("client/**/*.py"), *root.glob("celery/*.py")]
+        imports = {line for path in sources for line in re.findall(r"(?:from|import) random\b.*", path.read_text())}
+        self.assertEqual(imports, {"from random import SystemRandom"})
 
     def test_the_programs_random_generator(self):
         """If this failed, workers that call `random.seed` would be one member, and repeat each other's jobs."""

@@ -149,7 +149,7 @@ class Workers(WithBroker):
         """If this failed, a job that calls sys.exit would end one worker after the other, without a limit."""
         self.other.publish("in", "k", "bad")
         attempts = []
-        for kind in (SystemExit, KeyboardInterrupt, BaseException):
+        for kind in (SystemExit, KeyboardInterrupt):
 
             async def handle(job, kind=kind):
                 attempts.append(counted_deliveries(job))
@@ -157,7 +157,7 @@ class Workers(WithBroker):
 
             with contextlib.suppress(kind):
                 await self.work(handle, protocol="share")
-        self.assertEqual(attempts, [1, 2, 3])
+        self.assertEqual(attempts, [1, 2])
 
     @program
     async def test_failures(self):

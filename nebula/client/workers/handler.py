@@ -128,18 +128,23 @@ class Handler:
             raise
 
     async def _call(self, record: Message, slot: HandlerSlot) -> None:
-        if self._into is None:
-            result = self._function(record)
-        else:
-            try:
-                value = await self._decode(record, self._into)
-            except ClientError as error:
-                if isinstance(error, UndecodableRecord) or is_transient(error):
-                    raise
-                raise WorkerFault from error
-            result = self._function(value, record) if self._with_record else self._function(value)
-        if result is not None:
-            await self._finish(result)
+        try:
+            if self._into is None:
+                result = self._function(record)
+            else:
+                try:
+                    value = await self._decode(record, self._into)
+                except ClientError as error:
+                    if isinstance(error, UndecodableRecord) or is_transient(error):
+                        raise
+                    raise WorkerFault from error
+                result = self._function(value, record) if self._with_record else self._function(value)
+            if result is not None:
+                await self._finish(result)
+        except BaseException as error:
+            if isinstance(error, Exception) or is_cancellation(error) or _stops_worker(error):
+                raise
+            raise RuntimeError(f"the handler has raised {type(error).__name__}") from error  # such as Rust's panic
         if slot.scope.outputs:
             await self._host.confirm(slot.scope.outputs)
 
@@ -218,6 +223,13 @@ def in_new_context(steps: Coroutine[Any, Any, None]) -> Generator[Any, Any, bool
         except StopIteration:
             return True
     return False
+
+
+def _stops_worker(error: BaseException) -> bool:
+    """Whether an error that is no `Exception` asks for the end of the worker, and not only of its attempt."""
+    if isinstance(error, BaseExceptionGroup):
+        return any(map(_stops_worker, error.exceptions))
+    return isinstance(error, SystemExit | KeyboardInterrupt | GeneratorExit | WorkerFault)
 
 
 def is_cancellation(error: BaseException) -> bool:
