@@ -2,6 +2,7 @@
 
     python benchmarks/job_contract.py poison [--jobs 100000] [--poison 20] [--fault-interval 5]
     python benchmarks/job_contract.py restarts [--restarts 10]
+    python benchmarks/job_contract.py long [--restarts 10] [--running 100] [--seconds 30]
     python benchmarks/job_contract.py urgent
     python benchmarks/job_contract.py idle [--workers 50] [--seconds 30]
     python benchmarks/job_contract.py send [--redis-server PATH]
@@ -21,6 +22,7 @@ import sys
 import threading
 import time
 from collections import Counter
+from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
@@ -61,6 +63,22 @@ with open("runs", "ab", buffering=0) as runs, NebulaClient(sys.argv[1]) as clien
     client.run(handle, "jobs", group="jobs", protocol="share", concurrency=16)
 """
 """The worker of `poison`. It starts hundreds of times, so it imports only the client."""
+LONG_WORKER = """
+import asyncio, sys
+from nebula.client.aio import Client
+
+async def handle(job):
+    runs.write(job.value + b"\\n")
+    await asyncio.sleep(float(sys.argv[3]))
+    runs.write(b"finished\\n")
+
+async def main():
+    async with Client(sys.argv[1]) as client:
+        await client.run_jobs(handle, "jobs", group="jobs", concurrency=int(sys.argv[2]))
+
+with open("runs", "ab", buffering=0) as runs:
+    asyncio.run(main())
+"""
 
 
 class Setup(ExitStack):
@@ -161,6 +179,49 @@ def restarts(ask: argparse.Namespace) -> bool:
     return not twice
 
 
+def long(ask: argparse.Namespace) -> bool:
+    with Setup(3) as setup:
+        cluster, client, sent, done = setup.cluster, setup.cluster.client(timeout=120), [], threading.Event()
+        client.create_topic("jobs", 3)
+        for _ in range(4):  # twice the handlers that are needed, so that any job without a lock starts again
+            setup.spawn("-c", LONG_WORKER, cluster.bootstrap, str(ask.running // 2), str(ask.seconds))
+
+        def finished() -> int:
+            return setup.runs().count("finished")
+
+        def keep_sending() -> None:
+            while not done.wait(0.1):
+                jobs = [f"job-{n}" for n in range(len(sent), ask.running + finished())]
+                client.publish_many("jobs", [(job, job) for job in jobs])
+                sent.extend(jobs)
+
+        def replace(node: str, end: Callable[[str], object]) -> None:
+            eventually("all jobs to run", lambda: len(setup.runs()) - 2 * finished() >= ask.running, TIMEOUT_S)
+            end(node)
+            cluster.restart(node)
+            time.sleep(3)
+
+        (thread := threading.Thread(target=keep_sending)).start()
+        try:
+            for number in range(ask.restarts):
+                for node in cluster.names:
+                    replace(node, cluster.stop)
+                replace(cluster.leader_of("jobs", number % 3), cluster.kill)
+                print(f"round {number + 1}: {finished()} jobs have finished", file=sys.stderr)
+        finally:
+            done.set()
+            thread.join()
+        eventually("all jobs", lambda: not any(row.lag for row in client.group_lag("jobs")), TIMEOUT_S)
+        starts = Counter(setup.runs())
+    ends, lost = starts.pop("finished"), set(sent) - starts.keys()
+    again = starts.total() - len(starts)
+    print(
+        f"{len(sent)} jobs of {ask.seconds} s over {ask.restarts} rolling restarts and {ask.restarts} kills of a "
+        f"leader: {ends} finished, {len(lost)} lost, {again} second starts"
+    )
+    return not again and not lost and ends == len(sent)
+
+
 def urgent(_ask: argparse.Namespace) -> bool:
     settings = {
         "broker_transport_options": {"queue_order_strategy": "priority"},
@@ -202,7 +263,7 @@ def send(ask: argparse.Namespace) -> bool:
 
 
 def main() -> None:
-    figures = {each.__name__: each for each in (poison, restarts, urgent, idle, send)}
+    figures = {each.__name__: each for each in (poison, restarts, long, urgent, idle, send)}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("figure", choices=figures)
     defaults = {
@@ -211,6 +272,7 @@ def main() -> None:
         "fault-interval": 5,
         "seed": 1,
         "restarts": 10,
+        "running": 100,
         "workers": 50,
         "seconds": 30,
         "tasks": 3000,

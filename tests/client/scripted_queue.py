@@ -20,6 +20,10 @@ class RecordingLeaders(SharingLeaders):
         """For each job its offset, the type, and those of Nebula's own fields that are set."""
         self.refusals = []
         """The error codes for the next acknowledgements."""
+        self.reclaimed = []
+        """The offsets of each report of running jobs."""
+        self.elsewhere = set()
+        """The offsets that other members have, so that they cannot be reclaimed."""
         self.fields = {"delay_max_ms": 60_000, "delivery_limit": 5, "accepts_late": True}
 
     def _look(self):
@@ -51,6 +55,11 @@ class RecordingLeaders(SharingLeaders):
             ],
             "current_leader": {"leader_id": -1, "leader_epoch": -1},
         }
+        parts = [part for topic in body["topics"] for part in topic["partitions"]]
+        if ranges := [each for part in parts for each in part.get("running") or ()]:
+            running = [at for each in ranges for at in range(each["first_offset"], each["last_offset"] + 1)]
+            self.reclaimed.append(running)
+            row["held"] = [{"first_offset": at, "last_offset": at} for at in running if at not in self.elsewhere]
         responses = [{"topic_id": self.topic_id("stars"), "partitions": [row]}]
         return {"acquisition_lock_timeout_ms": int(LOCK_S * 1000), "responses": responses, **self.fields}
 

@@ -6,7 +6,15 @@ from math import ceil
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cluster.shares.allocation import GRACE_S, SILENCE_S, TOKEN_LIFE_S, TURN_S, LimitAllocator, LimitDemand
+from nebula.cluster.shares.allocation import (
+    GRACE_S,
+    SILENCE_S,
+    TAKEOVER_S,
+    TOKEN_LIFE_S,
+    TURN_S,
+    LimitAllocator,
+    LimitDemand,
+)
 from nebula.wire.queue_restrictions import QueueRestrictions
 
 TIER = "quick"
@@ -35,6 +43,13 @@ class SlotTests(SynchronousTestCase):
         self.assertEqual((self.slots("a", 1, 9), self.slots("b", 4, 4)), (1, 3))
         self.now = GRACE_S
         self.assertEqual(self.slots("a", 1, 9), 2)
+
+    def test_an_allocator_waits_longer_after_a_failover(self):
+        """If this failed, it would grant the slots of a node whose report to the former allocator has not timed out."""
+        self.allocator = LimitAllocator(0.0, taken_over_at=0.0)
+        self.assertEqual(self.slots("a", 1, 9), 1)
+        self.now = TAKEOVER_S
+        self.assertEqual(self.slots("a", 1, 9), 6)
 
     def test_a_silent_node_loses_its_slots(self):
         """If this failed, a dead node would stop the queue, or a slow one would lose slots that it still uses."""

@@ -56,7 +56,7 @@ class ShareAllocators:
     def _allocate(self, group: str, node: NodeName, demand: LimitDemand) -> LimitGrant:
         """:raises ShareRefused: the group's allocator is not on this node."""
         own, now = self._of(group), self._now()
-        own.limits = own.limits or LimitAllocator(now)
+        own.limits = own.limits or LimitAllocator(now, own.shard.taken_over_at)
         grant, outdated = own.limits.allocate(node, demand, self._limits(group), now)
         self._request_reports(group, outdated)
         return grant

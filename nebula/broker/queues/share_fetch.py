@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from twisted.internet.defer import Deferred
+from twisted.python.failure import Failure
 
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.auth.authorizer import Authorizer
@@ -40,6 +41,7 @@ from nebula.cluster.shares import AcknowledgeType, ShareRefused
 from nebula.cluster.shares.acknowledgements import MAX_DELAY_MS, AcknowledgementBatch
 from nebula.cluster.shares.records import ShareKey
 from nebula.cluster.shares.spans import OffsetRange
+from nebula.model import NotLeading
 from nebula.storage import CorruptLog, NotLocal
 from nebula.wire import bodies, errors
 
@@ -553,19 +555,31 @@ class ShareApi:
             return AcknowledgementOutcome(code_of(refused), message_of(refused))
         return led
 
-    def _reclaim(
+    async def _reclaim(
         self, caller: Caller, member: MemberKey, topics: Iterable[bodies.ShareAcknowledgeRequestTopics]
     ) -> tuple[dict[TopicIdIndex, list[OffsetRange]], dict[TopicIdIndex, AcknowledgementOutcome]]:
-        """Lock the jobs that a worker reports as running. Returns those that it holds, and the refusals."""
-        held, refusals, may_block = {}, {}, self.share_sessions.may_block(member)
+        """Lock the jobs that a worker reports as running. Returns those that it holds, and the refusals.
+
+        The response waits for a heartbeat round. Otherwise a leader that is cut off from its followers would keep the
+        worker from looking for the next one, until that has delivered the jobs again.
+        """
+        held, refusals, rounds, may_block = {}, {}, [], self.share_sessions.may_block(member)
+
+        def refuse_deposed(failure: Failure, tp: TopicIdIndex) -> None:
+            failure.trap(NotLeading)
+            refusals[tp] = AcknowledgementOutcome(errors.NOT_LEADER_OR_FOLLOWER)
+
         for topic in topics:
             for row in (row for row in topic["partitions"] if row.get("running")):
                 tp = TopicIdIndex(bytes(topic["topic_id"]), row["partition_index"])
                 try:
                     led = self.led_partition(caller, member.group, tp)
                     held[tp] = led.reclaim(member.member, parse_running(row["running"]), may_block)
-                except (CallRefused, ShareRefused) as refused:
+                    rounds.append(led.replica.confirmed().addErrback(refuse_deposed, tp))
+                except (CallRefused, ShareRefused, NotLeading) as refused:
                     refusals[tp] = AcknowledgementOutcome(code_of(refused), message_of(refused))
+        for each in rounds:
+            await each
         return held, refusals
 
     def leader_hint(self, tp: TopicIdIndex, code: int) -> Any:
@@ -588,7 +602,7 @@ class ShareApi:
             self.share_sessions.resume(member, epoch)
         except CallRefused as refused:
             return {"error_code": code_of(refused), "error_message": message_of(refused), "responses": []}
-        held, refusals = self._reclaim(caller, member, body["topics"])
+        held, refusals = await self._reclaim(caller, member, body["topics"])
         outcomes = await self.acknowledge(caller, member, body["topics"], renews=renews) | refusals
         if epoch == FINAL_EPOCH:
             self.share_sessions.end(member)

@@ -13,6 +13,7 @@ from types import FrameType, TracebackType, coroutine
 from typing import Any
 
 from nebula.client.annotations import signature_of
+from nebula.client.core.jobs.job import FetchedJob
 from nebula.client.core.jobs.policy import is_transient
 from nebula.client.core.producing.outputs import AttemptScope
 from nebula.client.core.records.building import Message
@@ -36,6 +37,8 @@ class HandlerSlot:
     scope: AttemptScope
     hook_context: Context | None = None
     """The context variables within `around_attempt`, when its latest attempt began or failed."""
+    job: FetchedJob[Any] | None = None
+    """The job of its latest attempt, unless that has failed or was cancelled."""
     has_ended = False
 
 

@@ -16,7 +16,7 @@ from nebula.client.core.jobs.job import FINISHED, RUNNING, TAKEN, FetchedJob, Jo
 from nebula.client.core.jobs.policy import FailedAttempt, NoRetry, RetryRules, decide, is_transient
 from nebula.client.core.jobs.source import JobSource, SourceOptions
 from nebula.client.core.producing.outputs import AttemptScope
-from nebula.client.core.records.building import Message, is_decoding_error
+from nebula.client.core.records.building import Message, is_decoding_error, knows_lock_lost
 from nebula.client.core.values import MAX_TIMEOUT_S, invalid_argument
 from nebula.client.host import ClientHost
 from nebula.client.workers.direct import DirectFetcher
@@ -38,6 +38,8 @@ YIELD_EVERY = 16
 """Records after which a task lets its event loop run, in case the handler never waits."""
 TIME_LIMIT_CHECK_S = 1.0
 """The longest time between two checks of the handlers' time limits."""
+LOCK_CHECK_S = 0.1
+"""Seconds between two checks of whether a failed job still has its lock."""
 STALLED_S = 2.0
 """Seconds without an acknowledgement of a published record after which the cluster counts as unavailable."""
 MAX_OVERDUE_THREADS, MAX_OVERDUE_PER_HANDLER = 32, 4
@@ -157,7 +159,27 @@ class HandlerPool:
             self._add_handler()
         if (time_limit := self._options.time_limit) is not None:
             self._cancels[self] = self._host.start(self._enforce_time_limit(time_limit, concurrency))
+        if not self._host.blocks:
+            self._cancels[self._source] = self._host.start(self._cancel_on_lost_locks())
         await self._ended()
+
+    async def _cancel_on_lost_locks(self) -> None:
+        """Cancel the attempts whose jobs belong to other workers now.
+
+        Reading `lock_lost` keeps a handler that catches the cancellation and returns from finishing its job.
+        """
+        while not self._source.is_over:
+            self._source.on_lost_lock, wait = self._host.wakeup()
+            for slot, cancel in list(self._cancels.items()):
+                if (
+                    isinstance(slot, HandlerSlot)
+                    and (job := slot.job)
+                    and job.state is RUNNING
+                    and job.message.lock_lost
+                ):
+                    slot.job = None
+                    cancel()
+            await wait()
 
     async def _ended(self) -> None:
         with suppress(ClientClosed):
@@ -259,6 +281,7 @@ class HandlerPool:
         if job.message.topic not in self._topics and self._options.route.is_own_letter(job.message, source.group):
             source.settle(job, FINISHED)  # a pattern has matched it. It would be dead-lettered again, without end
             return
+        slot.job = job
         try:
             if time_limit is None:
                 await self._handler.call(job.message, slot)
@@ -267,17 +290,19 @@ class HandlerPool:
         except HandlerReplaced:
             raise
         except Exception as error:
+            slot.job = None
             if self._tracer is not None:
                 self._tracer.handler_failed(error)
             await self._fail(job, error, slot.hook_context)
         except BaseException as error:
+            slot.job = None
             if is_cancellation(error):
                 return await self._end_cancelled(slot, job, error)
             if not (isinstance(error, WorkerFault) or source.is_stopping):
                 self._abort(job, JobOutcome.RELEASED, error)  # it is the job's own failure, such as a call of sys.exit
             raise
         else:
-            source.settle(job, FINISHED)
+            source.settle(job, JobOutcome.RETURNED if job.has_lost_lock and knows_lock_lost(job.message) else FINISHED)
 
     async def _end_cancelled(self, slot: HandlerSlot, job: FetchedJob[Any], cancellation: BaseException) -> None:
         """Fail an attempt that was cancelled, or has awaited something that was. During a stop, return its job."""
@@ -297,6 +322,10 @@ class HandlerPool:
         failed = FailedAttempt(error, *causes, host.now(), self._environment.random())
         decision = decide(self._options.rules, job.history, failed)
         in_context = (hook_context or copy_context()).run
+        while decision is NoRetry.DEAD_LETTER and source.is_in_doubt(job, host.now()):
+            await host.sleep(LOCK_CHECK_S)
+        if job.has_lost_lock:  # its new worker would write a second retry or dead letter
+            return source.settle(job, JobOutcome.RETURNED)
         if decision is NoRetry.RAISE or source.is_over:
             self._abort(job, JobOutcome.RELEASED, error)
             raise error
@@ -402,7 +431,7 @@ class HandlerPool:
             has_returned = True
         finally:
             if not self._timed.pop((slot, job), None):
-                if has_returned and host.blocks:
+                if has_returned and host.blocks and not job.has_lost_lock:
                     self._note_finished_late(job.message, seconds)
                 raise HandlerReplaced
 

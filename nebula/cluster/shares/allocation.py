@@ -16,6 +16,7 @@ Rules:
 from __future__ import annotations
 
 from dataclasses import dataclass
+from math import inf
 from typing import NamedTuple
 
 from nebula.model import NodeName
@@ -35,6 +36,8 @@ SLOT_LEASE_S, SILENCE_S = 2.0, 3.0
 """Seconds after its report for which a node may fill its slots, and after which the allocator forgets it (rule 2)."""
 GRACE_S = 3 * REPORT_INTERVAL_S
 """The wait of rule 4."""
+TAKEOVER_S = 2.0
+"""The wait of rule 4 after a failover. A report to the former allocator times out, and workers reclaim their jobs."""
 TURN_S = 0.5
 """Seconds for which a node keeps a slot that others wait for (rule 3). Each move leaves the slot unused briefly."""
 SHORTAGE_S = 1.0
@@ -79,12 +82,13 @@ class NodeAllocation:
 class LimitAllocator:
     """The slots and tokens of one queue."""
 
-    def __init__(self, now: float) -> None:
+    def __init__(self, now: float, taken_over_at: float = -inf) -> None:
+        """`taken_over_at` is when this node replaced another one that may have had the queue's allocator."""
         self._nodes: dict[NodeName, NodeAllocation] = {}
         """The nodes that hold or want anything, in the order of their turns."""
         self._turn: tuple[NodeName, float] | None = None
         """The node whose turn has begun, and when it ends."""
-        self._grace_until = now + GRACE_S
+        self._grace_until = max(now + GRACE_S, taken_over_at + TAKEOVER_S)
         self._tokens, self._filled_at = 1.0, now
         self._token_queue: dict[NodeName, None] = {}
         self._shortage_until = now

@@ -210,28 +210,6 @@ class SharePartition:
         """The number of spans up to the last one that has been delivered. After a discard, thousands can follow."""
         return bytes(map(bool, map(_DELIVERY_COUNT, self._spans))).rfind(1) + 1
 
-    def _isolate_crashed(
-        self, spans: Iterable[RecordSpan], suspect_from: int, last_attempt: int, only_crashed: bool
-    ) -> Iterator[RecordSpan]:
-        """A copy of `spans` in which each suspect record that was in a crash appears as a last attempt.
-
-        :param only_crashed: whether all other records appear as not suspect.
-        """
-        crashes = self.uncounted.crashes
-        crashed = sorted(crashes)
-        for span in spans:
-            others = span._replace(delivery_count=suspect_from - 1) if only_crashed else span
-            position = span.first
-            for offset in crashed[bisect_left(crashed, span.first) : bisect_left(crashed, span.end)]:
-                is_suspect = span.delivery_count + crashes[offset] >= suspect_from
-                if is_suspect and span.delivery_count <= last_attempt:
-                    if position < offset:
-                        yield others.part(position, offset)
-                    yield RecordSpan(offset, offset + 1, AVAILABLE, last_attempt)
-                    position = offset + 1
-            if position < span.end:
-                yield others.part(position, span.end)
-
     def next_delivery(
         self, settings: ShareSettings, skips_last_attempts: bool = False, only_crashed: bool = False
     ) -> DeliveryRange | None:
@@ -263,7 +241,7 @@ class SharePartition:
         suspect_from = min(last_attempt, max(2, (settings.delivery_count_limit + 1) // 2))
 
         if self.uncounted.crashes or only_crashed:
-            spans = self._isolate_crashed(spans, suspect_from, last_attempt, only_crashed)
+            spans = _isolate_crashed(spans, self.uncounted.crashes, suspect_from, last_attempt, only_crashed)
         if skips_last_attempts:
             spans = dropwhile(lambda span: span.delivery_count == last_attempt, spans)
 
@@ -657,6 +635,28 @@ class SharePartition:
         if discounted != prefix:
             self._spans[: len(prefix)] = merge_adjacent(discounted)
             self.version += 1
+
+
+def _isolate_crashed(
+    spans: Iterable[RecordSpan], crashes: Counter[Offset], suspect_from: int, last_attempt: int, only_crashed: bool
+) -> Iterator[RecordSpan]:
+    """A copy of `spans` in which each suspect record that was in a crash appears as a last attempt.
+
+    :param only_crashed: whether all other records appear as not suspect.
+    """
+    crashed = sorted(crashes)
+    for span in spans:
+        others = span._replace(delivery_count=suspect_from - 1) if only_crashed else span
+        position = span.first
+        for offset in crashed[bisect_left(crashed, span.first) : bisect_left(crashed, span.end)]:
+            is_suspect = span.delivery_count + crashes[offset] >= suspect_from
+            if is_suspect and span.delivery_count <= last_attempt:
+                if position < offset:
+                    yield others.part(position, offset)
+                yield RecordSpan(offset, offset + 1, AVAILABLE, last_attempt)
+                position = offset + 1
+        if position < span.end:
+            yield others.part(position, span.end)
 
 
 def _first_delivered(spans: Iterable[RecordSpan], at_least: int) -> Offset:

@@ -26,6 +26,7 @@ from tests.support.simulator.cluster.late_call_worlds import (
     LateUpgradeScene,
     LateWriteWorld,
 )
+from tests.support.simulator.cluster.long_jobs import LongJobsWorld
 from tests.support.simulator.cluster.mirrors import MirrorWorld
 from tests.support.simulator.cluster.partial import PartialFailureWorld
 from tests.support.simulator.cluster.plain_producers import PlainProducersWorld
@@ -113,6 +114,7 @@ WORLDS: dict[str, Callable[[int], Any]] = {
     "jobs of run with prefetch": lambda seed: JobWorld(seed, PrefetchingWorker),
     "jobs for idle workers": lambda seed: TrickleWorld(seed, (RunWorker, PrefetchingWorker)[seed % 2]),
     "short jobs": ShortJobsWorld,
+    "long jobs": LongJobsWorld,
     "jobs of the queue loop": lambda seed: JobWorld(seed, LoopWorker),
     "jobs of Celery": lambda seed: JobWorld(seed, CeleryWorker),
     "jobs of Celery with early acknowledgement": lambda seed: JobWorld(seed, EarlyCeleryWorker, size=1 + seed % 2 * 2),

@@ -115,6 +115,7 @@ class Connection:
         """The time until which the node throttles this connection, because the client exceeded its quota (KIP-219)."""
         self.outlasts_blocking = False
         """Whether the time in which the client's thread is blocked is added to the timeouts of requests."""
+        self._lingers = False
         self._loop = loop
         self._network = network
         self._settings = settings
@@ -305,8 +306,20 @@ class Connection:
     def close(self, error: ClientError | None = None) -> None:
         """Close the connection, and fail the pending requests with `error`."""
         if self.closed is None:
-            self.link.close()
+            if not self._lingers:
+                self.link.close()
             self.lost(error or ConnectionLost(f"the connection to {self.address} was closed"))
+
+    def linger(self) -> None:
+        """Leave the socket open when the connection is closed, so that the node keeps the state that ends with it.
+        The caller must call `stop_lingering`."""
+        self._lingers = True
+
+    def stop_lingering(self) -> None:
+        """Undo `linger`, and close the socket if the connection is closed."""
+        self._lingers = False
+        if self.closed is not None:
+            self.link.close()
 
     # Called by the host.
 

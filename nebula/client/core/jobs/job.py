@@ -6,7 +6,7 @@ from collections.abc import Hashable
 from enum import Enum, auto
 from typing import Generic, NamedTuple, TypeVar
 
-from nebula.client.core.records.building import Message, with_attempt
+from nebula.client.core.records.building import Message, mark_lock_lost, with_attempt
 
 PartitionT = TypeVar("PartitionT")
 NOT_STARTED = float("-inf")
@@ -91,6 +91,7 @@ class FetchedJob(Generic[PartitionT]):
 
     __slots__ = (
         "delay",
+        "has_lost_lock",
         "history",
         "key",
         "message",
@@ -124,11 +125,18 @@ class FetchedJob(Generic[PartitionT]):
         """When the latest attempt of a queue's job began."""
         self.delay = 0.0
         """Seconds for which the queue withholds the job if it is released."""
+        self.has_lost_lock = False
+        """Whether the job has started, and its queue has given it to other workers since."""
 
     @property
     def has_started(self) -> bool:
         """Whether a job that is not settled may have had an effect."""
         return self.state not in (WAITING, TAKEN)
+
+    def lose_lock(self) -> None:
+        """Record that the job belongs to other workers, and show that to the handler."""
+        self.has_lost_lock = True
+        mark_lock_lost(self.message)
 
     def set_history(self, history: AttemptHistory) -> None:
         """Record the earlier attempts, and show their number to the handler."""

@@ -39,6 +39,8 @@ class JobSource(Protocol):
     is_stopping: bool
     is_over: bool
     """Whether the member has left its group. Nothing that handlers do counts any more."""
+    on_lost_lock: Callable[[], object] | None
+    """Called once, when started jobs have lost their locks."""
 
     @property
     def ready(self) -> int:
@@ -55,6 +57,9 @@ class JobSource(Protocol):
 
     def start(self, job: FetchedJob[Any], now: float) -> bool:
         """Begin an attempt. False: the job may be another member's by now, so the caller returns it."""
+
+    def is_in_doubt(self, job: FetchedJob[Any], now: float) -> bool:
+        """Whether it is not known yet if a started job has lost its lock."""
 
     def settle(self, job: FetchedJob[Any], outcome: JobOutcome | NextAttempt) -> None:
         """End an attempt, or give back a job that has not started."""
@@ -110,6 +115,7 @@ class BufferedSource(Generic[PartitionT]):
         self.take = self.backlog.take
         self.is_stopping = self.is_over = False
         self.error: BaseException | None = None
+        self.on_lost_lock: Callable[[], object] | None = None
         self._ended: Promise[None] = self._loop.promise()
         self._stop_by = math.inf
         self._busy_at = self._loop.now
@@ -137,6 +143,9 @@ class BufferedSource(Generic[PartitionT]):
     def start(self, job: FetchedJob[PartitionT], now: float) -> bool:
         job.state = RUNNING
         return True
+
+    def is_in_doubt(self, job: FetchedJob[PartitionT], now: float) -> bool:
+        return False
 
     def settle(self, job: FetchedJob[PartitionT], outcome: JobOutcome | NextAttempt) -> None:
         if isinstance(outcome, NextAttempt):

@@ -51,6 +51,7 @@ so that a long job holds back no others."""
 RENEWALS = 3
 """The number of times that a lock is renewed within one lock timeout."""
 SessionRequestT = TypeVar("SessionRequestT", "bodies.ShareFetchRequest", "bodies.ShareAcknowledgeRequest")
+PositionT = TypeVar("PositionT", bound="SharePosition")
 Acknowledgements = dict[IdentifiedPartition, list["bodies.ShareAcknowledgeRequestAcknowledgementBatches"]]
 """The acknowledgement batches of a request, by partition."""
 
@@ -182,7 +183,7 @@ class ShareFetcher:
 
     position_class: type[SharePosition] = SharePosition
     accepts_late = False
-    """Whether the member accepts finished records whose locks it has lost."""
+    """Whether the member accepts finished records whose locks it has lost, and reclaims running ones."""
     may_block = False
     """Whether a job can block the client's thread, so that the member needs long locks."""
 
@@ -263,7 +264,7 @@ class ShareFetcher:
             took = max(self._loop.now - since, 0.001)
             self._records_per_fetch = max(1.0, min(MAX_RECORDS_AT_ONCE, 2 * count, count * WORK_S / took))
             self._given = 0, 0.0
-        by_leader = self._by_leader()
+        by_leader = self._by_leader(each for each in self.positions.values() if not each.leaving)
         alone = [leader for leader, session in self._sessions.items() if session.last_try and leader in by_leader][:1]
         if alone:
             if any(session.fetching for session in self._sessions.values()):
@@ -278,10 +279,10 @@ class ShareFetcher:
                     each.fetching = True
                 self._loop.background(self._fetch(leader, session, positions, records, bool(alone)))
 
-    def _by_leader(self) -> dict[int, list[SharePosition]]:
-        """The partitions to fetch from each leader. Unknown leaders are looked up."""
-        by_leader: dict[int, list[SharePosition]] = {}
-        for each in (each for each in self.positions.values() if not each.leaving):
+    def _by_leader(self, positions: Iterable[PositionT]) -> dict[int, list[PositionT]]:
+        """Group partitions by their leaders. Unknown leaders are looked up."""
+        by_leader: dict[int, list[PositionT]] = {}
+        for each in positions:
             by_leader.setdefault(self._cluster.metadata.leader(each.tp), []).append(each)
         if by_leader.pop(-1, None) and not self._refreshing:
             self._refreshing = True
@@ -372,6 +373,8 @@ class ShareFetcher:
         }
         if next_jobs:
             body["next_jobs"] = True
+        if self.accepts_late and not session.epoch:
+            body["reclaims"] = True
         response = await self._ask(leader, session, SHARE_FETCH, body, wait_s)
         # If the request before this one has failed, this one has begun a session that has only the
         # partitions in `rows`.

@@ -3,6 +3,7 @@
 - `source`: the `JobSource`. It turns fetched records into jobs, and lets the failed ones wait.
 - `retry_topic`: stores a failed job as a schedule, and restores it.
 - `fetcher`: the requests to the leaders, which acquire jobs, renew their locks and acknowledge them.
+- `running_locks`: keeps the locks of running jobs through changes of leader, restarts and stalls.
 - `next_jobs`: the small request that the fetcher uses for a backlog, and when its acknowledgements are stored.
 - `acknowledgements`: the locks of one partition, and the acknowledgement for each outcome.
 - `scheduler`: how many jobs to request from which leader; `order` does that for a strict order of topics.

@@ -2,20 +2,21 @@
 
 A session has one request in flight, so an acknowledgement waits behind a fetch that waits for jobs. Therefore fetches
 wait only briefly while the worker has jobs. A finished job is accepted again until a leader confirms that, even after
-its lock was lost.
+its lock was lost. `running_locks` has the rules for the jobs that are still running.
 """
 
 from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import filterfalse, groupby, starmap
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
 from nebula.client.core.connections.apis import SHARE_ACKNOWLEDGE
 from nebula.client.core.consuming.positions import NO_LIMIT
+from nebula.client.core.consuming.starts import Start
 from nebula.client.core.jobs.job import FINISHED
 from nebula.client.core.jobs.queue.acknowledgements import (
     ACCEPTED,
@@ -25,6 +26,7 @@ from nebula.client.core.jobs.queue.acknowledgements import (
     unfinished_acknowledgement,
 )
 from nebula.client.core.jobs.queue.next_jobs import MAX_UNSTORED_S, NextJobsSender
+from nebula.client.core.jobs.queue.running_locks import LEADER_CHECK_S, RunningJobs, RunningLocks, running_rows
 from nebula.client.core.jobs.queue.scheduler import PROBE_S, JobReceiver, JobScheduler, JobSession
 from nebula.client.core.membership.coordinated_group import IdentifiedPartition
 from nebula.client.core.records.building import Message, SharedMessage, delivered, read
@@ -54,8 +56,6 @@ if TYPE_CHECKING:
 
 FLUSH_POLL_S = 0.01
 """Seconds between checks of whether all acknowledgements are sent."""
-LEADER_CHECK_S = 0.5
-"""The maximum time between requests of a worker with prefetched jobs, so that it notices a new leader."""
 RESEND_AFTER_S = 2 * MAX_UNSTORED_S
 """The age of a job from which its acknowledgement no longer waits for a NextJobs request to have it stored."""
 LOCKS_LOST = errors.NOT_LEADER_OR_FOLLOWER, errors.FENCED_LEADER_EPOCH, errors.UNKNOWN_TOPIC_ID
@@ -89,6 +89,7 @@ class JobFetcher(ShareFetcher):
         """The finished jobs that no leader has confirmed as accepted."""
         self.senders: dict[int, NextJobsSender] = {}
         """The sender for each leader whose latest ShareFetch response has allowed NextJobs."""
+        self.running_locks = RunningLocks(self._cluster, self)
         self._leaders_accept_late = False
         self._assigned: object = None
         """The positions and their leaders when the sessions last got their partitions."""
@@ -102,6 +103,11 @@ class JobFetcher(ShareFetcher):
     def pump_soon(self) -> None:
         if self._scheduler is not None and not self.closed:
             self._scheduler.pump_soon()
+
+    def end_sessions(self) -> None:
+        for session in self._sessions.values():
+            session.keep_open(None)
+        super().end_sessions()
 
     @property
     def can_return_jobs(self) -> bool:
@@ -143,33 +149,58 @@ class JobFetcher(ShareFetcher):
         if -1 in leaders or self._assigned != (self.positions, leaders):
             self._assigned = dict(self.positions), leaders
             self._assign_sessions()
+        if None in leaders:
+            self._follow_leaders(each for each in self.running_locks.needed_positions() if each.leaving)
         self.readable, may_fetch = [], self.dead_letters.is_checked and not self.receiver.is_stopping
         for session in self.sessions:
             session.positions = session.assigned
             if not session.fetching:
                 self._send_urgent(session)
+            if not session.epoch and session.lingering is not None and not self._needed_at(session):
+                session.keep_open(None)
             if may_fetch and session.positions:
                 self.readable.append(session)
 
     def _assign_sessions(self) -> None:
         """Give each session the partitions of its leader."""
-        by_leader: dict[int, Any] = self._by_leader()
-        for leader, positions in by_leader.items():
-            self._sessions.setdefault(leader, JobSession(self, leader))
-            for each in positions:
-                if each.leader != leader:
-                    each.drop()
-                each.leader = leader
-        self.sessions = list(self._sessions.values())
+        by_leader = self._follow_leaders(each for each in self.positions.values() if not each.leaving)
         for session in self.sessions:
             session.assigned = by_leader.get(session.leader, [])
+
+    def _follow_leaders(self, positions: Iterable[JobPosition]) -> dict[int, list[JobPosition]]:
+        """Move partitions to the sessions of their present leaders, and return them by leader."""
+        by_leader = self._by_leader(positions)
+        for leader, led in by_leader.items():
+            session = self._sessions.setdefault(leader, JobSession(self, leader))
+            if moved := [each for each in led if each.leader != leader]:
+                for each in moved:
+                    each.drop()
+                    each.leader = leader
+                session.reclaim_at = -math.inf
+                self._end_long_wait(session)
+        self.sessions = list(self._sessions.values())
+        return by_leader
+
+    def _end_long_wait(self, session: JobSession) -> None:
+        """Give up a fetch that began while the worker was idle, if it would keep jobs from being reclaimed in time."""
+        is_waiting = session.requested and session.due_at - self._loop.now > LEADER_CHECK_S
+        if is_waiting and session.lingering is not None and self._needed_at(session):
+            session.lingering.close()
+
+    def _needed_at(self, session: JobSession) -> list[JobPosition]:
+        """The partitions in which the session's leader is to lock or accept jobs."""
+        return [each for each in self.running_locks.needed_positions() if each.leader == session.leader]
 
     def _send_urgent(self, session: JobSession) -> None:
         if session.epoch and session.connection is not None and session.connection.closed is not None:
             session.reset()  # before a new connection makes its locks seem valid
             self._lose_session(session.leader)
-        if not self._queue_late_acceptances(session):
+        running = self.running_locks.due(session) if self._loop.now >= session.reclaim_at else None
+        if not self._queue_late_acceptances(session) or (running and not session.epoch):
             self.fetch(session, 0, 0.0, WITH_OTHERS)  # the first request of a session cannot acknowledge
+            return
+        if running:
+            self._begin(session, self._reclaim(session, running))
             return
         needs_renewal, due = False, self._loop.now - self._lock_s / RENEWALS
         for each in self._locked_by(session):
@@ -230,14 +261,21 @@ class JobFetcher(ShareFetcher):
     def _handle_failure(self, each: SharePosition, error: ClientError) -> None:
         if error.kafka_code in LOCKS_LOST:
             each.drop()
+            for session in self.sessions:
+                session.reclaim_at = min(session.reclaim_at, self._loop.now + PROBE_S)
         super()._handle_failure(each, error)
 
     def _note_restrictions(self, flags: int) -> None:
         self.receiver.restrict(flags)
 
     def _lose_session(self, leader: int) -> None:
-        for each in self._locked_by(self._sessions[leader]):
+        session, metadata = self._sessions[leader], self._cluster.metadata
+        session.reclaim_at = -math.inf
+        for each in self._locked_by(session):
             each.drop()
+        for each in self._needed_at(session):
+            if metadata.leader(each.tp) == leader:
+                metadata.lost(each.tp)
 
     # Fetching.
 
@@ -271,23 +309,24 @@ class JobFetcher(ShareFetcher):
         rows: list[bodies.ShareFetchResponsePartitions] = []
         is_steady = session.has_backlog and not wait_s and mode == WITH_OTHERS
         next_jobs = self.uses_next_jobs and is_steady and self._loop.now >= session.next_jobs_from
+        pause_s = PROBE_S
         try:
             response = await self._acquire(session.leader, positions, accepted, requested, wait_s, mode, next_jobs)
+            if session.is_new:
+                session.reclaims = response.get("reclaims", False)
+                session.keep_open(session.connection if session.reclaims and not self.closed else None)
             if next_jobs and response.get("next_jobs") and not session.last_try:
                 self.senders[session.leader] = NextJobsSender(self._loop, self, session, positions)
             rows = [row for topic in response["responses"] for row in topic["partitions"]]
             self._leaders_accept_late = response.get("accepts_late", False)
-            codes = {
-                IdentifiedPartition(topic["topic_id"], row["partition_index"]): row["acknowledge_error_code"]
-                for topic in response["responses"]
-                for row in topic["partitions"]
-            }
-            self._confirm(accepted, codes)
+            self._confirm(accepted, _error_codes(response, "acknowledge_error_code"))
             usable = not any(row["error_code"] for row in rows)
         except (CancelledByCaller, ClientClosed):
             raise
         except ClientError as failed:
             usable = False
+            if not (failed.retriable and self._needed_at(session)):  # a leader that returns waits only briefly for it
+                pause_s = self._cluster.settings.retry_max
             for each in positions:
                 self._handle_failure(each, failed)
         finally:
@@ -303,7 +342,7 @@ class JobFetcher(ShareFetcher):
         session.has_last_try = mode == ALONE and session.last_try and has_jobs
         if not usable and not has_jobs:
             self.pump_soon()  # the other leaders may use the free handlers meanwhile
-            await self._loop.sleep(PROBE_S if rows else self._cluster.settings.retry_max)
+            await self._loop.sleep(pause_s)
 
     def _acquired(self, leader: int, position: Any, row: bodies.ShareFetchResponsePartitions) -> None:
         try:
@@ -376,8 +415,8 @@ class JobFetcher(ShareFetcher):
 
     def _queue_late_acceptances(self, session: JobSession) -> bool:
         """Accept the finished jobs whose acknowledgement or lock was lost. False: the session must be opened first."""
-        for position in session.positions:
-            if not (unconfirmed := self.unconfirmed[position.identity]):
+        for position in self.positions.values():
+            if position.leader != session.leader or not (unconfirmed := self.unconfirmed[position.identity]):
                 continue
             late = unconfirmed.difference(position.outcomes, position.unstored)
             if late and not self._leaders_accept_late:
@@ -414,12 +453,20 @@ class JobFetcher(ShareFetcher):
             return False
         finally:
             session.acknowledging = False
-        codes = {
-            IdentifiedPartition(topic["topic_id"], row["partition_index"]): row["error_code"]
-            for topic in response["responses"]
-            for row in topic["partitions"]
-        }
-        return self._confirm(acknowledgements, codes)
+        return self._confirm(acknowledgements, _error_codes(response, "error_code"))
+
+    async def _reclaim(self, session: JobSession, running: RunningJobs) -> None:
+        sent_at = self._loop.now
+        body: bodies.ShareAcknowledgeRequest = {"is_renew_ack": False, "topics": running_rows(running)}
+        try:
+            response = await self._ask(session.leader, session, SHARE_ACKNOWLEDGE, body, 0.0)
+        except ClientError:
+            return  # the next session reclaims them
+        self.running_locks.apply(session, running, sent_at, response)
+        self._confirm({}, codes := _error_codes(response, "error_code"))
+        for each in running:
+            if not codes.get(each.identity):
+                self._outage.answers(each.tp)
 
     def _confirm(self, sent: Acknowledgements, codes: dict[IdentifiedPartition, int]) -> bool:
         """Process a leader's error codes for acknowledgements. Returns whether it has applied all."""
@@ -467,7 +514,7 @@ class JobFetcher(ShareFetcher):
         That includes the jobs of fetches in flight, which a stopped worker releases."""
         deadline = self._loop.now + self._cluster.settings.request_timeout
         while not self.closed and self._loop.now < deadline:
-            unconfirmed = any(self.unconfirmed[each.identity] for each in self.positions.values())
+            unconfirmed = any(self.unconfirmed[each.identity] for each in self.running_locks.needed_positions())
             if self.is_idle and not self.requested and not unconfirmed:
                 break
             self.pump_soon()
@@ -475,6 +522,15 @@ class JobFetcher(ShareFetcher):
         for partition, offsets in self.unconfirmed.items():
             if offsets:
                 self._abandon_unconfirmed(partition, offsets)
+
+
+def _error_codes(response: Mapping[str, Any], field: str) -> dict[IdentifiedPartition, int]:
+    """The error codes of a response's partitions."""
+    return {
+        IdentifiedPartition(topic["topic_id"], row["partition_index"]): row[field]
+        for topic in response["responses"]
+        for row in topic["partitions"]
+    }
 
 
 class JobConsumer(ShareGroupConsumer):
@@ -497,6 +553,14 @@ class JobConsumer(ShareGroupConsumer):
     def _idle_too_long(self) -> bool:
         """A worker limits each job's time instead."""
         return False
+
+    def _take_over(self, partitions: Sequence[TopicPartition], starts: Mapping[TopicPartition, Start]) -> None:
+        """Keep the partitions of running jobs, also if the group has removed this member during an outage."""
+        needed = self.jobs.running_locks.needed_positions()
+        super()._take_over(partitions, starts)
+        for each in needed:
+            if each.tp not in self.jobs.positions:
+                self.jobs.positions[each.tp], each.leaving = each, True
 
     def _lose(self) -> None:
         """The group removes a member that is blocked for long, but its locks last.

@@ -14,6 +14,7 @@ from operator import attrgetter
 from typing import Protocol
 
 from nebula.client.core.connections.cluster import Cluster
+from nebula.client.core.connections.connection import Connection
 from nebula.client.core.jobs.queue.acknowledgements import JobPosition, QueueJob
 from nebula.client.core.loop import Alarm
 from nebula.client.core.membership.coordinated_group import IdentifiedPartition
@@ -48,6 +49,7 @@ class JobReceiver(Protocol):
     def is_starting(self) -> bool: ...
     def collect(self) -> None: ...
     def restrict(self, flags: int) -> None: ...
+    def lose_locks(self, jobs: list[QueueJob]) -> None: ...
     def deliver(self, position: JobPosition, records: list[Message]) -> None: ...
 
 
@@ -100,6 +102,20 @@ class JobSession(LeaderSession):
         """When the leader must have responded to the last fetch."""
         self.next_jobs_from = -math.inf
         """When a fetch may ask for NextJobs again, after the leader has refused one."""
+        self.reclaims = False
+        """Whether the leader lets the worker reclaim running jobs."""
+        self.reclaim_at = -math.inf
+        """When the running jobs are reported to the leader next."""
+        self.lingering: Connection | None = None
+        """The connection whose socket stays open, because the leader would end the worker's locks with it."""
+
+    def keep_open(self, connection: Connection | None) -> None:
+        """Replace the connection that lingers."""
+        if self.lingering is not None:
+            self.lingering.stop_lingering()
+        self.lingering = connection
+        if connection is not None:
+            connection.linger()
 
     def reserved(self, now: float) -> int:
         """The handlers that are kept free for the fetch in flight."""

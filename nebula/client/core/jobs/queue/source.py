@@ -27,13 +27,14 @@ from nebula.client.core.jobs.queue.order import OrderedSlots
 from nebula.client.core.jobs.queue.pausing import HandlerPause
 from nebula.client.core.jobs.queue.prefetch import PrefetchWindow
 from nebula.client.core.jobs.queue.retry_topic import RetryTopic
-from nebula.client.core.jobs.queue.scheduler import JobScheduler, JobSlots
+from nebula.client.core.jobs.queue.scheduler import PROBE_S, JobScheduler, JobSlots
 from nebula.client.core.jobs.source import BUSY_TICK_S, RANK_STEP, BufferedSource, SourceOptions
 from nebula.client.core.loop import Promise
 from nebula.client.core.membership.coordinated_group import IdentifiedPartition
 from nebula.client.core.producing.producer import Publisher
 from nebula.client.core.records.building import Message, counted_deliveries
 from nebula.errors.client import CancelledByCaller, ClientClosed, ClientError
+from nebula.errors.words import format_count
 from nebula.records.retries import RetryState
 from nebula.wire.queue_restrictions import IS_PAUSED
 
@@ -101,10 +102,26 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
 
     def start(self, job: QueueJob, now: float) -> bool:
         """Begin an attempt if the job's lock has lasted since its delivery."""
-        if job.state is SETTLED or job in self._withdrawn or not self.fetcher.is_locked(job, now):
+        if job.state is SETTLED or job.has_lost_lock or job in self._withdrawn or not self.fetcher.is_locked(job, now):
             return False
         job.state, job.started_at = RUNNING, now
         return True
+
+    def is_in_doubt(self, job: QueueJob, now: float) -> bool:
+        return not self.is_over and self.fetcher.running_locks.is_in_doubt(job, now)
+
+    def lose_locks(self, jobs: list[QueueJob]) -> None:
+        """Tell the handlers of started jobs that other workers have them now."""
+        for job in jobs:
+            job.lose_lock()
+        first = jobs[0].message
+        self._cluster.environment.warn(
+            f"this worker of group {self.group!r} has lost the locks of {format_count(len(jobs), 'running job')}, "
+            f"starting with {first.topic}-{first.partition}, offset {first.offset}. Other workers can start them again"
+        )
+        notify, self.on_lost_lock = self.on_lost_lock, None
+        if notify is not None:
+            notify()
 
     # Fetched jobs.
 
@@ -251,6 +268,8 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
         fetcher.settle(jobs)
 
     def _interrupt(self, jobs: list[QueueJob]) -> None:
+        for job in jobs:
+            job.lose_lock()
         self.fetcher.settle(jobs)
         self.fetcher.pump_soon()
 
@@ -309,6 +328,11 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
         async def store(due_at: float) -> None:
             while attempt.pauses_queue and self._pause.is_storing:  # a stop waits for this job, and so for its pause
                 await self._loop.sleep(BUSY_TICK_S)
+            while self.is_in_doubt(job, self._loop.now):
+                await self._loop.sleep(PROBE_S)
+            if job.has_lost_lock:  # its new worker would store a second retry
+                self.backlog.settle(job, JobOutcome.RETURNED)
+                return self.pump_soon()
             try:
                 await self._retry_topic.schedule(job.message, state, due_ms)
             except (CancelledByCaller, ClientClosed):
