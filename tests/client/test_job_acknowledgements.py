@@ -174,6 +174,17 @@ class ConfirmationTests(SourceCase):
             self.assertEqual(self.warnings("may run again"), warnings)
             self.assertIn(len(self.acknowledged()), range(3, 13))
 
+    def test_a_job_of_a_deleted_topic(self):
+        """If this failed, a worker would warn that a job may run again whose topic is gone."""
+        self.begin(request_timeout=1.0)
+        self.leaders.refusals = [errors.UNKNOWN_TOPIC_ID] * 100
+        (job,) = self.acquire(0)
+        self.patch(self.leaders, "topic_id", lambda _name: b"another topic id")
+        self.finish(job)
+        self.source.stop()
+        self.world.call(self.source.ended(), 2)
+        self.assertEqual(self.warnings("may run again"), 0)
+
     def test_finished_job_is_not_started_again(self):
         """If this failed, a worker would repeat a job whose acceptance is still unconfirmed."""
         (item,) = self.acquire(0)

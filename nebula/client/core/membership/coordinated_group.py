@@ -83,6 +83,8 @@ class CoordinatedMembership:
         self.from_start = True
         """A share group begins at the start of topics that are new to it.
         Heartbeats of other groups do not have this field."""
+        self.deleted_topic_ids = set[bytes]()
+        """The topics that were deleted while this member read them."""
         self._assignor = assignor
         self._heartbeat = heartbeat
         self._cluster = cluster
@@ -290,8 +292,9 @@ class CoordinatedGroupConsumer(GroupConsumer):
                 await self._handle_error(failed)
 
     def _on_metadata(self) -> None:
-        if deleted := {tp.topic for each, tp in self._reads.items() if self._is_deleted(each, tp)}:
-            self._watch(deleted)
+        if deleted := {each.topic_id: tp.topic for each, tp in self._reads.items() if self._is_deleted(each, tp)}:
+            self.membership.deleted_topic_ids.update(deleted)
+            self._watch(deleted.values())
 
     def _is_deleted(self, partition: IdentifiedPartition, tp: TopicPartition) -> bool:
         """Whether the latest metadata lacks a partition's topic, or has a new topic of its name."""

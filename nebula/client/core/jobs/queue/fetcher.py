@@ -520,7 +520,7 @@ class JobFetcher(ShareFetcher):
             self.pump_soon()
             await self._loop.sleep(FLUSH_POLL_S)
         for partition, offsets in self.unconfirmed.items():
-            if offsets:
+            if offsets and partition.topic_id not in self._member.deleted_topic_ids:
                 self._abandon_unconfirmed(partition, offsets)
 
 
