@@ -227,7 +227,7 @@ class WorkflowTests(BrowserTestCase):
         keys.get_by_role("link", name="<b>acme</b>").click()
         self.page.get_by_role("navigation", name="Actions on this key").wait_for()
         self.tab.check_view("jobs-of-a-key")
-        self.press("Discard…")
+        self.tab.press("Discard…")
         self.confirm("Discard", "40 jobs of importers would be discarded")
         self.assertEqual([job.key for job in self.client.list_jobs("importers").jobs], ["globex"])
 
