@@ -96,7 +96,7 @@ class RestrictionTests(BrowserTestCase):
         tab.wait_for("A search would reveal")
         for form in "csv", "json":
             download = tab.page.request.get(f"{broker.registry_url}/api/records?topic=mails&download={form}").text()
-            self.assertEqual((SECRET in download, "mails" in download), (False, True))
+            self.assertEqual((SECRET in download, "offset" in download), (False, True))
 
     def secured(self):
         """Start a broker with ACLs. Return its administrator's client, and a page of bob, who has no permission."""
