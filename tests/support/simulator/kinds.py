@@ -9,6 +9,7 @@ from tests.support.simulator.cluster.damage import DamagedDisks
 from tests.support.simulator.cluster.handovers import HandoverComparison
 from tests.support.simulator.cluster.job_limits import LimitedWorld
 from tests.support.simulator.cluster.job_steering import SteeredWorld
+from tests.support.simulator.cluster.job_tenants import LongTenantJobsWorld, TenantWorld
 from tests.support.simulator.cluster.jobs import (
     CeleryWorker,
     EarlyCeleryWorker,
@@ -115,6 +116,8 @@ WORLDS: dict[str, Callable[[int], Any]] = {
     "jobs for idle workers": lambda seed: TrickleWorld(seed, (RunWorker, PrefetchingWorker)[seed % 2]),
     "short jobs": ShortJobsWorld,
     "long jobs": LongJobsWorld,
+    "jobs of tenants": TenantWorld,
+    "long jobs of tenants": LongTenantJobsWorld,
     "jobs of the queue loop": lambda seed: JobWorld(seed, LoopWorker),
     "jobs of Celery": lambda seed: JobWorld(seed, CeleryWorker),
     "jobs of Celery with early acknowledgement": lambda seed: JobWorld(seed, EarlyCeleryWorker, size=1 + seed % 2 * 2),

@@ -1,0 +1,131 @@
+"""Worlds of jobs whose keys are tenants. They check the promises of docs/tenants.md beside the job guarantees."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any
+
+from nebula.wire.queue_restrictions import FAIR_KEYS, MAX_RUNNING_PER_KEY
+from tests.support.simulator.cluster.faults import heal
+from tests.support.simulator.cluster.job_limits import most_running
+from tests.support.simulator.cluster.jobs import (
+    ACKNOWLEDGEMENT_S,
+    QUEUES,
+    CeleryWorker,
+    JobCluster,
+    JobWorld,
+    LoopWorker,
+    PrefetchingWorker,
+    RetryingWorker,
+    Run,
+    RunWorker,
+)
+from tests.support.simulator.cluster.long_jobs import FAULTS, LongJobCluster, LongJobWorker
+from tests.support.simulator.cluster.settled import unsettled
+
+QUEUE = QUEUES[0]
+LIMIT = 2
+TENANTS = ("flood", "flood", "flood", "second", "third")
+TURN_S = 1.0
+"""Seconds in which a quiet tenant's job must start beside a flood of short ones."""
+
+
+class TenantCluster(JobCluster):
+    """A cluster whose jobs have their tenant as the key. Each publish goes to any partition."""
+
+    tenants: Sequence[str] = TENANTS
+    """The tenants among which the next jobs are divided."""
+
+    def _begin(self) -> None:
+        super()._begin()
+        self.tenant_of: dict[str, str] = {}
+
+    def _publish(self, queue: str, jobs: dict[str, str]) -> None:
+        self.tenant_of |= {job: self.rng.choice(self.tenants) for job in jobs}
+        records = [(self.tenant_of[job], f"{job} {value}") for job, value in jobs.items()]
+        partition = self.rng.choice(list(self.do(self.admin.offsets(queue))))
+        self.do(self.admin.publish_many(queue, records, partition=partition))
+
+    def job_in(self, record: Any) -> tuple[str, str]:
+        job, value = record.text().split()
+        return job, value
+
+    def most_per_tenant(self) -> int:
+        """The most runs of one tenant at any one time.
+        A worker returns a job that outlasts `stop_timeout`, and cancels its handler only after leaving the group."""
+        by_tenant = defaultdict[str, list[Run]](list)
+        for run in self.runs:
+            ended = max(run.began, run.ended - ACKNOWLEDGEMENT_S) if run.outcome == "cancelled" else run.ended
+            by_tenant[self.tenant_of[run.job]].append(replace(run, ended=ended))
+        return max(map(most_running, by_tenant.values()))
+
+    def check_turns(self) -> None:
+        """Publish a flood of ten seconds or more, and quiet tenants' jobs behind it."""
+        self.tenants = ("flood",)
+        self.send(QUEUE, ["healthy"] * 200 * sum(each.concurrency for each in self.workers), 0.05)
+        for number in range(4):
+            self.tenants = (f"quiet{number}",)
+            self.send(QUEUE, ["short"])
+            self.run_for(TURN_S)
+            if not self.runs_of(job := list(self.jobs)[-1]):
+                self.fail(f"{job} waits behind another tenant's jobs")
+
+
+class TenantWorld(TenantCluster, JobWorld):
+    """Workers of each kind, with failing jobs and crashes. Every other seed has a limit per key."""
+
+    KINDS = RunWorker, RetryingWorker, PrefetchingWorker, CeleryWorker, LoopWorker
+    partitions = 1, 3
+
+    def __init__(self, seed: int) -> None:
+        super().__init__(seed, self.KINDS[seed % len(self.KINDS)])
+        self._queues, self._is_limited = (QUEUE,), seed % 2 == 1
+
+    def _begin(self) -> None:
+        super()._begin()
+        configs = {MAX_RUNNING_PER_KEY: LIMIT} if self._is_limited else {FAIR_KEYS: True}
+        self.do(self.admin.alter_group_configs(QUEUE, configs))
+
+    def _fault(self) -> None:
+        if not unsettled(self):
+            self.send(QUEUE, ["healthy"] * 6)
+        super()._fault()
+
+    def _check_contract(self, letters: dict[str, str]) -> None:
+        super()._check_contract(letters)
+        # A loop does not reclaim its job at a new leader.
+        if self._is_limited and self._kind is not LoopWorker and self.most_per_tenant() > LIMIT:
+            self.fail(f"{self.most_per_tenant()} jobs of a tenant have run at once, with a limit of {LIMIT}")
+        self.wait("the cluster has settled", lambda: not unsettled(self), every=100)
+        self.run_for(10.0)
+        self.check_turns()
+
+
+class LongTenantJobsWorld(TenantCluster, LongJobCluster):
+    """Tenants at their limit, with long jobs on all nodes and idle workers, while the nodes and the network fail."""
+
+    partitions = (3,)
+
+    def run(self) -> str:
+        """Run the seed, and return the hash of its trace. :raises SimulationFailed: the limit was exceeded."""
+        with self.running():
+            self.do(self.admin.alter_group_configs(QUEUE, {MAX_RUNNING_PER_KEY: LIMIT}))
+            for _ in range(2):
+                LongJobWorker(self, 6, (QUEUE,))
+            self.tenants = TENANTS[-2:]
+            for fault in self.rng.choices(FAULTS, k=3):
+                while len(self.jobs) - len(self.finished()) < 8 * LIMIT:
+                    self.send(QUEUE, ["long"] * 2, self.rng.uniform(4.0, 12.0))
+                self.run_for(self.rng.uniform(3.0, 8.0))
+                self.note(f"fault: {fault.__name__}")
+                fault(self)
+                self.settle()
+            heal(self)
+            self.drain((QUEUE,))
+            if self.most_per_tenant() != LIMIT:
+                self.fail(f"{self.most_per_tenant()} jobs of a tenant have run at once, with a limit of {LIMIT}")
+            if sorted(self.finished()) != sorted(self.jobs):
+                self.fail("guarantees 1 and 3: not every job has finished exactly once")
+        return self.trace.hexdigest()
