@@ -37,10 +37,7 @@ may be restarted only rarely.
 RETRY_BACKOFF_S = 0.1
 """Seconds between attempts to read a state that does not exist yet."""
 UNUSED_S = 70.0
-"""Seconds after a member's last request at which loading and periodic rewriting stop. No fetch waits as long."""
-REWRITE_INTERVAL_S = 300.0
-"""Seconds after which the state of a partition that is being read is rewritten,
-so that nodes up to 0.5.0 see the group as active in their retention."""
+"""Seconds after a member's last request at which loading stops. No fetch waits as long."""
 RESET_OR_DELETED = frozenset((errors.FENCED_STATE_EPOCH, errors.GROUP_ID_NOT_FOUND))
 FATAL_ERRORS = RESET_OR_DELETED | {errors.FENCED_LEADER_EPOCH, errors.UNKNOWN_SERVER_ERROR}
 """Write errors after which this leader must stop serving the partition."""
@@ -122,7 +119,6 @@ class LedSharePartition:
         self.used_at = clock.seconds()
         """The time of a member's last request; negative after `LedSharePartitions.forget`."""
         self._state = ShareState(0)
-        self._written_at = clock.seconds()
         self._stored_version = 0
         """The last version of the state machine that is durable."""
         self._stored_machine: SharePartition | None = None
@@ -362,7 +358,7 @@ class LedSharePartition:
             if code in FATAL_ERRORS or not self.alive:
                 self.end(code if code == errors.UNKNOWN_SERVER_ERROR else errors.NOT_LEADER_OR_FOLLOWER)
             return bool(self.end_code)
-        self._stored_version, self._written_at = write.version, self._clock.seconds()
+        self._stored_version = write.version
         if self.machine is not None:
             self._start_dead_letters(self.machine, write.pending_dead_letters)
         self._call_back(write.callers, 0)
@@ -492,8 +488,6 @@ class LedSharePartition:
         # A changed config can also make the partition fetchable.
         if expired or deleted or (self.tp not in self.queue.ready and self.is_fetchable()):
             self.notify_available()
-        if now - self._written_at > REWRITE_INTERVAL_S and now - self.used_at < UNUSED_S:
-            machine.mark_dirty()
         self.store_changes()
 
     def store_changes(self) -> None:

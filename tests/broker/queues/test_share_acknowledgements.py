@@ -294,16 +294,6 @@ class AcknowledgementTests(QueueTestCase):
         shares.release("g", "m")
         self.assertEqual(self.acquire(), [2])
 
-    def test_a_reading_group_stays_live_for_retention(self):
-        """If this failed, retention would take a group that waits for jobs for abandoned."""
-        for offset in range(3):
-            self.assert_ok(self.wait(self.request(offset=offset)))
-        for _ in range(7):
-            self.now_ms += 50_000
-            self.node.step_on(50)
-            self.acquire()
-        self.assertGreater(self.node.shares.states.shard_with(self.key).state_of(self.key).written_ms, 250_000)
-
     def test_dead_letters_go_only_to_a_topic_that_accepts_them(self):
         """If this failed, a group could write into an ordinary topic, or its rejected job would vanish."""
         self.node.create("dlq.a")
