@@ -76,7 +76,7 @@ def text_records(
 
 
 def origin_names(names: Collection[str], noun: str) -> str:
-    """Those of the names that are `ORIGIN_FIELDS`, as in "columns offset and topic"."""
+    """List the `ORIGIN_FIELDS` among some names, as in "columns offset and topic"."""
     found = sorted(ORIGIN_FIELDS.intersection(names))
     return f"{noun}{'s' if found[1:] else ''} {' and '.join(found)}"
 

@@ -174,7 +174,7 @@ def forward_kafka_request(frame: str, principal: str, host: str, /) -> str:
 
 @peer_call("relay_in_term", LEADER_TERM, since=RELAYED_REQUESTS, timeout_s=5.0)
 def forward_coordinator_request(frame: str, principal: str, host: str, /) -> str:
-    """The same for a request that changes a group or takes over a transactional ID, as its coordinator."""
+    """Execute a Kafka request that changes a group or takes over a transactional ID, as its coordinator."""
 
 
 @peer_call("errand", LEADER_TERM, BadRequest)

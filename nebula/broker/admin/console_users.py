@@ -91,7 +91,7 @@ class ShownCertificate(str):
     disconnect: Callable[[], object]
     user: AuthenticatedUser | None = None
     client_ca_version: int | None = None
-    """That of the `Authenticator` at the connection's first request."""
+    """The `Authenticator`'s version of `client_ca` at the connection's first request."""
 
     @classmethod
     def of(cls, certificate: x509.Certificate, disconnect: Callable[[], object]) -> ShownCertificate:

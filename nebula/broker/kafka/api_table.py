@@ -95,8 +95,8 @@ from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.refusals import CloseConnection
 from nebula.broker.kafka.rows import NO_ROWS, Rows, partition_errors
 from nebula.broker.process.turns import Turns
+from nebula.broker.queues.share_fetch import ShareApi
 from nebula.broker.queues.share_offsets import ShareOffsetApi
-from nebula.broker.queues.steady_member import SteadyShareApi
 from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.access.acls import Operation, Resource
 
@@ -248,8 +248,8 @@ CALLS: dict[int, Call] = {
             "ShareGroupDescribe", AssignedGroupApi.share_group_describe, READS,
             (EachRow(DESCRIBE, GROUP), CheckedByCall(DESCRIBE, TOPIC)), DESCRIBED_GROUPS,
         ),
-        Call("ShareFetch", SteadyShareApi.share_fetch, TRAFFIC, (*MEMBER, CheckedByCall(READ, TOPIC))),
-        Call("ShareAcknowledge", SteadyShareApi.share_acknowledge, TRAFFIC, (*MEMBER, CheckedByCall(READ, TOPIC))),
+        Call("ShareFetch", ShareApi.share_fetch, TRAFFIC, (*MEMBER, CheckedByCall(READ, TOPIC))),
+        Call("ShareAcknowledge", ShareApi.share_acknowledge, TRAFFIC, (*MEMBER, CheckedByCall(READ, TOPIC))),
         Call(
             "DescribeShareGroupOffsets", ShareOffsetApi.describe_share_group_offsets, READS,
             (EachRow(DESCRIBE, GROUP), CheckedByCall(DESCRIBE, TOPIC)), Rows("groups", "groups", "group_id"),

@@ -62,11 +62,13 @@ from nebula.broker.process.memory import MemoryLimits
 from nebula.broker.process.turns import Turns
 from nebula.broker.queues.dead_letters import DeadLetters
 from nebula.broker.queues.letter_topics import LetterTopics
+from nebula.broker.queues.next_jobs import offer_next_jobs
 from nebula.broker.queues.partition_manager import LedSharePartitions
 from nebula.broker.queues.sessions import MemberKey, ShareSessions
+from nebula.broker.queues.share_fetch import ShareApi
 from nebula.broker.queues.share_offsets import ShareOffsetApi
 from nebula.broker.queues.states import ShareStates
-from nebula.broker.queues.steady_member import SteadyShareApi
+from nebula.broker.queues.steady_member import fetch_if_steady
 from nebula.broker.replicas.commit_budget import CommitBudget
 from nebula.broker.replicas.fast_path import FastPath
 from nebula.broker.replicas.read_ahead import ReadAhead
@@ -256,7 +258,17 @@ class ServiceHost:
             GroupApi(authorizer, groups, self.turns),
             OffsetApi(cluster, partitions, authorizer, groups, self.transactions, self.wall_ms, self.turns),
             AssignedGroupApi(cluster, authorizer, topics, groups, self.shares, patterns, internal_topics),
-            SteadyShareApi(cluster, partitions, authorizer, quotas, self.shares, self.share_sessions, self.turns),
+            ShareApi(
+                cluster,
+                partitions,
+                authorizer,
+                quotas,
+                self.shares,
+                self.share_sessions,
+                self.turns,
+                fetch_if_steady,
+                offer_next_jobs,
+            ),
             ShareOffsetApi(cluster, replicas, authorizer, topics, groups, self.shares, self.peers),
             TransactionApi(
                 cluster, partitions, topics, groups, self.transactions, producer_ids, self.wall_ms, authorizer

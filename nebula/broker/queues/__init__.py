@@ -1,14 +1,17 @@
 """Queues, which Kafka calls share groups: the delivery of jobs to workers, and the storing of their acknowledgements.
 
-The rules are in `nebula.cluster.shares`, which does no I/O. A group's members are managed by its coordinator, like
-those of a consumer group (`coordinators/consumer_groups.py`).
+The records' states are in a `SharePartition`, here called the *machine*. Its package, `nebula.cluster.shares`, has
+their rules and does no I/O. A group's members are managed by its coordinator, like those of a consumer group
+(`coordinators/consumer_groups.py`).
 
 A job passes four modules:
 
-1. `share_fetch`: handles ShareFetch and ShareAcknowledge. Begin here.
-2. `delivery`: reads the log, and locks records for a member.
-3. `led_partition`: one partition as a group reads it. It applies acknowledgements, and keeps the locks.
-4. `states`: stores the partition's new state in ``__share_group_state``. The response waits for that.
+1. `share_fetch`: `ShareApi.share_fetch` handles the request, which first acknowledges jobs and then gets new ones.
+2. `delivery`: `acquire_records` reads the log, and locks records for the member.
+3. `led_partition`: one partition as a group reads it. `acknowledge` applies the member's next request to the records'
+   states, and `when_stored` waits for a write of them.
+4. `states`: `ShareStateShard.replace` appends the states to ``__share_group_state``. The response waits until a
+   majority has them.
 
 Around that path:
 

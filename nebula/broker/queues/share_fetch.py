@@ -372,6 +372,19 @@ class ShareApi:
     shares: LedSharePartitions
     share_sessions: ShareSessions
     turns: Turns
+    fetch_if_steady: Callable[[ShareApi, bodies.ShareFetchRequest, Caller], Deferred[bodies.ShareFetchResponse] | None]
+    """Gives the same response as `acknowledge_and_fetch` with less work, if the request is a usual one."""
+    offer_next_jobs: Callable[..., bodies.ShareFetchResponse]
+    """Tells a worker with a backlog that it may ask for further jobs with a shorter request."""
+
+    def share_fetch(
+        self, body: bodies.ShareFetchRequest, version: int, caller: Caller
+    ) -> Deferred[bodies.ShareFetchResponse]:
+        """Handle ShareFetch."""
+        done = self.fetch_if_steady(self, body, caller)
+        if done is None:
+            done = Deferred.fromCoroutine(self.acknowledge_and_fetch(body, caller))
+        return done.addCallback(self.offer_next_jobs, self, body, caller) if body.get("next_jobs") else done
 
     def conditions(self, queue: ShareQueue, caller: Caller, now: float) -> object:
         """All on which the errors of a member's partitions depend."""
@@ -408,7 +421,7 @@ class ShareApi:
         return session
 
     async def acknowledge_and_fetch(self, body: bodies.ShareFetchRequest, caller: Caller) -> bodies.ShareFetchResponse:
-        """Handle ShareFetch: store the member's acknowledgements, then acquire more records for it.
+        """Store the member's acknowledgements, then acquire more records for it.
 
         Records that were acquired earlier would wait for that write, although other members may be ready for them.
         """

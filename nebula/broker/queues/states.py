@@ -285,7 +285,7 @@ class ShareStateShard(Shard):
         changes, records = self._changes, self._records
         self._changes, self._records, self._record_bytes = [], [], 0
         if changes:
-            self.write(records, partial(self._stored, changes))
+            self.write(records, partial(self._stored, changes))  # calls back when a majority has them on disk
 
     def _stored(self, changes: list[StateChange], code: int) -> None:
         for key, before, state, _done in reversed(changes):

@@ -21,7 +21,6 @@ from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.long_poll import MAX_WAIT_MS
 from nebula.broker.process.clock import Timer
 from nebula.broker.queues.delivery import FetchLimits, acquire_new_records
-from nebula.broker.queues.next_jobs import offer_next_jobs
 from nebula.broker.queues.sessions import ShareSession
 from nebula.broker.queues.share_fetch import (
     NO_ERROR,
@@ -39,23 +38,18 @@ if TYPE_CHECKING:
     from nebula.broker.queues.share_fetch import ShareRows
 
 
-class SteadyShareApi(ShareApi):
-    """Chooses the path of each ShareFetch."""
-
-    def share_fetch(
-        self, body: bodies.ShareFetchRequest, version: int, caller: Caller
-    ) -> Deferred[bodies.ShareFetchResponse]:
-        done = self._fetch(body, caller)
-        return done.addCallback(offer_next_jobs, self, body, caller) if body.get("next_jobs") else done
-
-    def _fetch(self, body: bodies.ShareFetchRequest, caller: Caller) -> Deferred[bodies.ShareFetchResponse]:
-        session, now = self.share_sessions.find(body["group_id"] or "", body["member_id"] or ""), self.shares.now()
-        if session is not None and session.checked_conditions is not None and not self.quotas.on:
-            steady = session.steady_handler = session.steady_handler or SteadyMember(self, session)
-            if steady.accepts(body, caller, now):
-                return steady.take(body, caller, now)
-            session.close_steady_handler()
-        return Deferred.fromCoroutine(self.acknowledge_and_fetch(body, caller))
+def fetch_if_steady(
+    api: ShareApi, body: bodies.ShareFetchRequest, caller: Caller
+) -> Deferred[bodies.ShareFetchResponse] | None:
+    """Handle a ShareFetch on the short path. None if it needs the general one."""
+    session, now = api.share_sessions.find(body["group_id"] or "", body["member_id"] or ""), api.shares.now()
+    if session is None or session.checked_conditions is None or api.quotas.on:
+        return None
+    steady = session.steady_handler = session.steady_handler or SteadyMember(api, session)
+    if steady.accepts(body, caller, now):
+        return steady.take(body, caller, now)
+    session.close_steady_handler()
+    return None
 
 
 class SteadyMember:

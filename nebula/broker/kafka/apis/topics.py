@@ -151,7 +151,7 @@ class TopicApi:
         async def delete(row: Any) -> bodies.DeleteTopicsResponseResponses:
             name, topic_id = (row, NO_ID) if isinstance(row, str) else (row["name"], row["topic_id"] or NO_ID)
             if name and target_of(name) and not (self.cluster.topic(name) or self.cluster.topic(target_of(name))):
-                return {"name": name}  # programs for 0.4.0 delete the schedule topic after its target
+                return {"name": name}  # it went with its target, and a tool may delete all topics that it listed
             topic = self._topic_to_delete(name, topic_id)
             self.quotas.change(caller, "DeleteTopics", version, len(topic.partitions))
             if (schedules := self.cluster.state.topics.schedules_of(topic.name)) is not None:

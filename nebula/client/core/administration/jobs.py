@@ -111,7 +111,7 @@ class JobPlan(NamedTuple):
     """The jobs that a discard would delete."""
 
     jobs: int
-    """Their number."""
+    """The number of these jobs."""
     offsets: Mapping[str, int]
     """The ranges of offsets in which they were found."""
     incomplete: str | None = None
