@@ -4,7 +4,7 @@ The records' states are in a `SharePartition`, here called the *machine*. Its pa
 their rules and does no I/O. A group's members are managed by its coordinator, like those of a consumer group
 (`coordinators/consumer_groups.py`).
 
-A job passes four modules:
+`kafka` decodes a request, and `coordinators.shard` replicates a write. Between these two, a job passes four modules:
 
 1. `share_fetch`: `ShareApi.share_fetch` handles the request, which first acknowledges jobs and then gets new ones.
 2. `delivery`: `acquire_records` reads the log, and locks records for the member.
@@ -16,7 +16,8 @@ A job passes four modules:
 Around that path:
 
 - `sessions`: the partitions that each member fetches. `waiting`: which waiting member is woken for which partition.
-- `next_jobs`, `steady_member`: shorter requests and less work for a worker that has a backlog.
+- `steady_member`: answers the usual ShareFetch as `share_fetch` would, with less work.
+  `next_jobs`: a shorter request for a worker that has a backlog.
 - `partition_manager`: loads and unloads the partitions that this node leads.
 - `reader`: reads their logs. `excerpts`: reduces batches to the locked records.
 - `limiter`: this node's part of a group's limits. `allocators`: the node that divides them.

@@ -80,7 +80,7 @@ WITHHELD = AcquiredRecords([], [])
 def acquire_new_records(
     led: LedSharePartition, member: str, limits: FetchLimits, count: int, max_bytes: int, now: float
 ) -> AcquiredRecords | None:
-    """Like `acquire_records`, within `count` records and `acquirable_count` bytes,
+    """Like `acquire_records`, within `count` records and `max_bytes` bytes,
     while the next records have never been delivered and are plain ones.
 
     It needs no refresh of the replica. If anything is unusual, it acquires nothing and returns None.
