@@ -29,8 +29,9 @@ from nebula.records.batch import (
     RefusedBatch,
     check_produced,
 )
-from nebula.records.compression import compress_to_fit, decompress
-from nebula.records.record import MAX_RECORDS_BYTES, keys_and_times
+from nebula.records.batch_memory import ALWAYS_FITS_BYTES, PROCESSED, STORED, check_batch_size
+from nebula.records.compression import compress_to_fit
+from nebula.records.record import keys_and_times, uncompressed_records
 from nebula.wire import bodies
 
 
@@ -97,7 +98,10 @@ class Admission(NamedTuple):
         """
         if self.refusal:
             raise TopicNotWritable(f"{label} {self.refusal}")
-        return check_produced(batch, max_bytes=self.max_bytes)
+        header = check_produced(batch, max_bytes=self.max_bytes)
+        if header.length > ALWAYS_FITS_BYTES:
+            check_batch_size(header.size)
+        return header
 
     def take(self, label: str, batch: memoryview, header: Header, now_ms: int) -> tuple[memoryview, Header]:
         """A checked batch as it is to be stored: the very same one, or another buffer with the same records.
@@ -149,8 +153,7 @@ def recompressed(
     :raises nebula.model.InvalidBatch: what is in it does not decompress, or is absurdly large.
     :raises RefusedBatch: it has become larger than the topic allows.
     """
-    body = bytes(records[HEADER_SIZE:])
-    plain = decompress(header.codec, body, MAX_RECORDS_BYTES) if header.codec else body
+    plain = uncompressed_records(records, header)
     packed = compress_to_fit(codec, plain, level, max_bytes) if codec else plain
     if packed is None:
         raise _too_large(codec, f"more than {max_bytes}", max_bytes)
@@ -240,7 +243,8 @@ def _check(
     """The largest time of the records. :raises RecordsRefused: some have no key, or a time outside `bounds`."""
     problems: list[tuple[int, str]] = []
     count, bad_timestamp, largest = 0, False, NO_TIME
-    for number, (time, keyed) in enumerate(keys_and_times(batch, header)):
+    divisor = PROCESSED if keys else STORED  # compaction will rewrite the batch
+    for number, (time, keyed) in enumerate(keys_and_times(batch, header, divisor)):
         largest = max(largest, time)
         if keys and not keyed:
             problem = f"Compacted topic cannot accept message without key in topic partition {label}"

@@ -16,7 +16,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import suppress
 from hashlib import blake2b
 from heapq import merge
 from itertools import groupby, zip_longest
@@ -29,6 +28,7 @@ from nebula.cluster.shares.records import spans_before
 from nebula.cluster.shares.spans import StoredSpan
 from nebula.model import Buffer, InvalidBatch, Offset
 from nebula.records.batch import read_header
+from nebula.records.batch_memory import BatchExceedsMemory
 from nebula.records.record import Record, read_records
 from nebula.schemas.store import SchemaStore
 from nebula.schemas.values import parse_framing
@@ -98,10 +98,13 @@ def _checksums(batches: Iterable[Buffer]) -> Iterator[tuple[Offset, int]]:
 
 
 def readable_records(batch: Buffer) -> list[Record]:
-    """A batch's records; none if its producer has made it unreadable."""
-    with suppress(InvalidBatch):
+    """A batch's records; none if its producer has made it unreadable. :raises BatchExceedsMemory: it is too large."""
+    try:
         return read_records(batch)
-    return []
+    except BatchExceedsMemory:
+        raise
+    except InvalidBatch:
+        return []
 
 
 def records_between(batches: Iterable[Buffer], first: Offset, end: Offset) -> Iterator[Record]:

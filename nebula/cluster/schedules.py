@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from nebula.cluster.configs import ORDINARY, BadConfig, effective_config
 from nebula.cluster.topics import INTERNAL, BadTopicName, Topic
 from nebula.records.batch import Header, RefusedBatch, read_header
+from nebula.records.batch_memory import PROCESSED
 from nebula.records.columns import decompress_batch
 from nebula.records.record import Record, read_records
 from nebula.records.recurrence_rules import InvalidRule
@@ -82,9 +83,9 @@ def validate_schedule_configs(name: str, configs: Mapping[str, str]) -> None:
 def invalid_schedules(batch: memoryview, header: Header, admit: AdmitSchedules) -> Iterator[tuple[int, str]]:
     """The index of each record of a produced batch that a schedule topic refuses, and the reason.
 
-    :raises InvalidBatch: the batch cannot be decoded, or has too many recurring schedules.
+    :raises InvalidBatch: the batch cannot be decoded, is too large to deliver, or has too many recurring schedules.
     """
-    plain = memoryview(decompress_batch(batch, header))
+    plain = memoryview(decompress_batch(batch, header, PROCESSED))
     records = _records_with_rules(plain, header)
     numbers, ids, is_valid = list[int](), list[bytes](), True
     decoded = ((each.offset, each.key or b"", timing_of(each)) for each in records)

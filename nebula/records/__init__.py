@@ -10,5 +10,5 @@ formats v0 and v1. `history` defines when a copy of a log may be continued. `exc
 of another. `retries` is the format of a queue's waiting retries, and `committed_retries` that of a consumer group's.
 `committed_progress` records which of a group's records are finished, and `group_resets` preserves that through a reset.
 `resends` records which dead letters were resent. `job_selection` selects jobs by their IDs or errors. `celery_topics`
-has the configs of the Celery transport's topics.
+has the configs of the Celery transport's topics. `batch_memory` limits the size of a batch by the memory.
 """

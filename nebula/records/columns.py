@@ -13,19 +13,23 @@ from typing import Any
 from nebula import native
 from nebula.model import Buffer, InvalidBatch, Offset
 from nebula.records.batch import CODEC_MASK, HEADER, HEADER_SIZE, LENGTH_FROM, Header, walk
-from nebula.records.compression import decompress
-from nebula.records.record import MAX_RECORDS_BYTES, Record, add_records, read_records
+from nebula.records.batch_memory import STORED, check_batch_size
+from nebula.records.record import Record, add_records, read_records, uncompressed_records
 
 ALL_OFFSETS = -(1 << 63), (1 << 63) - 1
 MIN_RECORDS_FOR_COLUMNS = 16
 """The smallest batch for which columns save more time than it takes to create them."""
 
 
-def decompress_batch(batch: memoryview, header: Header) -> Buffer:
-    """Return a batch without compression. Its checksum is not updated."""
+def decompress_batch(batch: memoryview, header: Header, divisor: int = STORED) -> Buffer:
+    """Return a batch without compression. Its checksum is not updated.
+
+    :raises InvalidBatch: `uncompressed_records` raises it.
+    """
+    check_batch_size(len(batch), divisor)
     if not header.codec:
         return batch
-    records = decompress(header.codec, bytes(batch[HEADER_SIZE:]), MAX_RECORDS_BYTES)
+    records = uncompressed_records(batch, header, divisor)
     length = HEADER_SIZE - LENGTH_FROM + len(records)
     return HEADER.pack(*header._replace(length=length, attributes=header.attributes & ~CODEC_MASK)) + records
 
@@ -116,8 +120,10 @@ def records_at(batch: memoryview, header: Header, offsets: Sequence[Offset]) -> 
 
     :raises InvalidBatch: the batch cannot be decoded.
     """
+    if header.count == 1:
+        return (record for record in read_records(batch) if record.offset in offsets)
     uncompressed = decompress_batch(batch, header)
-    columns = RecordColumns.of(uncompressed, offsets[0], offsets[-1] + 1) if header.count > 1 else None
+    columns = RecordColumns.of(uncompressed, offsets[0], offsets[-1] + 1)
     if columns is None:
         wanted = set(offsets)
         return (record for record in read_records(uncompressed) if record.offset in wanted)

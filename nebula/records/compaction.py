@@ -17,11 +17,11 @@ Rules that keep a compacted log valid (position rule 3):
    timestamp. The records' times are then relative to that.
 6. A batch whose checksum is right and whose records cannot be read stays as it is. The broker does not read records
    when they are published, so this is a client error and not corruption: every replica has the same bytes.
+   A batch that only exceeds this node's memory ends the pass instead, or a key in it could outlast its tombstone.
 """
 
 from __future__ import annotations
 
-import struct
 from collections.abc import Callable, Iterator
 from hashlib import blake2b
 from typing import NamedTuple
@@ -38,8 +38,9 @@ from nebula.records.batch import (
     LOG_APPEND_TIME,
     Header,
 )
-from nebula.records.compression import compress, decompress
-from nebula.records.record import MAX_RECORDS_BYTES, read_varint, write_varint
+from nebula.records.batch_memory import BatchExceedsMemory
+from nebula.records.compression import compress
+from nebula.records.record import read_varint, uncompressed_records, write_varint
 
 DIGEST_BYTES = 16
 """Bytes of the digest that stands for a longer key. Two keys with the same digest would lose data; among 2**32 keys the
@@ -104,8 +105,7 @@ def filler_from(header: Header, offset: Offset) -> bytes:
 
 def locate_records(batch: Buffer, header: Header) -> tuple[bytes, list[RecordSummary]]:
     """Return the uncompressed records and the position of each. :raises InvalidBatch: they are corrupt."""
-    payload = bytes(memoryview(batch)[HEADER_SIZE : header.size])
-    data = decompress(header.codec, payload, MAX_RECORDS_BYTES) if header.codec else payload
+    data = uncompressed_records(batch, header)
     if header.count > len(data):
         raise InvalidBatch(f"{header.count} records in {len(data)} bytes")
     return data, list(_summarize_records(data, header))
@@ -156,6 +156,8 @@ def compact_batch(
         return _empty_batch(header) if needed else None
     try:
         data, records = locate_records(batch, header)
+    except BatchExceedsMemory:
+        raise
     except InvalidBatch:
         return batch
     is_past_horizon = bool(header.attributes & HORIZON) and header.base_timestamp <= now_ms
@@ -193,6 +195,8 @@ def with_later_horizon(batch: Buffer, header: Header, horizon_ms: int) -> bytes 
         return None
     try:
         data, records = locate_records(batch, header)
+    except BatchExceedsMemory:
+        raise
     except InvalidBatch:  # rule 6
         return None
     return _rebuild_batch(header, data, records, horizon_ms) if any(row.tombstone for row in records) else None
@@ -201,10 +205,11 @@ def with_later_horizon(batch: Buffer, header: Header, horizon_ms: int) -> bytes 
 def _rebuild_batch(header: Header, data: bytes, kept: list[RecordSummary], horizon_ms: int | None) -> bytes:
     """The batch with only the records in `kept`. With `horizon_ms` their times become relative to it."""
     base = header.base_timestamp if horizon_ms is None else min(horizon_ms, LAST_HORIZON_MS)
-    if horizon_ms is None:
-        body = b"".join([data[row.at : row.end] for row in kept])
-    else:
-        body = b"".join([_shift_timestamp(data, row, header.base_timestamp - base) for row in kept])
+    body, view = bytearray(), memoryview(data)
+    for row in kept:
+        if horizon_ms is not None:
+            _write_shifted_head(body, row, header.base_timestamp - base)
+        body += view[row.at if horizon_ms is None else row.body : row.end]
     newest = header.max_timestamp
     if not header.attributes & LOG_APPEND_TIME:
         newest = max(header.base_timestamp + row.time for row in kept)
@@ -213,22 +218,16 @@ def _rebuild_batch(header: Header, data: bytes, kept: list[RecordSummary], horiz
     return _encode_batch(fields, compress(header.codec, body) if header.codec else body)
 
 
-def _shift_timestamp(data: bytes, row: RecordSummary, shift: int) -> bytes:
-    """Encode a record again, with `shift` added to its relative timestamp."""
-    body = bytearray(b"\0")
-    write_varint(body, row.time + shift)
-    body += data[row.body : row.end]
-    out = bytearray()
-    write_varint(out, len(body))
-    return bytes(out + body)
+def _write_shifted_head(out: bytearray, row: RecordSummary, shift: int) -> None:
+    """Write a record's length, attributes and relative timestamp, with `shift` added to that."""
+    fields = bytearray(b"\0")
+    write_varint(fields, row.time + shift)
+    write_varint(out, len(fields) + row.end - row.body)
+    out += fields
 
 
-_CRC = struct.Struct(">I")
-
-
-def _encode_batch(header: Header, body: bytes) -> bytes:
+def _encode_batch(header: Header, body: bytes | bytearray) -> bytes:
     """Join a header and its records, and set the length and the checksum."""
     fields = header._replace(length=HEADER_SIZE - LENGTH_FROM + len(body))
-    out = bytearray(HEADER.pack(*fields)) + body
-    _CRC.pack_into(out, CRC_FROM - 4, crc32c(memoryview(out)[CRC_FROM:]))
-    return bytes(out)
+    crc = crc32c(body, crc32c(HEADER.pack(*fields)[CRC_FROM:]))
+    return HEADER.pack(*fields._replace(crc=crc)) + body

@@ -14,6 +14,7 @@ from importlib import import_module
 from typing import Any
 
 from nebula.model import InvalidBatch
+from nebula.records.batch_memory import STORED, BatchExceedsMemory, max_batch_bytes
 
 GZIP, SNAPPY, LZ4, ZSTD = 1, 2, 3, 4
 XERIAL = b"\x82SNAPPY\x00"
@@ -23,6 +24,7 @@ PIECE = 1 << 20
 """The chunk size for compression, and the first read size for decompression; a multiple of `BLOCK`. The libraries
 allocate the requested size even if only a few bytes result.
 """
+MAX_READ_BYTES = 4 * PIECE
 _SIZE = struct.Struct(">i")
 _library: Callable[[str], Any] = cache(import_module)
 """Imports a codec's library at its first use, because most clients need none."""
@@ -34,7 +36,7 @@ def import_codecs() -> None:
         _library(name)
 
 
-def compress(codec: int, data: bytes, level: int | None = None) -> bytes:
+def compress(codec: int, data: bytes | bytearray, level: int | None = None) -> bytes:
     """Compress for storage or sending; snappy has no levels. :raises InvalidBatch: unknown codec."""
     if codec == GZIP:
         return _library("gzip").compress(data, 6 if level is None else level, mtime=0)
@@ -84,10 +86,23 @@ def _stream_compressor(codec: int, size: int, level: int | None) -> Callable[[by
     return lambda piece: (snappy_header.pop() if snappy_header else b"") + compress(codec, piece)[len(XERIAL_HEADER) :]
 
 
-def decompress(codec: int, data: bytes, limit: int) -> bytes:
-    """Decompress data. :raises InvalidBatch: unknown codec, corrupt data, or more than `limit` bytes inside."""
+class _TooLarge(Exception):
+    """A decoder has exceeded its limit."""
+
+
+def decompress(codec: int, data: bytes, limit: int, divisor: int = STORED) -> bytes:
+    """Decompress data.
+
+    :raises InvalidBatch: unknown codec, corrupt data, or more than `limit` bytes inside.
+    :raises BatchExceedsMemory: the result exceeds this part of the process's memory.
+    """
+    affordable = min(limit, max_batch_bytes(divisor))
     try:
-        out = _DECODERS[codec](data, limit)
+        return _DECODERS[codec](data, affordable)
+    except _TooLarge:
+        if affordable < limit:
+            raise BatchExceedsMemory(divisor) from None
+        raise InvalidBatch(f"the decompressed records exceed {limit} bytes") from None
     except KeyError:
         raise InvalidBatch(f"unknown compression codec {codec}") from None
     except (
@@ -100,21 +115,19 @@ def decompress(codec: int, data: bytes, limit: int) -> bytes:
         _library("zstandard").ZstdError,
     ) as error:
         raise InvalidBatch(f"the records cannot be decompressed: {error}") from error
-    if len(out) > limit:
-        raise InvalidBatch(f"the decompressed records exceed {limit} bytes")
-    return out
 
 
 def _read_bounded(read: Callable[[int], bytes], limit: int) -> bytes:
-    """Read everything from `read`, but at most `limit` + 1 bytes."""
-    pieces, remaining, read_size = list[bytes](), limit + 1, PIECE
-    while remaining > 0:
-        piece = read(min(read_size, remaining))
-        if not piece:
-            break
-        pieces.append(piece)
-        remaining, read_size = remaining - len(piece), read_size * 2
-    return b"".join(pieces)
+    """Read everything from `read`, without a second copy of it. :raises _TooLarge: there is more than `limit`."""
+    out, read_size = io.BytesIO(read(min(PIECE, limit + 1))), PIECE
+    size = out.seek(0, io.SEEK_END)
+    while size <= limit:
+        read_size = min(2 * read_size, MAX_READ_BYTES)
+        if not (piece := read(min(read_size, limit + 1 - size))):
+            return out.getvalue()
+        size += out.write(piece)
+    out.close()  # a traceback would keep it until the next garbage collection
+    raise _TooLarge
 
 
 def _decompress_gzip(data: bytes, limit: int) -> bytes:
@@ -124,14 +137,14 @@ def _decompress_gzip(data: bytes, limit: int) -> bytes:
 def _decompress_snappy(data: bytes, limit: int) -> bytes:
     if not data.startswith(XERIAL):
         return _decompress_snappy_block(data, limit)
-    out, at = bytearray(), len(XERIAL_HEADER)
+    out, at = io.BytesIO(), len(XERIAL_HEADER)
     while at < len(data):
         size = _SIZE.unpack_from(data, at)[0] if at + 4 <= len(data) else -1
         if size < 0 or at + 4 + size > len(data):
             raise InvalidBatch("a snappy block longer than its batch")
-        out += _decompress_snappy_block(data[at + 4 : at + 4 + size], limit - len(out))
+        out.write(_decompress_snappy_block(data[at + 4 : at + 4 + size], limit - out.tell()))
         at += 4 + size
-    return bytes(out)
+    return out.getvalue()
 
 
 def _decompress_snappy_block(block: bytes, limit: int) -> bytes:
@@ -143,7 +156,7 @@ def _decompress_snappy_block(block: bytes, limit: int) -> bytes:
         if byte < 0x80:
             break
     if size > limit:
-        raise InvalidBatch(f"the decompressed records exceed {limit} bytes")
+        raise _TooLarge
     return bytes(_library("cramjam").snappy.decompress_raw(block))
 
 

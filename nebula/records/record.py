@@ -17,6 +17,7 @@ from nebula.records.batch import (
     Header,
     read_header,
 )
+from nebula.records.batch_memory import ALWAYS_FITS_BYTES, STORED, check_batch_size
 from nebula.records.compression import compress, decompress
 
 HeaderPair = tuple[str, bytes | None]
@@ -36,6 +37,12 @@ class Record(NamedTuple):
     key: bytes | None
     value: bytes | None
     headers: tuple[HeaderPair, ...]
+
+
+def record_size(record: Record) -> int:
+    """The bytes of a record's key, value and headers."""
+    headers = sum(len(name) + len(content or b"") for name, content in record.headers)
+    return len(record.key or b"") + len(record.value or b"") + headers
 
 
 def write_varint(out: bytearray, number: int) -> None:
@@ -124,7 +131,7 @@ def build_batch(
     """A batch of records given as (key, value, headers, timestamp_ms), ready to be stamped."""
     rows = tuple(records)
     body, newest = (encode_records and encode_records(rows)) or encode_records_in_python(rows)
-    packed = compress(codec, bytes(body)) if codec else body
+    packed = compress(codec, body) if codec else body
     head = HEADER.pack(
         0,  # base offset
         HEADER_SIZE - LENGTH_FROM + len(packed),
@@ -171,6 +178,17 @@ def _read_headers(buf: Buffer, at: int) -> tuple[tuple[HeaderPair, ...], int]:
     return tuple(pairs), at
 
 
+def uncompressed_records(batch: Buffer, header: Header, divisor: int = STORED) -> bytes:
+    """The bytes of a batch's records.
+
+    :raises InvalidBatch: they do not decompress, or have more than `MAX_RECORDS_BYTES`.
+    :raises BatchExceedsMemory: they exceed this part of the process's memory.
+    """
+    check_batch_size(header.size, divisor)
+    data = bytes(memoryview(batch)[HEADER_SIZE : header.size])
+    return decompress(header.codec, data, MAX_RECORDS_BYTES, divisor) if header.codec else data
+
+
 def read_records(buf: Buffer, at: int = 0, max_bytes: int = MAX_RECORDS_BYTES) -> list[Record]:
     """The records of the batch at `at`.
 
@@ -195,6 +213,8 @@ def add_records(
     Most numbers have one or two bytes and are read in place, because a call costs more.
     """
     base_offset, base_ms, attributes, count = header.base_offset, header.base_timestamp, header.attributes, header.count
+    if header.length > ALWAYS_FITS_BYTES:
+        check_batch_size(header.length)
     data = bytes(buf[at + HEADER_SIZE : at + LENGTH_FROM + header.length])
     if attributes & CODEC_MASK:
         data = decompress(attributes & CODEC_MASK, data, max_bytes)
@@ -256,14 +276,12 @@ def _read_field(data: bytes, at: int) -> tuple[bytes | None, int]:
 # A quick scan of a batch's records for their timestamps and whether they have keys. The rest of each record is skipped.
 
 
-def keys_and_times(batch: Buffer, header: Header) -> Iterator[tuple[int, bool]]:
+def keys_and_times(batch: Buffer, header: Header, divisor: int = STORED) -> Iterator[tuple[int, bool]]:
     """(timestamp, has a key) of each record.
 
-    :raises InvalidBatch: the records do not decompress, are not as many as the header says, or hold more than
-        `MAX_RECORDS_BYTES`.
+    :raises InvalidBatch: `uncompressed_records` raises it, or the records are not as many as the header says.
     """
-    payload = bytes(memoryview(batch)[HEADER_SIZE : header.size])
-    data = decompress(header.codec, payload, MAX_RECORDS_BYTES) if header.codec else payload
+    data = uncompressed_records(batch, header, divisor)
     try:
         yield from _scan_records(data, header.count, header.base_timestamp)
     except IndexError:

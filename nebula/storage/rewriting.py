@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 from nebula.model import Buffer, InvalidBatch, Offset, Position
 from nebula.records.batch import HORIZON, Header, newest_ms, read_header
+from nebula.records.batch_memory import BatchExceedsMemory
 from nebula.records.compaction import (
     DIGEST_BYTES,
     MAX_FILLER_OFFSETS,
@@ -131,6 +132,8 @@ def _note_keys(latest: LatestOffsets, replaced: ReplacedOffsets, data: memoryvie
     """Add the keys of one batch to the map. Returns how many bytes were read."""
     try:
         plain, found = locate_records(data, header)
+    except BatchExceedsMemory:
+        raise
     except InvalidBatch:  # rule 6 of `records.compaction`
         return header.size
     latest.update((key_or_digest(row.key), row.offset) for row in found if row.key is not None)

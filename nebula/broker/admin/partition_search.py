@@ -11,6 +11,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from contextlib import suppress
 from decimal import Decimal, InvalidOperation
 from functools import partial
+from traceback import clear_frames
 from typing import Any, NamedTuple, TypeVar
 
 from twisted.internet.defer import Deferred
@@ -31,9 +32,10 @@ from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replica_manager import Replicas
 from nebula.model import Buffer, NebulaError, Offset, TopicPartition
 from nebula.records.batch import HEADER_SIZE, Header, walk
+from nebula.records.batch_memory import PROCESSED, BatchExceedsMemory, check_batch_size
 from nebula.records.columns import batch_records
 from nebula.records.compression import decompress
-from nebula.records.record import MAX_RECORDS_BYTES, Record
+from nebula.records.record import MAX_RECORDS_BYTES, Record, record_size
 from nebula.records.tier_objects import AbortedRow
 from nebula.schemas.values import parse_framing
 from nebula.storage import CorruptLog, NotLocal
@@ -155,9 +157,13 @@ class PartitionSearcher:
         uncommitted = UncommittedRecords(replica.producers.state.transactions.open, aborted.between(low, until))
         tp, flags = TopicPartition(topic, partition), (bool(wanted.get("marked")), bool(wanted.get("uncommitted")))
         rows = partial(self._rows, tp, bool(wanted.get(RAW)), whole)
-        return await self._run(
-            self._scan_chunks(chunks, tp, (low, until), RecordFilter.of(wanted), rows, uncommitted, *flags)
-        )
+        try:
+            return await self._run(
+                self._scan_chunks(chunks, tp, (low, until), RecordFilter.of(wanted), rows, uncommitted, *flags)
+            )
+        except BatchExceedsMemory as error:
+            clear_frames(error.__traceback__)  # they would keep the batch until the next garbage collection
+            raise NotHere(f"{tp} cannot be read on this node: {error}") from error
 
     async def describe(self, tp: TopicPartition, record: Record, is_raw: bool) -> RecordRow:
         """One record as a search would show it."""
@@ -199,17 +205,20 @@ class PartitionSearcher:
         """Scan the chunks, on the search thread."""
         self._load_decoders()
         found: list[RecordRow] = []
-        count, nbytes, oldest, began = 0, 0, 1 << 62, time.perf_counter()
+        count, nbytes, found_bytes, oldest, began = 0, 0, 0, 1 << 62, time.perf_counter()
         for chunk in chunks:
             for at, header in walk(chunk):
                 nbytes += header.size
                 if header.is_control or not header.count:  # a gap has no timestamp
                     continue
+                if found_bytes > PART_BYTES:  # compressed batches can have any multiple of that
+                    return SearchedPiece(found, header.base_offset, count, nbytes - header.size, oldest)
                 state = uncommitted.state(header)
                 is_counted = state is None or counts_uncommitted
                 if marked or state is None:
                     matches = self._matching_records(tp.topic, chunk, at, header, span, wanted)
                     space = MAX_MATCHES - len(found)
+                    found_bytes += sum(map(record_size, matches)) if header.codec else 0
                     found += rows(matches[:space], state)
                     if len(matches) > space:
                         until = matches[space].offset
@@ -227,6 +236,8 @@ class PartitionSearcher:
     ) -> list[RecordRow]:
         """Records in the API's form."""
         topic, partition = tp
+        if is_raw or whole:
+            check_batch_size(sum(map(record_size, records)), PROCESSED)
         part = _raw_part if is_raw else partial(self._part, topic, whole)
         return [
             {

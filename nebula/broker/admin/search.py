@@ -65,7 +65,7 @@ class SearchedPartition:
         low = max(self.low, self.high - self._step) if self._newest else self.low
         until, rows, count, nbytes, times = low, list[RecordRow](), 0, 0, list[float]()
         high = self.high if self._newest else min(self.high, low + self._step)
-        while until < high:
+        while until < high and (self._newest or not rows):  # the rows of a download can be large
             found = SearchedPiece(*await search_range(until, high))
             rows, until = rows + found.records, max(found.until, until + 1)
             count, nbytes = count + found.number, nbytes + found.nbytes

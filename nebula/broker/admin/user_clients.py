@@ -17,6 +17,7 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from nebula import wire
 from nebula.broker.admin.console_users import http_caller
 from nebula.broker.admin.relay import KafkaRelay
 from nebula.broker.admin.tables import BadRequest
@@ -37,9 +38,13 @@ from nebula.errors.client import (
     NodeSilent,
     NoSuchTopic,
     NotAuthorised,
+    RecordTooLarge,
 )
 from nebula.errors.permissions import user_name
-from nebula.model import Buffer, NebulaError
+from nebula.model import Buffer, InvalidBatch, NebulaError
+from nebula.records.batch import walk
+from nebula.records.batch_memory import PROCESSED, BatchExceedsMemory, check_batch_size
+from nebula.records.record import uncompressed_records
 
 T = TypeVar("T")
 TIMEOUT_S = 30.0
@@ -168,6 +173,7 @@ class InProcessLink:
             request = self.requests[0]
             try:
                 response = await self.host.relay.send(self.address.host, request, self.caller)
+                _check_fetched_size(request, response)
             except Exception as error:
                 if not isinstance(error, NebulaError):
                     self.host.log.failure("a request of a console action failed")
@@ -179,3 +185,20 @@ class InProcessLink:
                     frame = len(response).to_bytes(4) + self.requests.popleft()[4:8] + response[4:]
                     self.host.loop.soon(self.receiver.received, frame)
             self.host.schedule()
+
+
+def _check_fetched_size(request: bytearray, response: bytes) -> None:
+    """:raises RecordTooLarge: the core decodes a partition's records at once, and these exceed the node's memory."""
+    api, version = int.from_bytes(request[:2]), int.from_bytes(request[2:4])
+    if api != wire.NUMBERS["Fetch"]:
+        return
+    topics, size = wire.decode_response(api, version, memoryview(response))[1]["responses"], 0
+    for data in (row["records"] or b"" for topic in topics for row in topic["partitions"]):
+        try:
+            for at, header in walk(data):
+                size += len(uncompressed_records(data[at:], header, PROCESSED)) if header.codec else 0
+                check_batch_size(max(size, header.size), PROCESSED)
+        except BatchExceedsMemory:
+            raise RecordTooLarge("these records are too large for the node's memory. Use the command") from None
+        except InvalidBatch:  # the core reports it
+            continue

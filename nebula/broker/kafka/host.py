@@ -59,6 +59,7 @@ from nebula.broker.process.clock import Clock, DatedClock
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.jobs import JobRunner
 from nebula.broker.process.memory import MemoryLimits
+from nebula.broker.process.memory_budget import MemoryBudget
 from nebula.broker.process.turns import Turns
 from nebula.broker.queues.dead_letters import DeadLetters
 from nebula.broker.queues.letter_topics import LetterTopics
@@ -109,8 +110,7 @@ class ServiceHost:
         self.turns = Turns(reactor)
         self._fast_path = fast_path
         self.budget = CommitBudget(reactor, replicas.groups.get)
-        self.memory = MemoryLimits.of(settings)
-        self._responses = ResponseMemory(reactor, self.memory.responses)
+        self._divide_memory()
         self._coordinate(clock, rng, jobs(), rebalanced)
         self.topics = TopicCreation(cluster, settings, rng)
         self._set_up_security(trust, jobs)
@@ -130,7 +130,9 @@ class ServiceHost:
         self.publisher = InProcessPublisher(
             cluster, replicas, self.topics, reactor, self.wall_ms, self.schemas, self.budget
         )
-        self.letters = DeadLetters(cluster, LetterTopics(cluster, self.topics, replicas), self.publisher, reactor)
+        self.letters = DeadLetters(
+            cluster, LetterTopics(cluster, self.topics, replicas), self.publisher, reactor, self.decoded
+        )
         owners = self._produce_api(batches), *self._owners(listeners, awaited)
         self.calls = Calls(owners, cluster, replicas, self.authorizer, self.quotas, self.turns)
         self.server = NodeServer(
@@ -201,6 +203,12 @@ class ServiceHost:
             self.memory,
             self.peers.peer_calls,
         )
+
+    def _divide_memory(self) -> None:
+        self.memory = MemoryLimits.of(self.settings)
+        self._responses = ResponseMemory(self.reactor, self.memory.responses)
+        self.replicas.limit_responses(self._responses)
+        self.decoded = MemoryBudget(self.reactor, self.memory.decoded_records)
 
     def _produce_api(self, batches: TransactionalBatches) -> ProduceApi:
         cluster, replicas, partitions = self.cluster, self.replicas, self.partitions

@@ -22,6 +22,7 @@ from nebula.cluster.admission import Admission
 from nebula.cluster.topics import INTERNAL, BadTopicName, Topic, validate_name
 from nebula.model import InvalidBatch, NebulaError, NotLeading, TopicPartition
 from nebula.records.batch import Header
+from nebula.records.batch_memory import RELAYED, check_batch_size
 from nebula.records.partitioner import partition_of
 from nebula.records.record import HeaderPair, build_batch
 
@@ -70,6 +71,7 @@ class InProcessPublisher:
         return Deferred.fromCoroutine(self._publish(topic, record[0], build_batch([record], codec=codec), partition))
 
     async def _publish(self, topic: str, key: bytes | None, batch: bytearray, partition: int | None) -> dict[str, int]:
+        check_batch_size(len(batch), RELAYED)
         error: Exception | None = None
         for _ in range(ATTEMPTS):
             known = self._cluster.topic(topic)

@@ -9,15 +9,11 @@
 
 from __future__ import annotations
 
-from collections import deque
 from dataclasses import dataclass
-from functools import partial
 from typing import Protocol
 
-from twisted.internet.defer import Deferred
-
 from nebula.broker.process.clock import Clock
-from nebula.broker.process.turns import Once
+from nebula.broker.process.memory_budget import MemoryBudget
 
 SMALL_BYTES = 64 << 10
 """A response up to this size never waits, and counts only if its socket does not take it. `fast_path.h` repeats it."""
@@ -43,50 +39,18 @@ class _Held:
     """When `undelivered` was first seen."""
 
 
-class ResponseMemory:
+class ResponseMemory(MemoryBudget):
     """The responses of all clients of a node."""
 
     def __init__(self, clock: Clock, limit: int) -> None:
+        super().__init__(clock, limit)
         self._clock = clock
-        self.limit = limit
-        self.used = 0
         self._held: dict[ResponseHolder, _Held] = {}
-        self._waiting: deque[Deferred[None]] = deque()
         self._scanned_at = 0.0
-        self._wake_soon = Once(partial(clock.callLater, 0), self._wake_first)
-
-    @property
-    def waiting(self) -> int:
-        return len(self._waiting)
-
-    @property
-    def available(self) -> int:
-        """The free bytes for a fetch that has not waited."""
-        return 0 if self._waiting else max(0, self.limit - self.used)
 
     @property
     def max_response_bytes(self) -> int:
         return max(SMALL_BYTES, (self.limit - self.used) // RESPONSES_PER_FREE)
-
-    def wait(self) -> Deferred[None]:
-        """Fires when memory is free, and all fetches that have waited longer have had their turn."""
-        self._waiting.append(Deferred())
-        self.release(0)
-        return self._waiting[-1]
-
-    def reserve(self, nbytes: int) -> None:
-        """Count a response that is built over several reactor turns, until `release`."""
-        self.used += nbytes
-
-    def release(self, nbytes: int) -> None:
-        self.used -= nbytes
-        if self._waiting and self.used < self.limit:
-            self._wake_soon()
-
-    def _wake_first(self) -> None:
-        if self._waiting and self.used < self.limit:
-            self._waiting.popleft().callback(None)
-            self.release(0)
 
     def hold(self, connection: ResponseHolder, nbytes: int) -> None:
         """Count a response until it has arrived."""

@@ -158,6 +158,7 @@ def schedules(node: NodeParts) -> Schedules:
     delivery = TransactionCalls(
         cluster=node.view,
         clock=node.env.clock,
+        memory=node.broker.decoded,
         replicas=node.replicas,
         topics=node.broker.topics,
         transactions=node.broker.transactions,

@@ -34,7 +34,8 @@ from nebula.cluster.mirrors import mirror_origin, mirrored_topics
 from nebula.cluster.topics import Topic
 from nebula.model import GroupID, NebulaError, NotLeading, Offset, Term, TopicPartition
 from nebula.records.batch import read_header
-from nebula.records.record import Record, build_batch
+from nebula.records.batch_memory import PROCESSED, max_batch_bytes
+from nebula.records.record import Record, build_batch, record_size
 from nebula.records.schedule_history import NewRecord, Reconciliation, ScheduleHistory, TargetCopy
 from nebula.records.schedules import MAX_DELIVERY_RECORDS, delivery_mark, schedule_topic, target_of
 from nebula.schemas.store import SCHEMAS_TOPIC, SchemaStore
@@ -155,9 +156,11 @@ class PromotionFinisher(ClusterListener):
         from nebula.broker.mirrors.tail_comparison import read_committed
 
         batches, offsets = await read_committed(replica, next_offset, end)
-        records, pace = [], Pace(self._turns)
+        records, size, pace = [], 0, Pace(self._turns)
         for record in records_between((batch for _header, batch in batches), next_offset, end):
             records.append(record)
+            if (size := size + record_size(record)) > max_batch_bytes(PROCESSED):
+                return records, record.offset + 1
             if pace.spend(RECORD_UNITS):
                 await pace.rest()
         await pause(self._clock)

@@ -7,7 +7,7 @@ This package does not depend on topics, replicas or Kafka. Every other layer may
   `repeated`: periodic calls.
 - `counters`, `limited_warnings`, `logs`: counters for metrics, rate-limited warnings, and log output.
 - `stalls`: event-loop stalls and their causes. `blocked_loop`: disconnects the clients while the loop is blocked.
-- `memory`: the limits of buffers and caches.
+- `memory`: the limits of buffers and caches. `memory_budget`: waiting for a part of one.
 - `ownership`: the owner of the files under `twistd --uid`.
 - `garbage`: when garbage is collected. `tuning`: the settings of the garbage collector and of malloc.
 - `signals`: graceful shutdown. `supervisor`: notifications to systemd.

@@ -2,6 +2,7 @@
 
 They get about half of it. The other half is for the interpreter, the allocator's free blocks, and the state of
 partitions, groups and producers. That state is never refused for lack of memory: another node has accepted it already.
+`nebula.records.batch_memory` limits the size of a single batch.
 """
 
 from __future__ import annotations
@@ -75,6 +76,16 @@ class MemoryLimits:
     @property
     def job_keys(self) -> int:
         """For the keys that fair queues have read ahead (`KeyReader`)."""
+        return self.total // 16
+
+    @property
+    def decoded_records(self) -> int:
+        """For the records that become deliveries of schedules or dead letters. Each takes a few copies."""
+        return self.total // 32
+
+    @property
+    def compaction_keys(self) -> int:
+        """For the keys of the largest compaction pass."""
         return self.total // 16
 
 

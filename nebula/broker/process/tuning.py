@@ -9,7 +9,9 @@ import sys
 from types import MethodType
 from weakref import proxy
 
+from nebula.broker.process.memory import DEFAULT_BYTES
 from nebula.platforms import FREE_THREADED, raise_open_files
+from nebula.records.batch_memory import PROCESS_MEMORY
 
 M_TRIM_THRESHOLD, M_TOP_PAD, M_MMAP_THRESHOLD = -1, -2, -3
 """Parameters of glibc's mallopt(3), from malloc.h."""
@@ -32,9 +34,10 @@ compaction was 2.1 ms. With this value it was 1.1 ms, and with half of it no les
 """
 
 
-def tune_process() -> bool:
-    """Set malloc, the collector and threads up for a broker, once, at the end of start-up.
+def tune_process(memory: int) -> bool:
+    """Set malloc, the collector and threads up for a broker with `memory` bytes, once, before its node is created.
     True if malloc could be tuned."""
+    PROCESS_MEMORY.nbytes = memory
     gc.collect()
     gc.freeze()
     gc.set_threshold(*(GC_THRESHOLDS[:1] if FREE_THREADED else GC_THRESHOLDS))  # there, the 0 would collect more often
@@ -43,7 +46,7 @@ def tune_process() -> bool:
     atexit.register(gc.freeze)
     sys.setswitchinterval(SWITCH_S)
     raise_open_files()
-    return _tune_malloc()
+    return _tune_malloc(memory)
 
 
 def weaken_owner_references(owner: object, *parts: object) -> None:
@@ -61,15 +64,19 @@ def weaken_owner_references(owner: object, *parts: object) -> None:
                 setattr(part, name, MethodType(value.__func__, weak))
 
 
-def _tune_malloc() -> bool:
+def _tune_malloc(memory: int) -> bool:
     """Keep large frames on the heap: otherwise each is mapped,
-    faulted in and unmapped again (1.5 to 5 times slower)."""
+    faulted in and unmapped again (1.5 to 5 times slower).
+
+    Each thread's heap keeps its peak, so the blocks on it, and its unused end, are limited to parts of `memory`.
+    """
     try:
         libc = ctypes.CDLL(None)
         if not hasattr(libc, "gnu_get_libc_version"):
             return False  # another libc may give these numbers another meaning
-        threshold = libc.mallopt(M_MMAP_THRESHOLD, 1 << 30) or libc.mallopt(M_MMAP_THRESHOLD, OLD_GLIBC_MMAP_MAX)
-        others = [libc.mallopt(M_TRIM_THRESHOLD, 1 << 30), libc.mallopt(M_TOP_PAD, 64 << 20)]
+        block, unused = 64 << 20 if memory >= DEFAULT_BYTES else memory // 128, min(memory // 8, 1 << 30)
+        threshold = libc.mallopt(M_MMAP_THRESHOLD, block) or libc.mallopt(M_MMAP_THRESHOLD, OLD_GLIBC_MMAP_MAX)
+        others = [libc.mallopt(M_TRIM_THRESHOLD, unused), libc.mallopt(M_TOP_PAD, block)]
         return bool(threshold) and all(others)
     except (OSError, AttributeError):
         return False

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from functools import partial
 from itertools import islice
 from typing import NamedTuple
@@ -12,22 +14,24 @@ from twisted.logger import Logger
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.publish import InProcessPublisher
 from nebula.broker.process.clock import Clock, pause
+from nebula.broker.process.memory_budget import MemoryAccount, MemoryBudget
 from nebula.broker.queues.led_partition import LedSharePartition
 from nebula.broker.queues.letter_topics import LetterTopics
 from nebula.broker.replicas.replica import Replica
 from nebula.cluster.configs import effective_config
 from nebula.cluster.shares import RecordSpan
 from nebula.cluster.topics import Topic
-from nebula.model import InvalidBatch, NebulaError, Offset
+from nebula.model import Buffer, InvalidBatch, NebulaError, Offset
+from nebula.records.batch_memory import PROCESSED, max_batch_bytes
 from nebula.records.columns import records_between
 from nebula.records.compression import ZSTD
 from nebula.records.letters import BROKER_PREFIX, COPY_ERROR, MAX_COPY_ERROR_LENGTH
-from nebula.records.record import HeaderPair, Record
+from nebula.records.record import HeaderPair, Record, record_size
 from nebula.storage import CorruptLog
 
 PREFIX = BROKER_PREFIX
 READ = 1 << 20
-"""Bytes of the log that are read for copies at once."""
+"""Bytes that are read for copies at once, and that are decoded of them."""
 MAX_COPIES = 200
 """The records that are decoded in one reactor turn."""
 RETRY_S = 1.0
@@ -65,6 +69,7 @@ class DeadLetters:
     topics: LetterTopics
     _publisher: InProcessPublisher
     _clock: Clock
+    _memory: MemoryBudget
 
     async def write(self, led: LedSharePartition, given_up: RecordSpan) -> None:
         """Write a dead letter for each of these records.
@@ -79,17 +84,32 @@ class DeadLetters:
             why = f"delivered {count} times, which is the limit" if is_at_limit else "rejected by a member"
             try:
                 target, has_copies = await self.topics.prepare(led.key.group, settings, source)
-                copies = await read_copies(led.replica, offset, given_up.end) if has_copies else {}
-                last = max(copies, default=given_up.end - 1)
-                while offset <= last and led.alive:
-                    job = GivenUpJob(source.name, led.key.partition, offset, led.key.group, count, why)
-                    await self.publish(target, job, copies.get(offset))
-                    offset += 1
-                    led.dead_letter_error = ""
+                async with self.copies(led.replica, offset, given_up.end if has_copies else offset) as copies:
+                    last = max(copies, default=given_up.end - 1)
+                    while offset <= last and led.alive:
+                        job = GivenUpJob(source.name, led.key.partition, offset, led.key.group, count, why)
+                        await self.publish(target, job, copies.get(offset))
+                        offset += 1
+                        led.dead_letter_error = ""
             except NebulaError as error:
                 self._report(led, offset, error)
                 await pause(self._clock, RETRY_S)
         led.dead_letter_error = ""
+
+    @asynccontextmanager
+    async def copies(self, replica: Replica, first: Offset, end: Offset) -> AsyncIterator[dict[Offset, Record]]:
+        """Some of the records, from the first on, which count as decoded memory during the block.
+        None if the log cannot be read. :raises NotLocal: try again."""
+        account, copies, size = MemoryAccount(self._memory), dict[Offset, Record](), 0
+        if first < end:
+            await account.wait()
+            for record in islice(records_between(await _read_batches(replica, first), first, end), MAX_COPIES):
+                copies[record.offset], size = record, size + record_size(record)
+                if size >= READ:
+                    break
+        with account.holding(size):
+            yield copies
+        copies.clear()
 
     def _report(self, led: LedSharePartition, offset: Offset, error: NebulaError) -> None:
         """Keep the error for the health check, and log it unless it is the same as at the last attempt."""
@@ -123,7 +143,8 @@ class DeadLetters:
         if copy is not None:
             headers = [*(header for header in copy.headers if not header[0].startswith(PREFIX)), *job.headers()]
             key, value = generated_key(job) if copy.key is None else bytes(copy.key), _plain(copy.value)
-            for codec in (0, ZSTD):  # the job may have fitted its own topic only because it was compressed
+            # The job may have fitted its own topic only because it was compressed.
+            for codec in (ZSTD,) if record_size(copy) > max_batch_bytes(PROCESSED) else (0, ZSTD):
                 try:
                     await publish(key, value, headers, codec=codec)
                     return
@@ -133,15 +154,13 @@ class DeadLetters:
         await publish(generated_key(job), b"" if is_compacted else None, [*job.headers(), *reason])
 
 
-async def read_copies(replica: Replica, first: Offset, end: Offset) -> dict[Offset, Record]:
-    """Some of the records, from the first on; none if the log cannot be read. :raises NotLocal: try again."""
+async def _read_batches(replica: Replica, first: Offset) -> list[Buffer]:
     try:
         # Deleted records have no copy.
-        chunks = (await replica.await_batches(max(first, replica.log_start), READ, replica.high_watermark)).chunks
+        return (await replica.await_batches(max(first, replica.log_start), READ, replica.high_watermark)).chunks
     except (CorruptLog, OSError) as error:
         replica.read_failed(error)
-        return {}
-    return {each.offset: each for each in islice(records_between(chunks, first, end), MAX_COPIES)}
+        return []
 
 
 def _plain(data: bytes | memoryview | None) -> bytes | None:

@@ -97,7 +97,7 @@ class CatchUpReads:
         self._cold_reads = cold_reads
 
     def allows(self, follower: Voter, position: Position, max_bytes: int) -> bool:
-        return self.pacer.allows(follower) and not self._cold_reads.must_wait(position.offset, max_bytes)
+        return self.pacer.allows(follower) and not self._cold_reads.must_load(position.offset, max_bytes)
 
     def spend(self, nbytes: int) -> None:
         self.pacer.spend(nbytes)

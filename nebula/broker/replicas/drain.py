@@ -34,6 +34,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from nebula.broker.disk.space import retry_if_disk_full
 from nebula.broker.process.counters import Sample
+from nebula.broker.process.memory_budget import MemoryBudget
 from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment
 from nebula.broker.replicas.peer_disks import PeerDisks
 from nebula.broker.replicas.sync_scheduler import SyncScheduler
@@ -119,6 +120,7 @@ class Drain:
         self.peer_disks = peer_disks
         self.catch_up = environment.catch_up
         self.read_ahead = environment.read_ahead
+        self.response_memory: MemoryBudget | None = None
         self._votes: list[tuple[Replica, Any]] = []
         self._writes: Writes = {}
         """Writes that wait for a sync round: those of this turn, and of earlier ones while a round is in flight."""

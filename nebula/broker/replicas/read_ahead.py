@@ -18,6 +18,7 @@ from twisted.internet.defer import Deferred
 from nebula.broker.disk.files import RealFile
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.jobs import Job, JobRunner
+from nebula.broker.process.memory_budget import MemoryBudget
 from nebula.model import Offset
 from nebula.storage import CorruptLog, NebulaLog
 from nebula.storage.disk import Disk
@@ -25,6 +26,8 @@ from nebula.storage.disk import Disk
 STEP_BYTES = 2 << 20
 MIN_LOAD_BYTES = 1 << 20
 """The least that is loaded for a reader that takes a few records at a time."""
+LARGE_BATCH_BYTES = 256 << 10
+"""A queue's smaller batches never wait for memory, so that slow consumers do not delay ordinary jobs."""
 TIMEOUT_S = 2.0
 """The time after which a reader stops waiting, and reads by itself. A disk whose reads hang then stops the node, and
 the other nodes take over."""
@@ -84,11 +87,19 @@ def _read(disk: Disk, path: str, start: int, end: int, is_over: Event) -> Job[No
 
 
 class ColdReads:
-    """Loads one log's old records for the readers that try again when they are woken: its queues and followers."""
+    """Loads one log's old records for the readers that try again when they are woken: its queues and followers.
+    It also makes a queue's large batch wait while the memory for responses is used up."""
 
-    __slots__ = ("_is_busy", "_loaded", "_log", "_read_ahead", "_wake")
+    __slots__ = ("_is_busy", "_loaded", "_log", "_read_ahead", "_responses", "_waits_for_memory", "_wake")
 
-    def __init__(self, log: NebulaLog, read_ahead: ReadAhead | None, wake: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        log: NebulaLog,
+        read_ahead: ReadAhead | None,
+        responses: Callable[[], MemoryBudget | None],
+        wake: Callable[[], None],
+    ) -> None:
+        self._responses, self._waits_for_memory = responses, False
         self._log = log
         self._read_ahead = read_ahead
         self._wake = wake
@@ -97,6 +108,25 @@ class ColdReads:
         """The latest load. Its reader proceeds even if the bytes are still not cached."""
 
     def must_wait(self, offset: Offset, max_bytes: int) -> bool:
+        """Like `must_load`, for a read that becomes a response, and so may also have to wait for memory."""
+        memory = self._responses()
+        if memory is None or not memory.is_used_up or not self._is_large(offset):
+            return self.must_load(offset, max_bytes)
+        if not self._waits_for_memory:
+            self._waits_for_memory = True
+            memory.wait().addCallback(self._end_memory_wait)
+        return True
+
+    def _is_large(self, offset: Offset) -> bool:
+        """Whether the batch with this offset is large. The tier's cache has its own limit."""
+        is_local = offset >= self._log.start().offset
+        return is_local and next((each.size > LARGE_BATCH_BYTES for each in self._log.headers_from(offset)), False)
+
+    def _end_memory_wait(self, _none: None) -> None:
+        self._waits_for_memory = False
+        self._wake()
+
+    def must_load(self, offset: Offset, max_bytes: int) -> bool:
         """Whether a read at `offset` would wait for the disk. If so, `wake` is called when it is worth trying again."""
         cold = find_cold_range(self._log, offset, max_bytes) if self._read_ahead is not None else None
         if cold is None or self._read_ahead is None:

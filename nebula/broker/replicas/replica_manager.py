@@ -15,6 +15,7 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
+from nebula.broker.process.memory_budget import MemoryBudget
 from nebula.broker.replicas.activity import Activity
 from nebula.broker.replicas.damaged import DamagedReplicas
 from nebula.broker.replicas.drain import Drain
@@ -472,6 +473,10 @@ class Replicas(ReplicaListener):
         self._drain.call_replica(replica, replica.advance, replica.commit)
 
     # ── what replicas report ────────────────────────────────────────────────────────────────────────────────────────
+
+    def limit_responses(self, memory: MemoryBudget) -> None:
+        """Let the queues' reads of large batches wait for this memory."""
+        self._drain.response_memory = memory
 
     def listen(self, listener: ReplicaListener) -> None:
         """Add a listener for all replicas. Listeners are called in the order in which they were added."""

@@ -17,6 +17,8 @@ READ_AHEAD_BYTES = 16 << 10
 """The least that is read at once: some dozens of small jobs, and little enough to keep for thousands of partitions."""
 _BATCH = struct.Struct(">qi9xhi30xi")
 """The fields of a batch's header that are needed: base offset, length, attributes, last offset delta and count."""
+MAX_SPENT_BYTES = 256 << 10
+"""A larger read is released as soon as all of it is taken, because each partition would keep its last one."""
 
 
 class TailReader:
@@ -65,6 +67,8 @@ class TailReader:
                 end, max_bytes = after, max_bytes - (at - start)
             if after <= goal:  # otherwise the next reader may want the rest of this batch
                 self._at, self._first = at, after
+        if self._at > MAX_SPENT_BYTES and self._at == len(self._data):
+            self.forget()
         return chunks, end
 
     def _extend(self, at: int, end: Offset, max_at: int, max_end: Offset, refused: int) -> tuple[int, Offset]:

@@ -5,18 +5,21 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from itertools import islice
+from weakref import WeakSet
 
 from twisted.logger import Logger
 
+from nebula.broker.process.memory_budget import MemoryAccount, MemoryBudget
 from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.schedules.index import Entry, ScheduleIndex, offset_of
 from nebula.broker.schedules.retry_labels import RetryFields, retry_fields, retry_fields_in
 from nebula.model import Buffer, InvalidBatch, NotLeading, Offset
 from nebula.records.batch import CODEC_MASK, CONTROL, TRANSACTIONAL, Header, crc_ok, read_header, walk
+from nebula.records.batch_memory import BatchExceedsMemory, check_batch_size
 from nebula.records.columns import RecordColumns, decompress_batch, records_at
 from nebula.records.control import ends_transaction, read_end
-from nebula.records.record import Record
+from nebula.records.record import Record, record_size
 from nebula.records.schedules import DueRow, due_times, due_times_in
 from nebula.storage import CorruptLog
 
@@ -41,18 +44,24 @@ AHEAD_MS, MAX_AHEAD_RECORDS, MAX_AHEAD_BYTES = 3000, 5000, 8 << 20
 Without it, a batch whose records are due at scattered times would be read once for each."""
 KEEP_AHEAD_MS = 60_000
 """How long such records are kept. An overloaded node delivers them late, and must not have to decode them again."""
+_READERS = WeakSet["ScheduleReader"]()
 
 
 class ScheduleReader:
     """Reads one schedule topic during one term of its leader.
 
     Private generators yield the cost of each step, so that their callers can give way to clients. Each coroutine raises
-    CorruptLog or OSError if the log cannot be read, and NotLeading once the leadership is lost.
+    CorruptLog or OSError if the log cannot be read, and NotLeading once the leadership is lost. It raises
+    BatchExceedsMemory for a batch that this node cannot decode, which may hold any schedule or cancellation.
     """
 
     log = Logger()
 
-    def __init__(self, replica: Replica, index: ScheduleIndex, turns: Turns, has_retries: bool = False) -> None:
+    def __init__(
+        self, replica: Replica, index: ScheduleIndex, turns: Turns, memory: MemoryBudget, has_retries: bool = False
+    ) -> None:
+        self.memory = MemoryAccount(memory)
+        _READERS.add(self)
         self._has_retries = has_retries
         self._replica, self._index, self._turns = replica, index, turns
         self._term = replica.first_led_term
@@ -87,17 +96,24 @@ class ScheduleReader:
         """Give the index all records that are committed now."""
         until, pace = self._replica.high_watermark, Pace(self._turns)
         while self.read_until < until:
-            chunks = self._read(self.read_until, READ_BYTES)
-            if not chunks:  # the rest of the log holds no records
-                self.read_until = until
-            for chunk in chunks:
-                for cost in self._index_chunk(memoryview(chunk)):
-                    if pace.spend(cost):
-                        await pace.rest()
+            await self.memory.wait()
+            for cost in self._index_next(until):
+                if pace.spend(cost):
+                    await pace.rest()
+                    await self.memory.wait()  # other readers may have used it up
         for _ in self._index.update_recurring():
             if pace.spend(RULE_COST):
                 await pace.rest()
         self.position = self.read_until
+
+    def _index_next(self, until: Offset) -> Iterator[int]:
+        chunks = self._read(self.read_until, READ_BYTES)
+        if not chunks:  # the rest of the log holds no records
+            self.read_until = until
+        for chunk in chunks:
+            check_batch_size(len(chunk))
+            with self.memory.holding(len(chunk) if len(chunk) > READ_BYTES else 0):
+                yield from self._index_chunk(memoryview(chunk))
 
     def _index_chunk(self, chunk: memoryview) -> Iterator[int]:
         """Index whole batches, and yield the cost of each step. Consecutive ordinary batches are decoded together."""
@@ -128,12 +144,14 @@ class ScheduleReader:
 
     def _index_batch(self, batch: memoryview, header: Header) -> Iterator[int]:
         try:
-            if header.is_transactional:
-                yield from self._index_rows(due_times(batch, header), header.producer_id)
-            else:
-                plain = memoryview(decompress_batch(batch, header))
-                retries = retry_fields(plain) if self._has_retries else None
-                yield from self._index_rows(due_times(plain, read_header(plain)), None, retries)
+            plain = memoryview(decompress_batch(batch, header))
+            producer_id = header.producer_id if header.is_transactional else None
+            retries = retry_fields(plain) if self._has_retries and producer_id is None else None
+            with self.memory.holding(len(plain)):
+                yield from self._index_rows(due_times(plain, read_header(plain)), producer_id, retries)
+                yield len(plain) // BYTES_PER_UNIT
+        except BatchExceedsMemory:
+            raise
         except InvalidBatch as bad:  # produce requests are validated, so it was copied from another cluster
             self.log.warn("{name} has a batch that cannot be decoded: {bad}", name=self._replica.name, bad=bad)
 
@@ -160,22 +178,28 @@ class ScheduleReader:
     # ── by offset ───────────────────────────────────────────────────────────────────────────────────────────────────
 
     async def records(self, entries: Sequence[Entry], max_bytes: int, now_ms: int) -> dict[Entry, Record | None]:
-        """The records of the first entries, up to about `max_bytes`.
+        """The records of the first entries, up to about `max_bytes`, or fewer if the node's memory is short.
         None stands for a record that is no longer in the log."""
         offsets, pace = sorted(map(offset_of, entries)), Pace(self._turns)
-        found: dict[Entry, Record | None] = {}
+        found, total = dict[Entry, Record | None](), 0
         for entry in entries:
             offset = offset_of(entry)
             if offset not in self._ahead:
-                for cost in self._read_batch(offset, offsets, now_ms):
-                    if pace.spend(cost):
-                        await pace.rest()
+                if found and self.memory.budget.is_used_up:
+                    break
+                await self.memory.wait()
+                with self.memory.holding(total + self._ahead_bytes):
+                    for cost in self._read_batch(offset, offsets, now_ms):
+                        if pace.spend(cost):
+                            await pace.rest()
             found[entry] = record = self._ahead.pop(offset, None)
-            size = size_of(record) if record is not None else 0
+            size = record_size(record) if record is not None else 0
             self._ahead_bytes -= size
-            max_bytes -= size
-            if max_bytes <= 0:
+            total += size
+            if total >= max_bytes:
                 break
+        if self._ahead and sum(each._ahead_bytes for each in _READERS) > self.memory.budget.limit:
+            self._ahead, self._ahead_bytes = {}, 0
         return found
 
     def codec_of(self, entry: Entry) -> int:
@@ -207,12 +231,19 @@ class ScheduleReader:
     def _read_batch(self, offset: Offset, taken: Sequence[Offset], now_ms: int) -> Iterator[int]:
         """Keep the record at `offset`, and others of its batch that are taken or will be soon.
         Yield the cost of each step."""
-        yield LOOKUP_COST
         chunks = self._read(offset, ONE_BATCH)
         if not chunks:
             return
         header = read_header(chunks[0])
         self._verify(chunks[0], 0, header)
+        plain = memoryview(decompress_batch(memoryview(chunks[0])[: header.size], header))
+        with self.memory.holding(len(plain)):
+            yield LOOKUP_COST + len(plain) // BYTES_PER_UNIT
+            yield from self._keep_records(plain, read_header(plain), offset, taken, now_ms)
+
+    def _keep_records(
+        self, batch: memoryview, header: Header, offset: Offset, taken: Sequence[Offset], now_ms: int
+    ) -> Iterator[int]:
         wanted = {offset}
         if header.count > 1 and self._ahead_bytes < MAX_AHEAD_BYTES:
             if header.count >= LARGE_BATCH:
@@ -221,11 +252,10 @@ class ScheduleReader:
                 wanted.update(
                     offsets[bisect_left(offsets, header.base_offset) : bisect_left(offsets, header.end_offset)]
                 )
-        for record in records_at(memoryview(chunks[0])[: header.size], header, sorted(wanted.difference(self._ahead))):
+        for record in records_at(batch, header, sorted(wanted.difference(self._ahead))):
             self._ahead[record.offset] = record
-            self._ahead_bytes += size_of(record)
+            self._ahead_bytes += record_size(record)
             yield DECODE_COST
-        yield header.size // BYTES_PER_UNIT
 
     def _find_upcoming(self, now_ms: int) -> Iterator[int]:
         if abs(now_ms - self._upcoming_at_ms) > AHEAD_MS // 4:
@@ -244,8 +274,3 @@ class ScheduleReader:
 def _count_recurring(rows: Sequence[DueRow]) -> int:
     """Count the declarations and progress records, which have no plain due time."""
     return sum(not isinstance(timing, int) for _offset, _key, timing in rows)
-
-
-def size_of(record: Record) -> int:
-    headers = sum(len(name) + len(content or b"") for name, content in record.headers)
-    return len(record.key or b"") + len(record.value or b"") + headers

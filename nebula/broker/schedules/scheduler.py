@@ -25,7 +25,8 @@ from nebula.cluster.topics import Topic
 from nebula.cluster.transactions import ProducerEpoch
 from nebula.model import NebulaError, Offset
 from nebula.records.batch import read_header
-from nebula.records.record import Record, build_batch
+from nebula.records.batch_memory import BatchExceedsMemory
+from nebula.records.record import Record, build_batch, record_size
 from nebula.records.recurrence_rules import InvalidRule, RecurrenceRule
 from nebula.records.retries import PREFIX as RETRY_PREFIX
 from nebula.records.schedules import (
@@ -78,11 +79,13 @@ class Scheduler:
         self.name, self.target, self.replica = name, target_of(name), replica
         self._cluster, self._calls, self._clock, self._turns = cluster, calls, clock, turns
         self.index = ScheduleIndex(self._now_ms())
-        self._reader = ScheduleReader(replica, self.index, turns, self.target.startswith(RETRY_PREFIX))
+        self._reader = ScheduleReader(replica, self.index, turns, calls.memory, self.target.startswith(RETRY_PREFIX))
         self.read_in_order = self._reader.in_order
         self._limit = PendingLimit(self.index)
         self._producer = DeliveryProducer(name, calls)
         self.loaded = False
+        self.memory_error = ""
+        """Why the loop has ended, if a stored batch is too large for this node."""
         self._first_offset = replica.end.offset
         """The offset from which the log is of this term."""
         self.delivered = 0
@@ -164,6 +167,11 @@ class Scheduler:
             except (CorruptLog, OSError) as error:
                 self.replica.read_failed(error)
                 self._error = f"{self.name} cannot be read: {error}"
+            except BatchExceedsMemory as error:  # only another node, or another start, can read on
+                self.memory_error = self._error = f"{self.name} cannot be read: {error}"
+                self.loaded = False
+                self.log.warn("{problem}", problem=self._error)
+                return
             except NebulaError as error:
                 self._error = f"the transaction failed: {error}"
             except Exception as error:
@@ -290,10 +298,12 @@ class Scheduler:
         refused: dict[Entry, str] = {}
         before = self.delivered
         try:
-            plan = await self._plan(target, is_retry)
-            refused = plan.refused
-            if plan.batches:
-                await self._deliver(plan, producer)
+            records = await self._read_taken()
+            with self._reader.memory.holding(sum(map(record_size, records.values()))):
+                plan = await self._plan(records, target, is_retry)
+                refused = plan.refused
+                if plan.batches:
+                    await self._deliver(plan, producer)
         finally:
             self.index.refuse(refused)
             self.index.put_back(entry for entry in self._taken if entry not in refused)
@@ -303,11 +313,13 @@ class Scheduler:
                 is_accepted = self.delivered > before and not refused
                 self._retry_at = self._clock.seconds() + (0 if is_accepted else RETRY_S)
 
-    async def _plan(self, target: Topic, is_retry: bool) -> DeliveryPlan:
+    async def _read_taken(self) -> dict[Entry, Record]:
         found = await self._reader.records(self._taken, MAX_BYTES, self._now_ms())
         for entry in [entry for entry, record in found.items() if record is None]:
             self.index.forget(entry)
-        records = {entry: record for entry, record in found.items() if record is not None}
+        return {entry: record for entry, record in found.items() if record is not None}
+
+    async def _plan(self, records: Mapping[Entry, Record], target: Topic, is_retry: bool) -> DeliveryPlan:
         large_bytes = min(MAX_BYTES, int(effective_config(target.configs, "max.message.bytes"))) // 2
         large = (entry for entry, record in records.items() if len(record.value or b"") > large_bytes)
         codecs = {entry: self._reader.codec_of(entry) for entry in large}
@@ -421,7 +433,7 @@ class Scheduler:
 
     def status(self) -> ScheduleStatus:
         if not self.loaded:
-            return unknown_status(self.target, "loading", self._error)
+            return unknown_status(self.target, "unavailable" if self.memory_error else "loading", self._error)
         paused, problem = self._pause_reason() or self._queue_pause(), self._problem()
         due_ms = next(map(due_of, self.first_entries(1)), None)
         return {
@@ -485,7 +497,10 @@ class Scheduler:
         if not self.loaded:
             return []
         entries = await self._first_recurring(count) if recurring else self.first_entries(count)
-        reader, rows = ScheduleReader(self.replica, ScheduleIndex(0), self._turns), list[ListedSchedule]()
+        reader, rows = (
+            ScheduleReader(self.replica, ScheduleIndex(0), self._turns, self._calls.memory),
+            list[ListedSchedule](),
+        )
         while entries:
             found = await reader.records(entries, MAX_BYTES, 0)
             entries = entries[len(found) :]

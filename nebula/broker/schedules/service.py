@@ -210,7 +210,12 @@ class Schedules(NodeService, ClusterListener):
                 yield "nebula_schedules_late_seconds", labels, status["late_s"] or 0.0
 
     def problems(self) -> Iterator[HealthProblem]:
-        """The topics whose scheduled records are late."""
+        """The topics whose scheduled records are late, or cannot be read."""
+        for each in self.schedulers.values():
+            if each.memory_error:
+                yield health_problem(
+                    ProblemKind.SCHEDULE, each.target, f"{each.memory_error}.", "Its schedules stay pending until then."
+                )
         for scheduler, status in self._local_statuses():
             late_s, target, error = status["late_s"] or 0.0, scheduler.target, status["error"]
             if status["state"] != "paused" and late_s >= (FAILING_S if error else LATE_S):

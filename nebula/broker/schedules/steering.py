@@ -26,14 +26,13 @@ from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.schedules.batching import PlainRow
 from nebula.broker.schedules.calls import steer_keyed_retries, steer_retries
 from nebula.broker.schedules.index import ENTRIES_PER_SLICE, OFFSET_SHIFT, Entry, due_of, label_of, offset_of
-from nebula.broker.schedules.log_reader import size_of
 from nebula.broker.schedules.scheduler import INTERVAL_S, Scheduler
 from nebula.broker.schedules.types import RetryAction, RetryCount, SteeringStep
 from nebula.cluster.admission import TopicNotWritable
 from nebula.model import InvalidBatch, NotLeading, Offset
 from nebula.records.batch import read_header
 from nebula.records.job_selection import ALL_JOBS, JobId, JobSelection
-from nebula.records.record import Record, build_batch
+from nebula.records.record import Record, build_batch, record_size
 from nebula.records.retries import RetryState, brought_forward, retry_topic
 from nebula.records.schedules import KEY, Schedule
 from nebula.storage import CorruptLog
@@ -130,11 +129,11 @@ class RetrySteering:
         until, count, size, batch = self._clock.seconds() + STEP_S, 0, 0, list[WaitingRetry]()
         async for offset, retry in self._read(entries, selection):
             if retry is not None:
-                if len(batch) == BATCH_RETRIES or size + size_of(retry.record) > BATCH_BYTES:
+                if len(batch) == BATCH_RETRIES or size + record_size(retry.record) > BATCH_BYTES:
                     count += await self._apply(action, batch, save)
                     size, batch = 0, []
                 batch.append(retry)
-                size += size_of(retry.record)
+                size += record_size(retry.record)
             if self._clock.seconds() >= until:
                 after = offset + 1
                 break

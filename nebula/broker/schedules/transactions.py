@@ -18,6 +18,7 @@ from nebula.broker.coordinators.transaction_coordinators import RETRIABLE_ERRORS
 from nebula.broker.kafka.apis.produce import validate_produced_batch
 from nebula.broker.kafka.schema_topic import SchemaTopic
 from nebula.broker.process.clock import DatedClock, pause
+from nebula.broker.process.memory_budget import MemoryBudget
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.schedules.calls import TransactionAction, append_scheduled, coordinate_delivery
@@ -28,6 +29,7 @@ from nebula.cluster.transactions import ProducerEpoch, TransactionRefused
 from nebula.cluster.transactions.records import TOPIC
 from nebula.model import NebulaError, NotLeading, Offset, TopicPartition
 from nebula.records.batch import Header, read_header
+from nebula.records.batch_memory import RELAYED, check_batch_size
 from nebula.wire import errors
 
 TRANSACTION_TIMEOUT_MS = 20_000
@@ -46,6 +48,8 @@ class TransactionCalls:
 
     cluster: ClusterView
     clock: DatedClock
+    memory: MemoryBudget
+    """The node's memory for decoded records."""
     _replicas: Replicas
     _topics: TopicCreation
     _transactions: TransactionCoordinators
@@ -86,6 +90,7 @@ class TransactionCalls:
     def admitted(self, topic: Topic, tp: TopicPartition, batch: bytearray) -> tuple[memoryview, Header]:
         """A batch as the topic would store it. :raises NebulaError: the topic refuses it."""
         admission, records = Admission.of(topic.configs), memoryview(batch)
+        check_batch_size(len(batch), RELAYED)
         if read_header(batch).count == 1:  # rule 4 of the package
             admission = admission._replace(max_bytes=MAX_BATCH)
         header = validate_produced_batch(admission, str(tp), records, transactional_id=topic.name)

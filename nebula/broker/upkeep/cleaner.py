@@ -12,11 +12,14 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
+from twisted.logger import Logger
+
 from nebula.broker.process.jobs import Job, JobCallback, JobRunner
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica, ReplicaListener
 from nebula.cluster.producers import ProducerState
 from nebula.model import GroupID, InvalidBatch, Offset, Position
+from nebula.records.batch_memory import BatchExceedsMemory
 from nebula.records.entries import StartRecord
 from nebula.storage import CorruptLog
 from nebula.storage.compaction import SuccessCallback
@@ -34,6 +37,7 @@ MAX_MOVES = 4
 Guard = Callable[..., object]
 """`Drain.call_replica`: calls into a replica, and stops the replica if the call finds corruption."""
 R = TypeVar("R")
+logger = Logger()
 
 
 @dataclass(eq=False, slots=True)
@@ -270,6 +274,8 @@ def _newest_ms_before(replica: Replica, position: Position) -> int | None:
 def _failed(replica: Replica, error: BaseException) -> None:
     """Re-raise a job's error inside `call_replica`, which stops the replica on corruption and the node
     on a disk failure."""
+    if isinstance(error, BatchExceedsMemory):
+        return logger.warn("{name} cannot be compacted: {error}", name=replica.name, error=error)
     if isinstance(error, CorruptLog | InvalidBatch):
         replica.log.report_corruption(str(error))
     # Files are missing if the log was reset, and space may return.

@@ -292,6 +292,8 @@ class CompactionRounds:
     _replicas: Replicas
     _cleaner: Cleaner
     _clock: DatedClock
+    _map_bytes: int = MAP_BYTES
+    """The memory for the keys of the largest pass. That of the other slots shrinks with it."""
 
     def __attrs_post_init__(self) -> None:
         self._looked_at = self._clock.seconds()
@@ -381,7 +383,7 @@ class CompactionRounds:
             while (tp := self._next_log(SLOTS[number])) is not None:
                 del self._queue[tp]
                 self._passes[number] = tp
-                await self._compact(tp, SLOTS[number].map_bytes)
+                await self._compact(tp, SLOTS[number].map_bytes * self._map_bytes // MAP_BYTES)
         finally:
             del self._passes[number]
 

@@ -9,6 +9,7 @@ from nebula.broker.health.problems import HealthProblem
 from nebula.broker.process.clock import NodeClock
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.jobs import JobRunner
+from nebula.broker.process.memory import MemoryLimits
 from nebula.broker.replicas.host import ReplicaHost
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.upkeep.backlogs import Backlogs
@@ -19,6 +20,7 @@ from nebula.broker.upkeep.producer_expiry import ProducerExpiry
 from nebula.broker.upkeep.retention import GroupNeeds, GroupNeedsQuery, RetentionRounds
 from nebula.broker.upkeep.scrubber import ROUND_S, Scrubber
 from nebula.cluster.state import ClusterState
+from nebula.storage.rewriting import MAP_BYTES
 
 
 class Upkeep:
@@ -34,6 +36,7 @@ class Upkeep:
         state: Callable[[], ClusterState],
         consumed: Callable[[GroupNeedsQuery], Awaitable[GroupNeeds]],
         queued_files: Callable[[], int] = lambda: 0,
+        memory: MemoryLimits | None = None,
     ) -> None:
         """Create the parts.
 
@@ -48,7 +51,8 @@ class Upkeep:
         self._state = state
         self.cleaner = Cleaner(jobs, call_replica, replicas.has)
         self.retention = RetentionRounds(every_s, state, replicas, self.cleaner, clock, consumed)
-        self.compaction = CompactionRounds(every_s, state, replicas.me.node, replicas, self.cleaner, clock)
+        map_bytes = min(MAP_BYTES, (memory or MemoryLimits()).compaction_keys)
+        self.compaction = CompactionRounds(every_s, state, replicas.me.node, replicas, self.cleaner, clock, map_bytes)
         self._scrubber = Scrubber(jobs, replicas.groups.values, call_replica, min(every_s, ROUND_S))
         self._producers = ProducerExpiry(clock)
         self._queued_files = queued_files

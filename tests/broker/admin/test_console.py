@@ -96,6 +96,7 @@ class ConsoleCase(SynchronousTestCase):
             topics=broker.topics,
             transactions=broker.transactions,
             schemas=broker.schemas,
+            memory=broker.decoded,
         )
         self.schedules = schedules = Schedules(
             delivery, node.replicas, broker.authorizer, node.peer_calls, broker.turns

@@ -8,6 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.disk.files import RealFile
 from nebula.broker.queues.reader import ShareReader
+from nebula.broker.replicas import read_ahead
 from nebula.broker.replicas.read_ahead import TIMEOUT_S
 from nebula.broker.replicas.tail_reader import TailReader
 from nebula.records.batch import read_header
@@ -76,6 +77,28 @@ class ReadAheadTests(SynchronousTestCase):
         self.patch(RealFile, "is_cached", lambda _file, _at: True)
         self.assertIn(b"old", self.records(self.fetch(0)))
         self.assertEqual(self.jobs, [])
+
+    def test_a_large_job_waits_for_memory(self):
+        """If this failed, each worker would get a large job at the same time, or small jobs would wait too."""
+        replica, memory, woken = self.node.replica, self.node.broker._responses, []
+        replica.watch(lambda: woken.append(True))
+        memory.reserve(memory.limit)
+        self.assertEqual(ShareReader(replica).read(1, 1, 1000, 2).end, 2)
+        self.patch(read_ahead, "LARGE_BATCH_BYTES", 10)
+        self.assertEqual(ShareReader(replica).read(1, 1, 1000, 2).chunks, [])
+        memory.release(memory.limit)
+        self.node.clock.advance(0)
+        self.assertEqual((woken, ShareReader(replica).read(1, 1, 1000, 2).end), ([True], 2))
+
+    def test_memory_is_checked_again_after_the_thread(self):
+        """If this failed, consumers that wait for the disk together would each get a batch of any size."""
+        outcome, memory = self.fetch(0), self.node.broker._responses
+        memory.reserve(memory.limit)
+        self.jobs[0][1](None, None)
+        self.node.clock.advance(0)
+        self.assertNoResult(outcome)
+        memory.release(memory.limit)
+        self.assertIn(b"old", self.records(outcome))
 
     def test_a_queue_waits_for_the_thread(self):
         """If this failed, a queue with a backlog would make producers wait for the disk, or never get its old jobs."""

@@ -18,6 +18,7 @@ from nebula.broker.process.epoll import TurnReactor
 from nebula.broker.process.tuning import GC_THRESHOLDS, SWITCH_S, tune_process
 from nebula.broker.process.turns import at_turn_end
 from nebula.platforms import raise_open_files
+from nebula.records.batch_memory import PROCESS_MEMORY
 from tests.support.tiers import in_tier
 
 TIER = "quick"
@@ -173,7 +174,7 @@ class AnyReactorTests(SynchronousTestCase):
         self.addCleanup(gc.unfreeze)
         self.addCleanup(sys.setswitchinterval, sys.getswitchinterval())
         self.addCleanup(gc.set_threshold, *gc.get_threshold())
-        self.assertIsInstance(tune_process(), bool)
+        self.assertIsInstance(tune_process(PROCESS_MEMORY.nbytes), bool)
         self.assertEqual(at_exit, [gc.freeze])
         self.assertEqual(gc.get_threshold(), GC_THRESHOLDS)
         self.assertAlmostEqual(sys.getswitchinterval(), SWITCH_S, 6)

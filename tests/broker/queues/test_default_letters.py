@@ -1,15 +1,13 @@
 """The dead letters of a share group that has no configs, as with Kafka's clients."""
 
-from twisted.internet.defer import Deferred
-
 from nebula.broker.admin.console_users import http_caller
 from nebula.broker.kafka.revocations import GrantScope
-from nebula.broker.queues.dead_letters import read_copies
 from nebula.cluster.access.acls import AddRules, Filter, Operation, Pattern, RemoveRules, Resource, Rule
 from nebula.cluster.commands import EditConfigs
 from nebula.cluster.group_configs import LETTERS_COPY, LETTERS_TO
 from nebula.cluster.shares.acknowledgements import AcknowledgeType
 from nebula.levels import OLDEST
+from nebula.records.columns import records_between
 from nebula.records.compression import ZSTD
 from nebula.records.letters import LETTER_SOURCES, LETTERS_ALLOWED, letter_topic, origin_of
 from nebula.wire import errors
@@ -32,8 +30,7 @@ class LetterCase(QueueTestCase):
 
     def records(self, topic="dlq.g"):
         replica = self.replica(topic)
-        copies = self.wait(Deferred.fromCoroutine(read_copies(replica, 0, replica.high_watermark)))
-        return list(copies.values())
+        return list(records_between(replica.read(0, 1 << 30), 0, replica.high_watermark))
 
     def publish(self, topic, value, **options):
         return self.wait(self.node.broker.publisher.publish(topic, "key", value, partition=0, **options))["offset"]

@@ -59,6 +59,7 @@ class ScheduleCase(SynchronousTestCase):
             topics=broker.topics,
             transactions=broker.transactions,
             schemas=broker.schemas,
+            memory=broker.decoded,
         )
         self.service = Schedules(self.calls, node.replicas, broker.authorizer, node.peer_calls, broker.turns)
         self.service.serve_peers()
@@ -211,7 +212,7 @@ class DeliveryTests(ScheduleCase):
         self.add(build_batch([(b"%d" % number, *stored, 0) for number in range(1200)]))
         index, counts = ScheduleIndex(START_MS), []
         turns = Mock(next=lambda: succeed(counts.append(index.pending)))
-        self.node.result(ScheduleReader(self.own, index, turns).catch_up)
+        self.node.result(ScheduleReader(self.own, index, turns, self.calls.memory).catch_up)
         self.assertEqual((counts, index.pending), ([500, 1000], 1200))
 
     def test_a_leader_that_has_not_read_its_log(self):

@@ -3,7 +3,7 @@
 - `service`: authenticates a request and routes it to its API.
 - `registry`: Confluent's schema registry API, and the process that parses schemas for it.
 - `records`: publishing and reading. `table_process` converts records to Arrow, Parquet, CSV and NDJSON.
-- `shared_fetches`: one fetch for many streams.
+- `reading`: converts fetched records to lines. `shared_fetches`: one fetch for many streams.
 - `schedules`: scheduling, listing and cancelling records.
 - `posted`: the records in a POST request.
 """

@@ -91,6 +91,8 @@ class FetchAttempts:
         """Rows that would make a consumer reset its offset."""
         self._read_to: Offset = 0
         """The offset at which the latest read ended."""
+        self._read_bytes = 0
+        """The size of the records in the response that is being built."""
         self._max_bytes = int(min(MAX_RESPONSE_BYTES, api.quotas.fetch_bytes(caller)))
 
     def start(self) -> bodies.FetchResponse | Deferred[bodies.FetchResponse]:
@@ -176,15 +178,16 @@ class FetchAttempts:
             left = self._response_limit()
         steps = self._build(left)
         step = next(steps)
-        if isinstance(step, Deferred):
-            reserved = max(left, USUAL_MAX_BATCH_BYTES)
+        while isinstance(step, Deferred):
+            reserved = max(left, USUAL_MAX_BATCH_BYTES, self._read_bytes)
             memory.reserve(reserved)
             try:
-                while isinstance(step, Deferred):
-                    yield step
-                    step = next(steps)
+                yield step
             finally:
                 memory.release(reserved)
+            if not self._read_bytes and memory.is_used_up and self._has_backlog():
+                yield memory.wait()  # the first batch may be far larger than what was reserved
+            step = next(steps)
         yield step
 
     def _response_limit(self) -> int:
@@ -214,7 +217,7 @@ class FetchAttempts:
         self._offset_errors = []
         self._more = False
         session = self._session
-        total = work = 0
+        total = work = self._read_bytes = 0
         is_long = False
         reported = []
         responses: list[bodies.FetchResponseResponses] = []
@@ -233,7 +236,7 @@ class FetchAttempts:
                     work += QUIET_US
                     continue
                 row, size = (_refusal(part), 0) if is_refused else self._examine(topic, part, left - total, total == 0)
-                total += size
+                total = self._read_bytes = total + size
                 work += EXAMINE_US + READ_US + size * SLICE_US // SLICE_BYTES if size else EXAMINE_US
                 if not self._incremental or _has_changed(part, row):
                     rows.append(row)

@@ -43,6 +43,7 @@ class UpkeepService(NodeService):
             state=lambda: view.state,
             consumed=self._consumed.ask,
             queued_files=lambda: data.background.queued,
+            memory=broker.memory,
         )
 
     def serve_peers(self) -> None:

@@ -8,7 +8,7 @@ from nebula.broker.calls.declaration import LEADER_TERM, READ_ONLY, peer_call
 from nebula.broker.kafka.calls import APPEND_ERRORS
 from nebula.broker.schedules.types import SteeringStep
 from nebula.levels import DEFAULT_LETTERS
-from nebula.model import GroupID, NotLeading, Offset
+from nebula.model import GroupID, InvalidBatch, NotLeading, Offset
 from nebula.records.job_selection import JobRange
 
 
@@ -23,7 +23,7 @@ class RetryScan(NamedTuple):
     """The end of the partition."""
 
 
-@peer_call("scan_retries", READ_ONLY, NotLeading, timeout_s=5.0)
+@peer_call("scan_retries", READ_ONLY, NotLeading, InvalidBatch, timeout_s=5.0)
 def scan_retries(group: GroupID, first: Offset, jobs: list[JobRange] | None, /) -> RetryScan:
     """Read some batches of a retry topic or of its schedule topic. None selects the retries of all jobs."""
 

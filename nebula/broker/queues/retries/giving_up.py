@@ -16,7 +16,7 @@ from twisted.python.failure import Failure
 from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.change_refusals import ClusterChangeRefused, NotCaughtUp
 from nebula.broker.control.view import ClusterView
-from nebula.broker.queues.dead_letters import DeadLetters, GivenUpJob, read_copies
+from nebula.broker.queues.dead_letters import DeadLetters, GivenUpJob
 from nebula.broker.queues.letter_topics import LetterTarget
 from nebula.broker.queues.retries.calls import give_up_due, give_up_scheduled
 from nebula.broker.replicas.replica_manager import Replicas
@@ -85,10 +85,11 @@ class RetryLetters:
         replica = self._replicas.by_name.get(TopicPartition(retry_topic(group), partition))
         if replica is None or not replica.serving:
             raise NotLeading("an election is in progress")
-        if not (copies := await read_copies(replica, offsets[0], offsets[-1] + 1)):
-            raise NotLeading(f"{replica.name} cannot be read")
-        await self._write(group, partition, [copies[each] for each in offsets if each in copies])
-        return sum(map(max(copies).__ge__, offsets))
+        async with self._letters.copies(replica, offsets[0], offsets[-1] + 1) as copies:
+            if not copies:
+                raise NotLeading(f"{replica.name} cannot be read")
+            await self._write(group, partition, [copies[each] for each in offsets if each in copies])
+            return sum(map(max(copies).__ge__, offsets))
 
     async def _write(self, group: str, partition: int, records: Sequence[Record]) -> None:
         """:raises NotLeading: the call should be repeated."""

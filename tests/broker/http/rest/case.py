@@ -70,6 +70,7 @@ class RestCase(SynchronousTestCase):
             topics=broker.topics,
             transactions=broker.transactions,
             schemas=broker.schemas,
+            memory=broker.decoded,
         )
         self.schedules = Schedules(delivery, node.replicas, broker.authorizer, node.peer_calls, broker.turns)
         self.schedules.serve_peers()

@@ -10,7 +10,7 @@ from twisted.internet.defer import Deferred, maybeDeferred, succeed
 
 from nebula.broker.admin.console_users import CredentialsRequired
 from nebula.broker.admin.source import EVENTS, RecordRequestRefused
-from nebula.broker.http.rest import records, table_process
+from nebula.broker.http.rest import reading, records, table_process
 from nebula.cluster.access.quotas import AlterQuotas
 from nebula.cluster.commands import AddPartitions, CreateTopic, DeleteTopic
 from nebula.model import NebulaError
@@ -60,7 +60,8 @@ class RangeTests(ReadingCase):
 
     def test_a_range_ends_where_the_topic_ended(self):
         """If this failed, a download of a busy topic would never end, or lose records between two pieces."""
-        self.patch(records, "CHUNK_BYTES", 1)
+        for module in (records, reading):
+            self.patch(module, "CHUNK_BYTES", 1)
         append(self.node, "orders", b"d")
         reply = self.reply(GET)
         append(self.node, "orders", b"e")
@@ -179,7 +180,7 @@ class StreamTests(ReadingCase):
             self.values(self.reply(f"{GET}?from=earliest&limit=2", accept=EVENTS, last_event_id=ids[-1])), "cx"
         )
         self.assertEqual(self.values(self.reply(GET, last_event_id=ids[-1])), "abcx")
-        self.patch(records, "MAX_PARTITIONS_WITH_EVENT_IDS", 1)
+        self.patch(reading, "MAX_PARTITIONS_WITH_EVENT_IDS", 1)
         wide = self.body_of(self.reply(f"{GET}?from=earliest&limit=2&topic_tag=false", accept=EVENTS))
         self.assertEqual(re.findall(b"^id: (.*)", wide, re.M)[:2], [b"0:0,1:0", b"0:2,1:0"])
 
@@ -252,7 +253,8 @@ class TableTests(ReadingCase):
     def test_types_hold_all_records(self):
         """If this failed, a late record would be truncated, or a table would fail after its status was sent."""
         self.node.create("t")
-        self.patch(records, "CHUNK_BYTES", 1)
+        for module in (records, reading):
+            self.patch(module, "CHUNK_BYTES", 1)
         for value in b'{"n": 1}', b'{"n": 1.5}', b"=text":
             append(self.node, "t", value)
         self.assertIn(b'"n"', self.body_of(self.reply("GET /topics/t/records?format=csv&from=latest")))
