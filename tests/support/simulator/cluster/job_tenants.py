@@ -4,14 +4,12 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Sequence
-from dataclasses import replace
 from typing import Any
 
 from nebula.wire.queue_restrictions import FAIR_KEYS, MAX_RUNNING_PER_KEY
 from tests.support.simulator.cluster.faults import heal
 from tests.support.simulator.cluster.job_limits import most_running
 from tests.support.simulator.cluster.jobs import (
-    ACKNOWLEDGEMENT_S,
     QUEUES,
     CeleryWorker,
     JobCluster,
@@ -53,12 +51,10 @@ class TenantCluster(JobCluster):
         return job, value
 
     def most_per_tenant(self) -> int:
-        """The most runs of one tenant at any one time.
-        A worker returns a job that outlasts `stop_timeout`, and cancels its handler only after leaving the group."""
+        """The most runs of one tenant at any one time."""
         by_tenant = defaultdict[str, list[Run]](list)
         for run in self.runs:
-            ended = max(run.began, run.ended - ACKNOWLEDGEMENT_S) if run.outcome == "cancelled" else run.ended
-            by_tenant[self.tenant_of[run.job]].append(replace(run, ended=ended))
+            by_tenant[self.tenant_of[run.job]].append(run)
         return max(map(most_running, by_tenant.values()))
 
     def check_turns(self) -> None:

@@ -112,13 +112,16 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
 
     def lose_locks(self, jobs: list[QueueJob]) -> None:
         """Tell the handlers of started jobs that other workers have them now."""
-        for job in jobs:
-            job.lose_lock()
         first = jobs[0].message
         self._cluster.environment.warn(
             f"this worker of group {self.group!r} has lost the locks of {format_count(len(jobs), 'running job')}, "
             f"starting with {first.topic}-{first.partition}, offset {first.offset}. Other workers can start them again"
         )
+        self._cancel_attempts(jobs)
+
+    def _cancel_attempts(self, jobs: list[QueueJob]) -> None:
+        for job in jobs:
+            job.lose_lock()
         notify, self.on_lost_lock = self.on_lost_lock, None
         if notify is not None:
             notify()
@@ -268,8 +271,7 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
         fetcher.settle(jobs)
 
     def _interrupt(self, jobs: list[QueueJob]) -> None:
-        for job in jobs:
-            job.lose_lock()
+        self._cancel_attempts(jobs)
         self.fetcher.settle(jobs)
         self.fetcher.pump_soon()
 
