@@ -49,6 +49,8 @@ UNREAD_RETENTION: Level = TENTH
 """On every node, the retention that nobody has set keeps unread records and dead letters."""
 FAIR_QUEUES: Level = TENTH
 """The group configs that let keys take turns and limit their running jobs, and the peer call for that limit."""
+SCHEDULE_LOOKUP: Level = TENTH
+"""The peer call that finds a pending schedule by its ID."""
 JOB_KEYS: Level = TENTH
 """Jobs are counted and selected by their keys, and those that wait in a queue's partitions can be discarded."""
 

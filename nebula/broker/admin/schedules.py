@@ -34,4 +34,8 @@ class ScheduleHandlers:
             status = await self._schedules.status(name, count, reader, is_recurring)
         except UnknownTopic:
             raise no_topic(name, self._snapshot) from None
-        return {"status": {**status, "next": [row for row in status["next"] if wanted in row["id"]][:LISTED_SCHEDULES]}}
+        rows = [row for row in status["next"] if wanted in row["id"]][:LISTED_SCHEDULES]
+        if wanted and status["next"] and all(row["id"] != wanted for row in rows):
+            found = await self._schedules.find(name, wanted, reader)
+            rows = [row for row in found if row["cron"] or row["every_ms"] or not is_recurring] + rows
+        return {"status": {**status, "next": rows[:LISTED_SCHEDULES]}}

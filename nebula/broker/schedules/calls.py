@@ -7,10 +7,17 @@ from typing import Literal
 from nebula.broker.calls.declaration import LEADER_TERM, READ_ONLY, peer_call
 from nebula.broker.control.calls import ControllerUnreachable
 from nebula.broker.kafka.calls import APPEND_ERRORS
-from nebula.broker.schedules.types import RecentDeliveries, RetryAction, RetryCount, ScheduleStatus, SteeringStep
+from nebula.broker.schedules.types import (
+    ListedSchedule,
+    RecentDeliveries,
+    RetryAction,
+    RetryCount,
+    ScheduleStatus,
+    SteeringStep,
+)
 from nebula.cluster.producers import ProducerError
 from nebula.cluster.transactions import TransactionRefused
-from nebula.levels import JOB_KEYS
+from nebula.levels import JOB_KEYS, SCHEDULE_LOOKUP
 from nebula.model import NotLeading, Offset
 from nebula.records.job_selection import JobSelection, UnkeyedSelection
 
@@ -44,6 +51,11 @@ def get_schedule_status(topic: str, count: int, /) -> ScheduleStatus:
 @peer_call("schedule_rules", READ_ONLY, NotLeading, timeout_s=CALL_S)
 def get_schedule_rules(topic: str, count: int, /) -> ScheduleStatus:
     """The status of a schedule topic that the receiver leads, with its next `count` recurring schedules."""
+
+
+@peer_call("find_schedule", READ_ONLY, NotLeading, since=SCHEDULE_LOOKUP, timeout_s=CALL_S)
+def find_schedule(topic: str, schedule_id: str, /) -> list[ListedSchedule]:
+    """The pending schedule with this ID, or none, in a schedule topic that the receiver leads."""
 
 
 @peer_call("schedule_deliveries", READ_ONLY, NotLeading, timeout_s=CALL_S)

@@ -252,10 +252,13 @@ class ScheduleIndex:
         digest = digest_of(schedule_id)
         return digest in self._tables[digest % TABLE_COUNT]
 
+    def pending_entry(self, schedule_id: bytes) -> Entry | None:
+        digest = digest_of(schedule_id)
+        return self._tables[digest % TABLE_COUNT].get(digest)
+
     def pending_offset(self, schedule_id: bytes) -> Offset | None:
         """The offset of a pending schedule's record."""
-        digest = digest_of(schedule_id)
-        entry = self._tables[digest % TABLE_COUNT].get(digest)
+        entry = self.pending_entry(schedule_id)
         return None if entry is None else offset_of(entry)
 
     def is_current(self, entry: Entry) -> bool:

@@ -497,10 +497,16 @@ class Scheduler:
         if not self.loaded:
             return []
         entries = await self._first_recurring(count) if recurring else self.first_entries(count)
-        reader, rows = (
-            ScheduleReader(self.replica, ScheduleIndex(0), self._turns, self._calls.memory),
-            list[ListedSchedule](),
-        )
+        return await self._read_listed(entries, recurring)
+
+    async def find(self, schedule_id: str) -> list[ListedSchedule]:
+        """The pending schedule with this ID, or none."""
+        entry = self.index.pending_entry(schedule_id.encode()) if self.loaded else None
+        return [] if entry is None else await self._read_listed([entry], recurring=False)
+
+    async def _read_listed(self, entries: list[Entry], recurring: bool) -> list[ListedSchedule]:
+        reader = ScheduleReader(self.replica, ScheduleIndex(0), self._turns, self._calls.memory)
+        rows: list[ListedSchedule] = []
         while entries:
             found = await reader.records(entries, MAX_BYTES, 0)
             entries = entries[len(found) :]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import partial
+from typing import TypeVar
 
 from twisted.internet.defer import Deferred, gatherResults
 
@@ -27,6 +28,7 @@ from nebula.broker.process.turns import Turns
 from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.schedules.calls import (
     count_retry_errors,
+    find_schedule,
     get_recent_deliveries,
     get_schedule_rules,
     get_schedule_status,
@@ -36,13 +38,15 @@ from nebula.broker.schedules.calls import (
 from nebula.broker.schedules.scheduler import Scheduler, unknown_status
 from nebula.broker.schedules.steering import RetrySteering
 from nebula.broker.schedules.transactions import TransactionCalls
-from nebula.broker.schedules.types import RecentDeliveries, ScheduleStatus
+from nebula.broker.schedules.types import ListedSchedule, RecentDeliveries, ScheduleStatus
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.errors.words import format_count, format_duration
+from nebula.levels import SCHEDULE_LOOKUP
 from nebula.model import DecodeError, NebulaError, NotLeading, TopicPartition
 from nebula.records.job_selection import JobSelection
 from nebula.records.schedules import schedule_topic, target_of
 
+T = TypeVar("T")
 MAX_LISTED = 1000
 """The maximum number of schedules in a status."""
 CALLS_AT_ONCE = 50
@@ -69,6 +73,7 @@ class Schedules(NodeService, ClusterListener):
         self._delivery.serve_peers(self._calls)
         get_schedule_status.serve(self._calls, self._local_status)
         get_schedule_rules.serve(self._calls, partial(self._local_status, recurring=True))
+        find_schedule.serve(self._calls, lambda name, schedule_id: self._require_scheduler(name).find(schedule_id))
         get_recent_deliveries.serve(self._calls, lambda name, after: self._require_scheduler(name).deliveries(after))
         count_retry_errors.serve(self._calls, lambda name: self.steering(name).counts())
         steer_keyed_retries.serve(self._calls, lambda name, *step: self.steering(name).step(*step))
@@ -115,12 +120,12 @@ class Schedules(NodeService, ClusterListener):
         scheduler = self._require_scheduler(name)
         return await scheduler.current_status(min(count, MAX_LISTED), recurring)
 
-    async def _ask_leader(self, target: str, call: PeerCall[[str, int], R], number: int) -> R:
+    async def _ask_leader(self, target: str, call: PeerCall[[str, T], R], argument: T) -> R:
         name = schedule_topic(target)
         topic = self._cluster.state.topics.schedules_of(target)
         if topic is None:
             raise UnknownTopic(f"there is no topic {name!r}")
-        return await self._cluster.ask_leader(topic.partitions[0].group, call, name, number)
+        return await self._cluster.ask_leader(topic.partitions[0].group, call, name, argument)
 
     async def _status(self, target: str, count: int, recurring: bool = False) -> ScheduleStatus:
         try:
@@ -157,6 +162,13 @@ class Schedules(NodeService, ClusterListener):
         if self._cluster.topic(target) is None:
             raise UnknownTopic(f"there is no topic {target!r}")
         return {**unknown_status(target, "running", ""), "pending": 0, "due": 0, "late_s": 0.0}
+
+    async def find(self, target: str, schedule_id: str, reader: Caller) -> list[ListedSchedule]:
+        """The pending schedule with this ID, or none. :raises CallRefused: the reader may not read the topic."""
+        self._authorizer.require(reader, Operation.READ, Resource.TOPIC, target)
+        if not self._cluster.finalized(SCHEDULE_LOOKUP):
+            return []
+        return await self._ask_leader(target, find_schedule, schedule_id)
 
     def operations(self) -> Iterator[AdminOperation]:
         yield AdminReport("scheduled/all", ReportAcl.BY_CONTENT, self._report_all)

@@ -17,6 +17,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.backup import schedule_cut
 from nebula.backup.cluster_access import ClusterAccess
+from nebula.broker.admin import schedules as schedule_handlers
 from nebula.broker.control import creation
 from nebula.broker.security.trust.certificate_files import trusting_context
 from nebula.broker.security.trust.client_trust import client_authorities
@@ -123,7 +124,8 @@ class PermissionTests(SynchronousTestCase):
         for name, count in (("writer", 0), ("reader", 1)):
             listed = http(broker, "GET", "/topics/jobs/schedules", None, name, tls)[1]
             self.assertEqual(len(listed["next"]), count)
-            self.assertEqual(http(broker, "GET", "/api/schedules/jobs", None, name, tls)[1]["status"], listed)
+            for path in "/api/schedules/jobs", "/api/schedules/jobs?q=a":
+                self.assertEqual(http(broker, "GET", path, None, name, tls)[1]["status"], listed)
         other.create_topic("other", 1)
         for path in ("scheduled/next/jobs/9", "scheduled/deliveries/jobs/0"):
             self.assertEqual(list(ClusterAccess(other).topic_report("other", path)), ["error"])
@@ -252,6 +254,15 @@ class ScheduleTopicTests(ScheduleTopicCase):
         admin.delete_topic("jobs")
         self.assertRaises(DeliveryError, self.client.publish, "jobs", "k", "late", at=HOUR, timeout=0.5)
         self.assertNotIn("jobs", admin.topics())
+
+    def test_a_schedule_beyond_the_listed_ones(self):
+        """If this failed, the console could not find a schedule that is not among those that are due first."""
+        self.patch(schedule_handlers, "MAX_LISTED", 1)
+        for hours, name in enumerate(("first", "second"), 1):
+            self.client.publish("jobs", "k", "v", at=hours * HOUR, schedule_id=name)
+        for query, found in {"second": ["second"], "s": ["first"], "third": [], "%ff": []}.items():
+            rows = http(self.broker, "GET", f"/api/schedules/jobs?q={query}")[1]["status"]["next"]
+            self.assertEqual([row["id"] for row in rows], found)
 
     def test_http(self):
         """If this failed, a script could not schedule, replace, list or cancel records,

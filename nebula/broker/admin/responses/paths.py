@@ -104,7 +104,10 @@ class ApiDetailPages(TypedDict):
     topics: ItemResponse[TopicResponse]
     schedules: Annotated[
         ItemResponse[TopicSchedulesResponse],
-        {"q": "only those of the next 1,000 schedules whose ID contains this", "recurring": "`1` lists only rules"},
+        {
+            "q": "only the schedule with this ID, and those of the next 1,000 whose ID contains it",
+            "recurring": "`1` lists only rules",
+        },
     ]
     tiers: ItemResponse[TieredTopicResponse]
     groups: Annotated[

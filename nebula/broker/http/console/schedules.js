@@ -11,7 +11,7 @@ import { Ask, Choice, Command, Copy, HealthProblems, List, State, Table, TopicTa
 const SIGNS = { running: "ok", late: "warn", failing: "bad", paused: "note", loading: "warn", unavailable: "bad" };
 /** Seconds of lateness from which a running topic is shown as late. */
 const LATE_S = 5;
-/** The schedules among which the node looks for an ID. */
+/** The schedules among which the node looks for a part of an ID. */
 const SEARCHED = 1000;
 
 /** @param {any} row */
@@ -62,8 +62,7 @@ export function TopicSchedules({ name, writes }) {
       <div class="fact"><dt>Due</dt><dd>${count(topic.due)}</dd>${topic.due > 0 && html`<dd class="more">late by up to ${span(topic.late_s)}</dd>`}</div></dl>
     <div class="row" style="margin-bottom:8px"><input type="search" aria-label="ID contains" placeholder="ID contains" value=${query.q || ""} onInput=${(e) => ask({ q: e.target.value })} />
       <${Choice} on=${!!query.recurring} change=${(on) => ask({ recurring: on ? 1 : null })}>Only recurring</${Choice}></div>
-    ${query.q && topic.pending > SEARCHED && html`<p class="row soft" style="margin-bottom:8px"><span>This covers the first ${count(SEARCHED)}. <a href=${to(["topics", `__schedules.${name}`], { key: query.q })}>Search the whole log</a>, which also has delivered ones.</span>
-      ${writes && html`<button type="button" onClick=${() => setCancelling(query.q)}>Cancel the one with this ID…</button>`}</p>`}
+    ${query.q && topic.pending > SEARCHED && html`<p class="soft" style="margin-bottom:8px">A whole ID is found among all schedules, and a part of one among the first ${count(SEARCHED)}. You can also <a href=${to(["topics", `__schedules.${name}`], { key: query.q })}>search the log</a>, which has delivered ones too.</p>`}
     ${cancelling != null && html`<${Ask} title=${`Cancel ${cancelling}`} name="schedule-cancel" press="Cancel the schedule" grave body=${{ topic: name, id: cancelling }} close=${() => setCancelling(null)} />`}
     ${topic.next.length > 0 ? html`<${Table} caption=${`Schedules of ${name}`} rows=${topic.next} id=${(row) => row.offset} columns=${[
         { key: "id", name: "ID", show: (row) => html`<a class="name" href=${link(row)}>${row.id}</a>` },

@@ -390,6 +390,16 @@ class WorkflowTests(BrowserTestCase):
         self.tab.press("Cancel inspect")
         self.tab.press("Cancel the schedule")
         self.tab.wait_for("No schedule matches")
+        for number in range(1100):
+            at = timedelta(days=2, minutes=number)
+            self.client.publish_later("rooms", "r1", "air", at=at, schedule_id=f"air-{number}")
+        self.client.flush()
+        self.tab.go("#/schedules/rooms?q=air-1099")
+        self.tab.wait_for("These are 1 of 1,101 schedules")
+        self.tab.check_view("schedules-far")
+        self.tab.press("Cancel air-1099")
+        self.tab.press("Cancel the schedule")
+        self.tab.wait_for("No schedule matches")
 
     def test_configs(self) -> None:
         """If this fails, retention is hard to find among the configs,
