@@ -5,16 +5,19 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Callable, Sequence
+from functools import partial
 
 from attrs import define
 from twisted.internet.defer import Deferred
 
+from nebula.broker.calls.retries import retried
+from nebula.broker.control.change_refusals import UnknownTopic
 from nebula.broker.control.creation import TopicCreation
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.apis.produce import validate_produced_batch
 from nebula.broker.kafka.calls import publish_batch
 from nebula.broker.kafka.schema_topic import SchemaTopic
-from nebula.broker.process.clock import Clock, pause
+from nebula.broker.process.clock import Clock
 from nebula.broker.replicas.commit_budget import CommitBudget
 from nebula.broker.replicas.internal_producer import InternalProducer
 from nebula.broker.replicas.replica_manager import Replicas
@@ -26,9 +29,8 @@ from nebula.records.batch_memory import RELAYED, check_batch_size
 from nebula.records.partitioner import partition_of
 from nebula.records.record import HeaderPair, build_batch
 
-ATTEMPTS = 100
-PAUSE = 0.1
-"""Seconds between attempts to find a leader. A write fails after ten seconds without one."""
+TIMEOUT_S = 10.0
+"""How long a write is repeated after its first refusal."""
 
 
 class PublishFailed(NebulaError):
@@ -72,26 +74,26 @@ class InProcessPublisher:
 
     async def _publish(self, topic: str, key: bytes | None, batch: bytearray, partition: int | None) -> dict[str, int]:
         check_batch_size(len(batch), RELAYED)
-        error: Exception | None = None
-        for _ in range(ATTEMPTS):
-            known = self._cluster.topic(topic)
-            if known is not None:
-                index = self._partition(len(known.partitions), key) if partition is None else partition
-                group = known.partitions[index].group
-                await self._producer.wait_for_budget(len(batch), [group])
-                try:
-                    with self._producer.reserving(len(batch), group):
-                        return await self._send(known, topic, index, batch)
-                except InvalidBatch:
-                    raise  # it would be refused again
-                except NebulaError as refused:
-                    error = refused
-            elif self._cluster.state.nodes:
-                error = await self._topics.first_use(topic) or error
-            await pause(self._reactor, PAUSE)
-        raise PublishFailed(
-            f"NEB-2302 no leader accepted the record for {topic} in time; last error: {error}"
-        ) from error
+        attempt = partial(self._attempt, topic, key, batch, partition)
+        try:
+            return await retried(self._reactor, attempt, _is_transient, TIMEOUT_S)
+        except NebulaError as error:
+            if not _is_transient(error):
+                raise
+            raise PublishFailed(
+                f"NEB-2302 no leader accepted the record for {topic} in time; last error: {error}"
+            ) from error
+
+    async def _attempt(self, topic: str, key: bytes | None, batch: bytearray, partition: int | None) -> dict[str, int]:
+        known = self._cluster.topic(topic)
+        if known is None:
+            refusal = await self._topics.first_use(topic) if self._cluster.state.nodes else None
+            raise refusal or UnknownTopic(f"there is no topic {topic!r}")
+        index = self._partition(len(known.partitions), key) if partition is None else partition
+        group = known.partitions[index].group
+        await self._producer.wait_for_budget(len(batch), [group])
+        with self._producer.reserving(len(batch), group):
+            return await self._send(known, topic, index, batch)
 
     def _partition(self, count: int, key: bytes | None) -> int:
         if key is not None:
@@ -131,6 +133,10 @@ class InProcessPublisher:
         if admission.schema_parts:
             self._schemas.check(tp.topic, admission.schema_parts, records)
         return records, header
+
+
+def _is_transient(error: Exception) -> bool:
+    return isinstance(error, NebulaError) and not isinstance(error, InvalidBatch)
 
 
 def _as_bytes(value: str | bytes | None, what: str) -> bytes | None:
