@@ -89,7 +89,9 @@ class NodeCase(CommandCase):
         self.address, self.client, self.place = self.broker.bootstrap, self.broker.client(), self.folder / "kept"
         # A restore point is named by its second, so each one gets another.
         writer, times = making.BackupWriter, (datetime.now(UTC) + timedelta(seconds=n) for n in range(-30, 0))
-        self.patch(procedures, "BackupWriter", lambda cluster, place, _now: writer(cluster, place, next(times)))
+        self.patch(
+            procedures, "BackupWriter", lambda cluster, place, _now, **how: writer(cluster, place, next(times), **how)
+        )
         self.client.create_topic("orders", 1)
         self.client.publish("orders", None, "first")
 
