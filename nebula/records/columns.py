@@ -77,6 +77,10 @@ class RecordColumns:
         )
         return Record(self.offsets[row], self.timestamps[row], self.keys[row], self.values[row], headers)
 
+    def key_record(self, row: int) -> Record:
+        """A record without its value and its headers."""
+        return Record(self.offsets[row], self.timestamps[row], self.keys[row], None, ())
+
     def fields(self) -> tuple[Iterable[Any], ...]:
         """The columns of all records, in the order of `Record`'s fields."""
         headers: Iterable[Any] = repeat(())
@@ -115,9 +119,12 @@ def records_between(chunks: Iterable[Buffer], first: Offset, end: Offset) -> Ite
                     yield from records_at(memoryview(chunk)[at : at + header.size], header, offsets)
 
 
-def records_at(batch: memoryview, header: Header, offsets: Sequence[Offset]) -> Iterator[Record]:
+def records_at(
+    batch: memoryview, header: Header, offsets: Sequence[Offset], only_keys: bool = False
+) -> Iterator[Record]:
     """The records of a batch that have these offsets, which are sorted.
 
+    :param only_keys: whether their values and headers may be left out.
     :raises InvalidBatch: the batch cannot be decoded.
     """
     if header.count == 1:
@@ -128,6 +135,5 @@ def records_at(batch: memoryview, header: Header, offsets: Sequence[Offset]) -> 
         wanted = set(offsets)
         return (record for record in read_records(uncompressed) if record.offset in wanted)
     rows = ((bisect_left(columns.offsets, offset), offset) for offset in offsets)
-    return (
-        columns.record(row) for row, offset in rows if row < len(columns.offsets) and columns.offsets[row] == offset
-    )
+    record = columns.key_record if only_keys else columns.record
+    return (record(row) for row, offset in rows if row < len(columns.offsets) and columns.offsets[row] == offset)

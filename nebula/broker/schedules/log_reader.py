@@ -206,7 +206,7 @@ class ScheduleReader:
         """The compression of the batch that has an entry's record."""
         return next((header.codec for header in self._replica.log.headers_from(offset_of(entry))), 0)
 
-    def in_order(self, entries: Sequence[Entry]) -> Iterator[tuple[Entry, Record | None, int]]:
+    def in_order(self, entries: Sequence[Entry], only_keys: bool) -> Iterator[tuple[Entry, Record | None, int]]:
         """Each of these entries, whose offsets ascend, with its record and the cost of reading that."""
         done = 0
         while done < len(entries):
@@ -222,7 +222,7 @@ class ScheduleReader:
                 if end > done:
                     self._verify(chunk, at, header)
                     wanted = {offset_of(each): each for each in entries[done:end]}
-                    for record in records_at(memoryview(chunk)[at : at + header.size], header, list(wanted)):
+                    for record in records_at(memoryview(chunk)[at : at + header.size], header, list(wanted), only_keys):
                         yield wanted.pop(record.offset), record, cost
                         cost = DECODE_COST
                     yield from ((each, None, LOOKUP_COST) for each in wanted.values())

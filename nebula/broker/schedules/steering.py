@@ -16,7 +16,9 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import NamedTuple, TypeVar
+from dataclasses import dataclass
+from functools import cached_property
+from typing import TypeVar
 
 from twisted.internet.defer import DeferredLock
 
@@ -34,7 +36,7 @@ from nebula.records.batch import read_header
 from nebula.records.job_selection import ALL_JOBS, JobId, JobSelection
 from nebula.records.record import Record, build_batch, record_size
 from nebula.records.retries import RetryState, brought_forward, retry_topic
-from nebula.records.schedules import KEY, Schedule
+from nebula.records.schedules import Schedule
 from nebula.storage import CorruptLog
 
 T = TypeVar("T")
@@ -50,11 +52,24 @@ RETRY_COST = 40
 """The work of decoding a retry, in the units of `Pace`."""
 
 
-class WaitingRetry(NamedTuple):
+@dataclass
+class WaitingRetry:
+    """A retry's record, which is decoded as far as it is used."""
+
     entry: Entry
     record: Record
-    schedule: Schedule
-    state: RetryState
+
+    @cached_property
+    def schedule(self) -> Schedule:
+        """:raises InvalidBatch: the record is no schedule."""
+        return Schedule.of(self.record)
+
+    @cached_property
+    def state(self) -> RetryState:
+        """:raises InvalidBatch: the record is no retry."""
+        if (state := RetryState.of(self.record.headers)) is None:
+            raise InvalidBatch("the record lacks the headers of a retry")
+        return state
 
 
 SaveRetries = Callable[[list[WaitingRetry]], Awaitable[None]]
@@ -123,17 +138,20 @@ class RetrySteering:
         self, action: RetryAction, selection: JobSelection, start: Offset, end: Offset, save: SaveRetries | None = None
     ) -> SteeringStep:
         await self._wait_for_index(self._replica.end.offset)
-        is_candidate = self._index.labels.filter(selection)
-        entries = await self._in_log_order(start, end, is_candidate)
+        labels = self._index.labels
+        # A tombstone needs only the key. That suffices if the labels tell which retries are selected.
+        only_keys = action == "discard" and save is None and labels.count(selection, self._index.pending) is not None
+        entries = await self._in_log_order(start, end, labels.filter(selection))
         after = offset_of(entries[-1]) + 1 if len(entries) == STEP_RETRIES else end
         until, count, size, batch = self._clock.seconds() + STEP_S, 0, 0, list[WaitingRetry]()
-        async for offset, retry in self._read(entries, selection):
+        async for offset, retry in self._read(entries, None if only_keys else selection):
             if retry is not None:
-                if len(batch) == BATCH_RETRIES or size + record_size(retry.record) > BATCH_BYTES:
+                nbytes = record_size(retry.record)
+                if len(batch) == BATCH_RETRIES or size + nbytes > BATCH_BYTES:
                     count += await self._apply(action, batch, save)
                     size, batch = 0, []
                 batch.append(retry)
-                size += record_size(retry.record)
+                size += nbytes
             if self._clock.seconds() >= until:
                 after = offset + 1
                 break
@@ -180,14 +198,20 @@ class RetrySteering:
                 await pace.rest()
 
     async def _read(
-        self, entries: Sequence[Entry], selection: JobSelection
+        self, entries: Sequence[Entry], selection: JobSelection | None
     ) -> AsyncIterator[tuple[Offset, WaitingRetry | None]]:
-        """The offset of each entry, which must ascend, and its retry if that is selected."""
+        """The offset of each entry, which must ascend, and its retry if that is selected.
+        Without a selection, all are selected, and their records have only their keys."""
         pace = Pace(self._turns)
+        decode_cost = 0 if selection is None else RETRY_COST + len(selection.ranges or ()) // 10
         try:
-            for entry, record, cost in self._scheduler.read_in_order(entries):
-                yield offset_of(entry), record and _selected(entry, record, selection)
-                if pace.spend(cost + RETRY_COST + len(selection.ranges or ()) // 10):
+            for entry, record, cost in self._scheduler.read_in_order(entries, selection is None):
+                retry = record and WaitingRetry(entry, record)
+                yield (
+                    offset_of(entry),
+                    retry if retry and (selection is None or _is_selected(retry, selection)) else None,
+                )
+                if pace.spend(cost + decode_cost):
                     await pace.rest()
         except (CorruptLog, OSError) as error:
             self._replica.read_failed(error)
@@ -222,9 +246,9 @@ class RetrySteering:
         if action == "discard":
             return [(each.record.key, None, (), now_ms) for each in retries]
         return [
-            (record.key, record.value, brought_forward(record.headers, state, now_ms), now_ms)
-            for entry, record, _schedule, state in retries
-            if due_of(entry) > now_ms
+            (each.record.key, each.record.value, brought_forward(each.record.headers, each.state, now_ms), now_ms)
+            for each in retries
+            if due_of(each.entry) > now_ms
         ]
 
 
@@ -245,11 +269,9 @@ async def ask_for_step(
     return await cluster.ask_leader(raft_group, steer_keyed_retries, topic.name, action, jobs, start, end)
 
 
-def _selected(entry: Entry, record: Record, selection: JobSelection) -> WaitingRetry | None:
-    """Decode a retry. Any other schedule is never selected: the topic may be a user's own."""
-    state = RetryState.of(record.headers)
-    if state is not None and selection.has(JobId(*state[:3]), state.error, dict(record.headers).get(KEY)):
-        with suppress(InvalidBatch):
-            if (schedule := Schedule.of(record)).rule is None:
-                return WaitingRetry(entry, record, schedule, state)
-    return None
+def _is_selected(retry: WaitingRetry, selection: JobSelection) -> bool:
+    """Whether a record is a selected retry. Any other schedule is never selected: the topic may be a user's own."""
+    with suppress(InvalidBatch):
+        state, schedule = retry.state, retry.schedule
+        return schedule.rule is None and selection.has(JobId(*state[:3]), state.error, schedule.key)
+    return False

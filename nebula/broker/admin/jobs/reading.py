@@ -158,7 +158,7 @@ class JobReader:
         """The offsets that are read of a part, in order, each with its job if that is selected."""
         if part.topic == schedule_topic(retry_topic(query.group)):
             async for offset, retry in self._schedules.steering(part.topic).scan(query.jobs, start):
-                yield offset, retry and _stored_retry(retry)
+                yield offset, None if retry is None else _stored_retry(retry)
             return
         replica, end, pace = self.led_replica(part.topic, part.partition), UNBOUNDED, Pace(self._turns)
         resent = ResendProgress(*part.commit, query.group) if part.commit and part.state == "dead" else None
@@ -262,7 +262,7 @@ def job_of_record(record: Record, tp: tuple[str, int], span: JobSpan, is_retry: 
 
 
 def _stored_retry(retry: WaitingRetry) -> FoundJob:
-    _entry, record, schedule, state = retry
+    record, schedule, state = retry.record, retry.schedule, retry.state
     delivered = record._replace(key=schedule.key, value=schedule.value)
     return _retried_job(delivered, state, JobSpan(record.offset, record.offset + 1, state.attempts, schedule.due_ms))
 

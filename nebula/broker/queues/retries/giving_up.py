@@ -74,7 +74,7 @@ class RetryLetters:
         async def save(retries: list[WaitingRetry]) -> None:
             copies = [
                 record._replace(key=schedule.key, value=schedule.value, headers=tuple(schedule.headers))
-                for _entry, record, schedule, _state in retries
+                for record, schedule in ((each.record, each.schedule) for each in retries)
             ]
             await self._write(group, 0, copies)
 
