@@ -4,6 +4,10 @@
 
 The config `UNRECONCILED` stops deliveries and compaction meanwhile. Its value has all that `reconcile` needs,
 so an interrupted run can be repeated, also after producers have written to the target.
+
+A record can be scheduled again for the schedule topic's `min.compaction.lag.ms` after its delivery, and named for its
+`delete.retention.ms`. If the schedule topic's copy is behind, it lacks the latest schedules and cancellations, and
+repeats records that the target has already deleted.
 """
 
 from __future__ import annotations

@@ -10,8 +10,7 @@ by a function without a body:
     is_replica_blank.serve(peer_calls, handler)
     is_blank = await peer_calls.ask(node, is_replica_blank, group)
 
-The type checker compares both ends with the declaration,
-and the manual's page "Calls between nodes" is generated from it.
+The type checker compares both ends with the declaration.
 
 Rules that must not be broken:
 

@@ -1,4 +1,8 @@
-"""Creates retry topics, adopts those that workers of 0.6.0 have created, and keeps them in step with their groups."""
+"""Creates retry topics, adopts those that workers of 0.6.0 have created, and keeps them in step with their groups.
+
+A retry topic has a partition for each topic of its group, up to 32, and the highest `max.message.bytes`. Finished
+retries are deleted at the next retention check, except in the last segment.
+"""
 
 from __future__ import annotations
 
