@@ -141,6 +141,8 @@ class DialogTests(BrowserTestCase):
         self.tab.press("Copy as…")
         self.tab.wait_for("| grep -F k1")
         self.keys.press("Escape")
+        self.page.get_by_label("Include aborted and open transactions").check()
+        self.tab.wait_for("Downloads have only committed records.")
         self.tab.go("#/topics/many?key=none&live=1")
         self.tab.wait_for("waiting for new ones")
         self.tab.press("Stop")
