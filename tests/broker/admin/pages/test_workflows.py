@@ -183,12 +183,16 @@ class WorkflowTests(BrowserTestCase):
         self.page.get_by_role("link", name="ConnectionError").click()
         jobs = self.page.get_by_role("table", name="Jobs", exact=True).inner_text()
         self.assertEqual((jobs.count("hooks.example is down"), jobs.count("no customer")), (3, 0))
+        linked = self.page.evaluate("location.hash")
         self.tab.go("#/groups/webhooks")
         self.tab.press("Send back…")
         self.tab.wait_for("15 records would be sent back to retry.webhooks")
         self.tab.press("Send back")
         self.tab.press("Done")
         self.tab.wait_for("None is waiting to be sent back")
+        self.tab.go(linked)
+        self.tab.wait_for("dead 0")
+        self.assertNotIn("hooks.example is down", self.page.locator("main").inner_text())
 
     def start_failing_worker(self, is_up: threading.Event) -> list[int]:
         """Run 40 jobs that fail until `is_up` is set. Returns the list of those that have succeeded."""
