@@ -136,6 +136,10 @@ class JobCommandTests(SynchronousTestCase):
         self.assertEqual(self.work(5), [(4, 1), (5, 1), (7, 1), (9, 1), (11, 1)])
         for line in "--key '' --yes", "--key k --all", "--key k --plan x", "mails-0@1 --state ready":
             self.job("discard", line, 2)
+        self.assertIn("only once", self.job("discard", "--key k --key other", 2))
+        self.assertIn("--state ready", self.job("discard", "--error nothing"))
+        self.client.create_topic("other", 1)
+        self.assertIn("does not read other-0", self.job("discard", "--key k --plan other-0@0:5", 1))
 
     def test_a_large_value(self):
         """If this failed, describing a job would fill the terminal."""

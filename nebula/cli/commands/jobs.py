@@ -43,13 +43,29 @@ DESCRIBED_BYTES = 2000
 HIDDEN = "errors, keys and records are left out: they need read on the topic, and the node setting console_values"
 SLOW = "still working; after an interruption, the command can be repeated"
 
+
+def _only_value(_context: click.Context, _option: click.Parameter, values: tuple[str, ...]) -> str | None:
+    """Refuse a repeated filter, of which click would keep only the last."""
+    if len(values) > 1:
+        raise click.BadParameter("give it only once, and run the command again for the next value")
+    return values[0] if values else None
+
+
 group_argument = click.argument("group", shell_complete=names.groups)
 error_option = click.option(
     "--error",
     metavar="TEXT",
+    multiple=True,
+    callback=_only_value,
     help="Only jobs whose last error contains TEXT. With a leading =, it is the whole error. A leading ~ ignores case.",
 )
-key_option = click.option("--key", metavar="KEY", help="Only jobs with this key, as `nebula job list` shows it.")
+key_option = click.option(
+    "--key",
+    metavar="KEY",
+    multiple=True,
+    callback=_only_value,
+    help="Only jobs with this key, as `nebula job list` shows it.",
+)
 all_groups_option = click.option(
     "--all-groups", is_flag=True, help="Publish to the original topics, even if other groups get the records again."
 )
@@ -311,6 +327,8 @@ def discard(
     if plan.incomplete:
         click.echo(printable(plan.incomplete), err=True)
     status = _conclude(count, ids, yes, "job that can be discarded", "delete them for good")
+    if not count and not ids and key is None and state is None:
+        click.echo("only retrying jobs were selected; add --state ready for those that wait for a worker", err=True)
     if count and not yes and not ids and offsets is None:
         text = ",".join(f"{name}:{end}" for name, end in plan.offsets.items())
         click.echo(f"to leave later jobs alone, also add --plan {text}", err=True)

@@ -171,6 +171,10 @@ class JobActions:
         try:
             return await self._cluster.ask_leader(raft_group, discard_jobs, discard, execute)
         except NotHere as error:
+            rows = (await self._group(request.group))["partitions"]
+            if not any((row["topic"], row["partition"]) == (name, partition) for row in rows):
+                text = f"{request.group} does not read {name}-{partition}."
+                raise BadRequest(text, "Use the plan of this queue's own preview.", 409) from None
             raise LeaderMoving(f"The jobs of {request.group} cannot be discarded: {error}.") from error
 
     async def _skip(self, request: JobRequest, group: DetailedGroupReport, execute: bool) -> int:
