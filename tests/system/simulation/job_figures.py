@@ -79,7 +79,7 @@ class MeasuredCluster(JobCluster):
 
 def failing(jobs, nodes, **options):
     """Twenty jobs of half a second arrive each second, at a worker with 32 handlers."""
-    with (cluster := MeasuredCluster(nodes, 0.5, **options)).running():
+    with (cluster := MeasuredCluster(nodes, 0.5, **options or {"tries": 6})).running():
         CountingWorker(cluster, 32, (MAILS,))
         cluster.run_for(3.0)
         for number in range(0, jobs, 2):
