@@ -17,7 +17,6 @@ class Row(NamedTuple):
     kafka: str
     nebula: str
     reason: str
-    """Why Nebula differs. The manual refers its readers here for that."""
 
 
 class Difference(NamedTuple):
@@ -232,8 +231,8 @@ def with_table(page: str) -> str:
     """Return the page with a table for each area between its two marks."""
     sections = []
     for area in DIFFERENCES:
-        rows = "".join(f"| {row.kafka} | {row.nebula} |\n" for row in area.rows)
-        sections.append(f"### {area.title}\n\n| Kafka | Nebula |\n|---|---|\n{rows}\n")
+        rows = "".join(f"| {' | '.join(row)} |\n" for row in area.rows)
+        sections.append(f"### {area.title}\n\n| Kafka | Nebula | Reason |\n|---|---|---|\n{rows}\n")
     table = f"<!-- differences -->\n{''.join(sections)}<!-- end -->"
     return re.sub(r"<!-- differences -->.*?<!-- end -->", lambda _: table, page, flags=re.DOTALL)
 

@@ -28,4 +28,4 @@ class TableTests(SynchronousTestCase):
         `make reference` writes it."""
         page = PAGE.read_text()
         self.assertEqual(page, with_table(page))
-        self.assertIn(DIFFERENCES[-1].rows[-1].nebula, page)
+        self.assertIn(DIFFERENCES[-1].rows[-1].reason, page)
