@@ -233,6 +233,21 @@ class Reading(TierCase):
 
         self.assertEqual(self.do(work()), [(list(range(20)), [b"2 "])])
 
+    def test_a_fair_queue(self):
+        """A queue whose keys take turns would skip the jobs that are in the bucket, or never read their keys."""
+        self.fill()
+        self.do(self.admin.publish("t", "quiet", b"20 "))
+        self.do(self.admin.alter_group_configs("q", {"nebula.fair.keys": True}))
+        seen = []
+
+        async def work():
+            options = {"protocol": "share", "timeout": 5}
+            await self.admin.run(lambda job: seen.append(job.offset), "t", group="q", **options)
+
+        self.do(work())
+        self.assertEqual([each for each in seen if each != 20], list(range(20)))
+        self.assertIn(20, seen)
+
     def test_the_topic_of_the_schema_registry(self):
         """After a restart, no node could load the schemas that are only in the bucket."""
         topic = SimpleNamespace(name="_schemas", partitions=1)

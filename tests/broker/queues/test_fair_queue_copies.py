@@ -1,0 +1,77 @@
+"""Fair queues in backups and mirrors, with their lag, and with topics in strict order."""
+
+from tempfile import TemporaryDirectory
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.backup.places import BackupDirectory
+from nebula.testing import Broker
+from nebula.wire.queue_restrictions import FAIR_KEYS
+from tests.backup.test_backup import back_up, restore
+from tests.broker.mirrors.pair import Pair
+
+TIER = "full"
+ALSO_TESTS = ("backup", "broker/mirrors")
+
+
+def publish(client, topic, keys):
+    client.create_topic(topic, 1)
+    client.publish_many(topic, [(key, f"{key}{number}") for number, key in enumerate(keys)])
+
+
+def work(client, count, topics="jobs", **options):
+    """Run jobs one at a time, and return their values."""
+    done = []
+
+    class Enough:
+        def is_set(self):
+            return len(done) >= count
+
+    client.run_jobs(lambda job: done.append(job.text()), topics, group="q", stop=Enough(), timeout=10, **options)
+    return done
+
+
+class CopyTests(SynchronousTestCase):
+    def begin(self, client):
+        """Let two quiet keys pass a flood, and return the jobs that have not run."""
+        keys = "a" * 20 + "b" + "a" * 20 + "c" + "d" * 20
+        client.alter_group_configs("q", {FAIR_KEYS: True})
+        publish(client, "jobs", keys)
+        done = work(client, 8)
+        self.assertLessEqual({"b20", "c41"}, set(done))
+        left = {f"{key}{number}" for number, key in enumerate(keys)}.difference(done)
+        self.assertEqual(sum(row.lag for row in client.group_lag("q")), len(left))
+        return left
+
+    def assert_continues(self, client, left):
+        done = work(client, len(left))
+        self.assertEqual(sorted(done), sorted(left))
+        self.assertEqual({job[0] for job in done[:4]}, {"a", "d"})
+
+    def test_a_backup(self):
+        """If this failed, a restored queue would repeat jobs that have passed a flood, skip it, or lose its turns."""
+        old, new = (self.enterContext(Broker()).client() for _ in range(2))
+        left, place = self.begin(old), BackupDirectory(self.enterContext(TemporaryDirectory()) + "/kept")
+        back_up(old, place)
+        self.assertEqual(restore(new, place).missing, [])
+        self.assert_continues(new, left)
+
+    def test_a_mirror(self):
+        """If this failed, a promoted standby would repeat or skip such jobs, or lose its turns."""
+        pair = self.enterContext(Pair()).start()
+        left = self.begin(pair.old.client)
+        pair.new.mirror("create", "old")
+        pair.new.mirror("promote", "old")
+        self.assert_continues(pair.new.client, left)
+
+
+class PriorityTests(SynchronousTestCase):
+    def test_keys_take_turns_within_each_topic(self):
+        """If this failed, a later topic's quiet key would pass an earlier topic, or get no turn."""
+        client = self.enterContext(Broker()).client()
+        client.alter_group_configs("q", {FAIR_KEYS: True})
+        publish(client, "urgent", "a" * 20 + "b")
+        publish(client, "bulk", "x" * 20 + "y")
+        done = work(client, 42, ["urgent", "bulk"], topic_order="strict")
+        self.assertEqual({job[0] for job in done[:21]}, {"a", "b"})
+        self.assertEqual(("b20" in done[:4], "y20" in done[21:25]), (True, True), done)
