@@ -40,7 +40,7 @@ from nebula.client.core.values import (
 )
 from nebula.errors.client import ClientError, InvalidArgument
 from nebula.model import TopicPartition
-from nebula.records.job_selection import LISTED_STATES
+from nebula.records.job_selection import LISTED_STATES, WAITING_STATES
 
 if TYPE_CHECKING:
     from twisted.internet.defer import Deferred
@@ -195,6 +195,7 @@ CHECKS: dict[str, Check] = {
     "Mapping[str, Any]": check_mapping, "Mapping[str, str | None]": check_mapping,
     "Mapping[str, float | None]": check_mapping, "Span": _span, "AtLeastOne": _count, "Acks": _acks,
     "AtLeastZero": _count_or_zero, "ListedState": _one_of(*LISTED_STATES),
+    "WaitingState": _one_of(*WAITING_STATES),
     "CodecName": _one_of("none", "gzip", "snappy", "lz4", "zstd"),
     "GroupProtocol": _one_of("classic", "consumer", "share"),
     "Isolation": _one_of("read_committed", "read_uncommitted"),

@@ -46,7 +46,7 @@ FREE = {
     "Any", "Value", "RecordValue", "str | bytes | None", "Message", "Iterable[Any]", "Wanted", "AclFilter",
     "Iterable[Acl]", "OpenTransaction", "Callable[..., Any]",
     "type[Exception] | tuple[type[Exception], ...]", "Unpack[ConsumeArguments]", "Unpack[SettingArguments]",
-    "Unpack[JobArguments]",
+    "Unpack[JobArguments]", "JobPlan | None",
 }  # fmt: skip
 """Annotations whose arguments have a check of their own, or may be anything."""
 

@@ -365,6 +365,7 @@ class TieredBackups(CopyMachine):
             "-t",
             ARCHIVE,
             "--with-deleted",
+            *["--tier-only"] * (not self.has_backup),
             f"--cluster={live.client.cluster_id()}",
         ]
         with suppress(Killed), at_call(ClusterAccess, "restore_batches", killed_at, kill):

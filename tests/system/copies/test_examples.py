@@ -426,7 +426,7 @@ class TierTests(MachineCase):
 
     def check_uploaded_schemas(self, has_backup: bool) -> None:
         before, url = self.lose_with_a_schema(has_backup, is_uploaded=True)
-        result = self.world.live.run("backup", "restore", url)
+        result = self.world.live.run("backup", "restore", url, *["--tier-only"] * (not has_backup))
         self.assertEqual(
             (result.code, "schema" in result.err, schemas_of(self.world.live.contents())), (0, False, before)
         )
@@ -479,7 +479,7 @@ class TierTests(MachineCase):
         live.wait("its time", lambda: any("/deleted/" in name for name in [*objects]))
         result = (site := self.new_site()).run("backup", "restore", machine.url)
         self.assertEqual((result.code, f"-t {topic_id}=NEW" in result.err, site.client.topics()), (0, True, []), result)
-        self.assertEqual(live.run("backup", "restore", machine.url, "-t", ARCHIVE).code, 0)
+        self.assertEqual(live.run("backup", "restore", machine.url, "-t", ARCHIVE, "--tier-only").code, 0)
         self.assertEqual(live.contents(), before)
         machine.change([("trim", ARCHIVE)])
         listed = json.loads(live.run("tier", "purge", ARCHIVE, "-o", "json").out)
@@ -495,7 +495,7 @@ class TierTests(MachineCase):
         live = self.world.live
         live.client.create_topic("fresh", 1, configs={"remote.storage.enable": "true"})
         live.client.publish_many("fresh", [(None, "a"), (None, "b")])
-        live.wait("the listing", lambda: "the bucket lacks 2 records" in live.run("topic", "delete", "fresh").err)
+        live.wait("the listing", lambda: "lacks at most 2 records" in live.run("topic", "delete", "fresh").err)
 
     def test_the_advice_after_switching_the_tier_off(self) -> None:
         """If this failed, the warning would name a way back that does not bring the records back."""

@@ -167,7 +167,8 @@ class DialogTests(BrowserTestCase):
         self.tab.check_view("jobs-in-any-case")
         self.keys.press("Escape")
         self.tab.press("Reset…")
-        self.assertEqual(self.page.locator("dialog").get_by_label("Topic").input_value(), "mails")
+        topic = self.page.locator("dialog").get_by_label("Topic")
+        self.assertEqual(eventually("the dialog has its topics", topic.input_value), "mails")
 
     def test_jobs_that_have_two_states_or_no_retry(self):
         """If this failed, a ready job would open its dead letter, or a delayed job would offer "Run now"."""

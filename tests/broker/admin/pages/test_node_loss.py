@@ -67,5 +67,7 @@ class NodeLossTests(BrowserTestCase):
         tab.press("Publish")
         alert = tab.page.locator("dialog [role=alert]")
         eventually("the refusal", alert.count, 90)
-        self.assertRegex(alert.inner_text(), r"waited 30 s; last error: .* Check whether the record is in the topic")
+        was_sent = "requesting a producer id" not in alert.inner_text()
+        advice = "Check whether the record is in the topic" if was_sent else "then publish the record again"
+        self.assertRegex(alert.inner_text(), f"waited 30 s; last error: .* {advice}")
         tab.check_view("no-quorum")
