@@ -52,7 +52,8 @@ const COLUMNS = [
 /** `start` is the partition that the form begins with. @param {{group: any, start?: any, close: () => void}} props */
 function Reset({ group, start, close }) {
   const topics = [...new Set(group.partitions.map(({ topic }) => topic))].sort((a, b) => Number(a === `retry.${group.group}`) - Number(b === `retry.${group.group}`));
-  const [topic, setTopic] = useState(start?.topic ?? topics[0] ?? "");
+  const [picked, setTopic] = useState(start?.topic);
+  const topic = picked ?? topics[0] ?? "";
   const [partition, setPartition] = useState(start ? String(start.partition) : "");
   const [where, setWhere] = useState(start ? "offset" : "earliest");
   const [time, setTime] = useState(local(Date.now() / 1000 - 3600));
