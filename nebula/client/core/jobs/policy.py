@@ -136,6 +136,7 @@ def decide(rules: RetryRules, history: AttemptHistory, failed: FailedAttempt) ->
         return NextAttempt(RetryReason.FAILURE, pause, history, elapsed + pause, error_text(error))
     if time_left <= 0 or history.attempts >= _max_attempts(rules) or _is_final(rules, error, failed):
         return NoRetry.DEAD_LETTER
+    time_left = max(time_left, MIN_ELAPSED_S)  # rounding can leave a rest that is too short for the clock
     pause = (
         error.delay
         if isinstance(error, Retry)
