@@ -132,7 +132,7 @@ class TopicTests(Live):
     async def test_ends_that_nobody_tells(self) -> None:
         """Broken: during an election a partition is said to be empty,
         to somebody who is about to delete its records."""
-        await self.good("topic", "produce", "untold", "-m", "x")
+        await self.good("topic", "produce", "untold", "-p", "0", "-m", "x")
         with mock.patch.object(TopicCalls, "ends", mock.AsyncMock(return_value=({}, {}))):
             self.assertIn("delete 1 record of", (await self.good("topic", "trim", "untold", "0", "end")).err)
             self.assertNotIn("0 records", (await self.good("explain", "untold")).out)

@@ -44,6 +44,7 @@ class DecisionTests(SynchronousTestCase):
             (HOURS | {"pause": 60, "max_pause": 200}, 3, OSError(), {"random": 0.5}, 150),
             (HOURS, 10**6, OSError(), {}, 300),
             (HOURS, 50, OSError(), {"now": 6 * 3600 - 7}, 7),
+            (HOURS, 50, OSError(), {"now": 6 * 3600 - 1e-9}, 0.001),
             (HOURS, 50, OSError(), {"now": 6 * 3600}, DEAD_LETTER),
             (HOURS, 1, KeyError(), {}, DEAD_LETTER),
             (HOURS | {"tries": 3}, 3, OSError(), {}, DEAD_LETTER),

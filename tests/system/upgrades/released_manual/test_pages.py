@@ -76,7 +76,8 @@ class GateTests(SynchronousTestCase):
             ("security", "--expel", "--banish", "there is no"),
         ):
             with self.assertRaisesRegex(AssertionError, message):
-                check_page(f"docs/{page}.md", Path(self.mktemp()), [Break(page, old, new, "")])
+                known = [each for each in BREAKS if each.page == f"docs/{page}.md"]
+                check_page(f"docs/{page}.md", Path(self.mktemp()), [*known, Break(page, old, new, "")])
         for fragment in (
             "from nebula.client import Gone",
             "client.gone()",
