@@ -72,7 +72,7 @@ class SeveralTests(SeveralCase):
             return str(caught.exception)
 
         self.assertEqual(await n2(), (2, 0))
-        self.assertEqual(await refused(), "n2 has replicas of 2 partitions.")
+        self.assertIn("n2 still has replicas of 2 partitions. Drain it first", await refused())
         await self.act("node-drain", node="n2")
         self.assertIn({"n2"}, [node.view.state.drained for node in self.cluster.nodes.values()])
         seen = [await n2()]
@@ -80,4 +80,4 @@ class SeveralTests(SeveralCase):
             await pause(self.cluster.node.clock, 0.05)
             seen.append(await n2())
         self.assertEqual({partitions for partitions, _ in seen}, {0}, "where they shall be, at once")
-        self.assertEqual(await refused(), "n2 is still running.")
+        self.assertEqual(await refused(), "n2 is still running. Stop it first.")
