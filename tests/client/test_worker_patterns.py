@@ -23,7 +23,7 @@ class PatternTests(WithBroker, SynchronousTestCase):
                 raise ValueError
             self.stop.set()
 
-        async def publish(letter, _source):
+        async def publish(letter):
             self.broker.client().publish_many(
                 letter["topic"], [(letter["key"], letter["value"], letter["headers"]), ("k", "other")]
             )
