@@ -9,7 +9,7 @@ from tests.support.simulator.cluster.damage import DamagedDisks
 from tests.support.simulator.cluster.handovers import HandoverComparison
 from tests.support.simulator.cluster.job_limits import LimitedWorld
 from tests.support.simulator.cluster.job_steering import SteeredWorld
-from tests.support.simulator.cluster.job_tenants import LongTenantJobsWorld, TenantWorld
+from tests.support.simulator.cluster.job_tenants import LateTicketWorld, LongTenantJobsWorld, TenantWorld
 from tests.support.simulator.cluster.jobs import (
     CeleryWorker,
     EarlyCeleryWorker,
@@ -32,7 +32,7 @@ from tests.support.simulator.cluster.mirrors import MirrorWorld
 from tests.support.simulator.cluster.partial import PartialFailureWorld
 from tests.support.simulator.cluster.plain_producers import PlainProducersWorld
 from tests.support.simulator.cluster.restoring import RestoringWorld
-from tests.support.simulator.cluster.retry_resets import RetryResetWorld
+from tests.support.simulator.cluster.retry_resets import LateRetryLetterWorld, RetryResetWorld
 from tests.support.simulator.cluster.saturated import DividedSyncsWorld, SaturatedTransactionsWorld, SaturatedWorld
 from tests.support.simulator.cluster.short_jobs import ShortJobsWorld
 from tests.support.simulator.cluster.tiers import TieredWorld
@@ -103,6 +103,8 @@ LATE_CALLS: dict[str, Callable[[int], Any]] = {
         seed, (RunWorker, PrefetchingWorker, RetryingWorker, CeleryWorker)[seed % 4]
     ),
     "steered jobs": SteeredWorld,
+    "late tickets of tenants": LateTicketWorld,
+    "late letters of retries": LateRetryLetterWorld,
 }
 WORLDS: dict[str, Callable[[int], Any]] = {
     "whole nodes": lambda seed: WholeWorld(seed, 4.0),

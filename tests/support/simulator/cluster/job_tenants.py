@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from typing import Any
 
+from nebula.broker.coordinators.calls import allocate_tenant_tickets
 from nebula.wire.queue_restrictions import FAIR_KEYS, MAX_RUNNING_PER_KEY
 from tests.support.simulator.cluster.faults import heal
 from tests.support.simulator.cluster.job_limits import most_running
@@ -20,6 +21,7 @@ from tests.support.simulator.cluster.jobs import (
     Run,
     RunWorker,
 )
+from tests.support.simulator.cluster.late_calls import WithChosenLateCalls
 from tests.support.simulator.cluster.long_jobs import FAULTS, LongJobCluster, LongJobWorker
 from tests.support.simulator.cluster.settled import unsettled
 
@@ -125,3 +127,9 @@ class LongTenantJobsWorld(TenantCluster, LongJobCluster):
             if sorted(self.finished()) != sorted(self.jobs):
                 self.fail("guarantees 1 and 3: not every job has finished exactly once")
         return self.trace.hexdigest()
+
+
+class LateTicketWorld(WithChosenLateCalls, LongTenantJobsWorld):
+    """The limit per key holds although the nodes' reports are late."""
+
+    CHOSEN = (allocate_tenant_tickets,)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import random
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from copy import deepcopy
 from functools import partial
@@ -34,6 +34,7 @@ from tests.support.simulator.cluster.member import Member
 RECEIVE = Peers.call_received
 DELAYS_S = 0.003, 0.03, 0.3, 3.0
 """A late call is delayed by about one of these: within its transaction, into the next one, or beyond an election."""
+CHOSEN_DELAY_CHANCE = 0.25
 
 
 def declared_calls() -> list[PeerCall[Any, Any]]:
@@ -129,8 +130,10 @@ def checking_declarations(cluster: SimulatedCluster) -> Iterator[None]:
 class LateCalls:
     """Delays and repeats the calls of a cluster."""
 
-    def __init__(self, cluster: SimulatedCluster, is_on: Callable[[], bool]) -> None:
+    def __init__(self, cluster: SimulatedCluster, is_on: Callable[[], bool], chosen: Iterable[PeerCall] = ()) -> None:
+        """:param chosen: the calls that are delayed the first time, and often afterwards, whatever `delay_chance`."""
         self._cluster, self._is_on = cluster, is_on
+        self._chosen_chances = {call.name: 1.0 for call in chosen}
         self._dice = random.Random(f"{cluster.seed} late calls")
         self.repeat_chance = self._dice.choice([0.05, 0.5])
         self.delay_chance = self._dice.choice([0.0, 0.01, 0.05])
@@ -186,7 +189,9 @@ class LateCalls:
             return True
         if not self._is_on():
             return False
-        is_delayed = self._dice.random() < self.delay_chance
+        is_delayed = self._dice.random() < self._chosen_chances.get(call.method, self.delay_chance)
+        if call.method in self._chosen_chances:
+            self._chosen_chances[call.method] = CHOSEN_DELAY_CHANCE
         if is_delayed and self._dice.random() < 0.7:  # otherwise the caller waits for its timeout
             call.fail()
         if is_delayed or self._dice.random() < self.repeat_chance:
@@ -197,3 +202,15 @@ class LateCalls:
     def _deliver(self, call: ReceivedCall) -> None:
         self.counts.update(name for name, _params in call.layers)
         call.deliver()
+
+
+class WithChosenLateCalls:
+    """A mixin for worlds of jobs. The calls in `CHOSEN` are often delayed, and all others are only repeated."""
+
+    CHOSEN: tuple[PeerCall, ...]
+
+    def run(self) -> str:
+        self.late = LateCalls(self, lambda: True, self.CHOSEN)
+        self.late.delay_chance = 0.0
+        with self.late.running():
+            return super().run()

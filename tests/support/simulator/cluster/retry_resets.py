@@ -6,9 +6,14 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
+from nebula.broker.queues.retries.calls import give_up_due, give_up_scheduled
+from nebula.cluster.groups.records import TOPIC as OFFSETS_TOPIC
 from nebula.errors.client import ClientError, InvalidGroup
+from nebula.records.retries import retry_topic
+from nebula.records.schedules import schedule_topic
 from tests.support.simulator.cluster.faults import heal
 from tests.support.simulator.cluster.jobs import QUEUES, JobCluster, JobWorker
+from tests.support.simulator.cluster.late_calls import DELAYS_S, WithChosenLateCalls
 from tests.support.simulator.cluster.settled import unsettled
 
 GROUP = QUEUES[0]
@@ -73,16 +78,22 @@ class RetryResetWorld(JobCluster):
 
     def _operate(self) -> tuple[list[str], list[str]]:
         """Reset or delete the group while a node may fail. Return the jobs that are skipped, and those to repeat."""
-        jobs, target = list(self.jobs), self.rng.randint(-1, JOBS)
+        target = self.rng.randint(-1, JOBS)
         self.clock.later(self.rng.uniform(0.0, 0.05), lambda: self._fail_a_node(0.7))
         if target < 0:
-            self._repeat(lambda: self.admin.delete_group(GROUP).addErrback(lambda failure: failure.trap(InvalidGroup)))
-            return [], jobs
+            return self._delete_group()
         if self.rng.random() < 0.5:
-            self._repeat(lambda: self.admin.reset_group(GROUP, QUEUES[0], "latest"))
-            return jobs[:JOBS], []
+            return self._skip_jobs()
         self._repeat(lambda: self.admin.reset_group(GROUP, QUEUES[0], target))  # a replay, which skips nothing
-        return [], jobs[target:JOBS]
+        return [], list(self.jobs)[target:JOBS]
+
+    def _delete_group(self) -> tuple[list[str], list[str]]:
+        self._repeat(lambda: self.admin.delete_group(GROUP).addErrback(lambda failure: failure.trap(InvalidGroup)))
+        return [], list(self.jobs)
+
+    def _skip_jobs(self) -> tuple[list[str], list[str]]:
+        self._repeat(lambda: self.admin.reset_group(GROUP, QUEUES[0], "latest"))
+        return list(self.jobs)[:JOBS], []
 
     def _repeat(self, call: Callable[[], Any]) -> None:
         for _ in range(60):
@@ -91,12 +102,54 @@ class RetryResetWorld(JobCluster):
             self.run_for(1.0)
         self.fail("the operator's command keeps failing")
 
-    def _check_runs(self, skipped: list[str], repeated: list[str]) -> None:
+    def _resume(self) -> None:
+        """Let the jobs succeed from now on."""
         self.dependency_down_until = 0.0
-        self.runs.clear()
         self._start_workers()
+
+    def _check_runs(self, skipped: list[str], repeated: list[str]) -> None:
+        self.runs.clear()
+        self._resume()
         self.wait("the other jobs have finished", lambda: {*self.finished(), *skipped} == self.jobs.keys())
         self.drain((GROUP,))
         runs = Counter(self.finished())
         if any(runs[job] for job in skipped) or any(runs[job] != 1 for job in repeated):
             self.fail(f"a retry has survived: {skipped} were skipped and {repeated} repeated, but the runs are {runs}")
+
+
+class LateRetryLetterWorld(WithChosenLateCalls, RetryResetWorld):
+    """A reset or a deletion gives up scheduled and due retries. Each becomes a dead letter, and no later one does."""
+
+    CHOSEN = give_up_scheduled, give_up_due
+
+    def _operate(self) -> tuple[list[str], list[str]]:
+        while self.waiting(GROUP) > JOBS - 1:  # so a retry of each topic is due
+            self.run_for(0.1)
+        self._is_operating = True
+        self._keep_coordinator_from_retries()
+        self.run_for(0.1)
+        skipped, repeated = self._delete_group() if self.seed % 2 else self._skip_jobs()
+        self._is_operating = False
+        if (letters := self.do(self.dead_letters())).keys() != {*skipped, *repeated}:
+            self.fail(f"the retries of {skipped + repeated} were given up, but the dead letters are {letters}")
+        return skipped, repeated
+
+    def _keep_coordinator_from_retries(self) -> None:
+        """A coordinator makes no call for a partition that it leads itself."""
+        *others, own = map(self.leader, (retry_topic(GROUP), schedule_topic(retry_topic(GROUP)), OFFSETS_TOPIC))
+        nodes = {each.raft.me.node for each in others if each}
+        if own and own.raft.me.node in nodes:
+            heir = next(voter for voter in own.members.voters if voter.node not in nodes)
+            self.members[own.raft.me.node].machine.process.later(0.0, lambda: own.members.transfer(heir))
+        if self._is_operating:
+            self.clock.later(0.2, self._keep_coordinator_from_retries)
+
+    def _resume(self) -> None:
+        """Let old and new jobs fail first, so that the last late calls meet new retries."""
+        before = self.do(self.dead_letters())
+        self.send(QUEUES[0], ["dependent"] * JOBS, 0.01)
+        self._start_workers()
+        self.run_for(2 * max(DELAYS_S))
+        self.dependency_down_until = 0.0
+        if (letters := self.do(self.dead_letters())) != before:
+            self.fail(f"a late call has given up {sorted(letters.keys() - before.keys())}")
