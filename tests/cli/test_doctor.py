@@ -199,19 +199,17 @@ class SteadyTests(SynchronousTestCase):
         or one that is meant to be would nag."""
         well = Finding("ok", "cluster", None, "Everything works.")
 
-        def said(language: str | None, reason: str | None, status: str | None = None) -> list[str]:
-            rows = [
-                _fast_path({"node": name, "kernel": language, "kernel_reason": reason, "fast_path": status})
-                for name in ("n1", "n2")
-            ]
+        def said(language: str | None, reason: str | None, status: str | None = None, disabled: bool = False):
+            facts = {"kernel": language, "kernel_reason": reason, "fast_path": status, "fast_path_disabled": disabled}
+            rows = [_fast_path({"node": name, **facts}) for name in ("n1", "n2")]
             return list(summary([well, *rows]))[1:]
 
         self.assertEqual(said("Python", "no C compiler was there"), ["fast path is off: no C compiler was there"])
         self.assertEqual(
             said("C", "", "on, but not for TLS connections: x"), ["fast path is on, but not for TLS connections: x"]
         )
-        self.assertEqual(said("C", "", "off: the setting fast_path=false"), [])
-        self.assertEqual(said("Python", "NEBULA_NATIVE=py"), [])
+        self.assertEqual(said("C", "", "off: the setting fast_path=false", disabled=True), [])
+        self.assertEqual(said("Python", "NEBULA_NATIVE=py", disabled=True), [])
         self.assertEqual(said("C", "compiled when Nebula was installed"), [])
         self.assertEqual(said(None, None), [], "an older release says nothing")
 

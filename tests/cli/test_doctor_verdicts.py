@@ -38,7 +38,7 @@ class ClusterTests(DoctorCase):
     def test_any_other_verdict_is_unhealthy(self):
         """If this failed, a script would continue a rolling restart in spite of a problem."""
         for status in ("warn", "bad"):
-            self.verdict.update(status=status, text="Everything works. A disk is full.", todo="Free space.")
+            self.verdict.update(status=status, text="A disk is full.", todo="Free space.")
             self.assert_findings(10, {"cluster": status})
             self.expect(10, "doctor", "A disk is full.\nDo: free space.", without=["Everything"])
 
@@ -53,17 +53,15 @@ class ClusterTests(DoctorCase):
         self.assert_findings(10, {"cluster": "warn", "disk": "bad"})
 
     def test_each_problem_is_printed_once(self):
-        """If this failed, the summary would repeat its verdict or omit a problem, with this release or with 0.6.0."""
+        """If this failed, the summary would repeat its verdict or omit a problem."""
         nodes = [NodeAssessment(f"n{number}", "up") for number in (1, 2, 3)]
         other = health_problem(ProblemKind.GROUP, "g", "Other.", "Wait.")
         problems = [health_problem(kind, "n1", "Cause.", "Run `nebula members`.") for kind in ProblemKind]
         fence = health_problem(ProblemKind.MIRROR, "t", "Cause.", "Wait.") | {"fence": True}
         for problem in (*problems, fence):
-            current = verdict(nodes, [], [], problems=[other, problem])
-            for reported in current, {key: current[key] for key in ("status", "text", "todo")}:
-                self.summary |= {"verdict": reported, "troubles": [other, problem]}
-                out = self.expect(0 if is_minor(problem) else 10, f"doctor -b {self.address}").out
-                self.assertEqual((out.count("Cause."), out.count("Other.")), (1, 1), out)
+            self.summary |= {"verdict": verdict(nodes, [], [], problems=[other, problem]), "troubles": [other, problem]}
+            out = self.expect(0 if is_minor(problem) else 10, f"doctor -b {self.address}").out
+            self.assertEqual((out.count("Cause."), out.count("Other.")), (1, 1), out)
 
     def test_wording_decides_nothing(self):
         """If this failed, rewording a node's sentence would change which lines are printed."""

@@ -14,7 +14,6 @@ class RefusalTypeTests(ScriptedCase):
         for fields, is_lost in (
             ({"error_message": "in any words", "is_quorum_lost": True}, True),
             ({"error_message": "in any words"}, False),
-            ({"error_message": "as in 0.5.0, so no quorum is left"}, True),
         ):
             self.begin()
             self.always(apis.METADATA, {"brokers": [], "topics": []})

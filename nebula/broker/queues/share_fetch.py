@@ -322,10 +322,7 @@ class ShareFetchAttempts:
         try:
             led = self._api.led_partition(self._caller, self._session.key.group, tp)
         except CallRefused as refused:
-            is_denied = code_of(refused) == errors.TOPIC_AUTHORIZATION_FAILED
-            # That error would stop a worker of 0.6.0. Its next heartbeat revokes the partition.
-            if not (self._wanted.is_worker and is_denied and self._has_retries(tp)):
-                self._refuse(rows, tp, AcknowledgementOutcome(code_of(refused), message_of(refused)))
+            self._refuse(rows, tp, AcknowledgementOutcome(code_of(refused), message_of(refused)))
             return None
         if led.end_code:
             self._refuse(rows, tp, AcknowledgementOutcome(led.end_code))
@@ -346,11 +343,6 @@ class ShareFetchAttempts:
         if given.rows:
             rows[led.tp] = records_row(led, given, wanted.is_worker)
         return given
-
-    def _has_retries(self, tp: TopicIdIndex) -> bool:
-        """Whether the partition is in the retry topic of the member's group."""
-        topic = self._api.cluster.topic(None, tp.topic_id)
-        return topic is not None and topic.retries is not None and topic.retries.group == self._session.key.group
 
     def _refuse(self, rows: ShareRows, tp: TopicIdIndex, outcome: AcknowledgementOutcome) -> None:
         row = rows[tp] = empty_row(tp)

@@ -579,9 +579,9 @@ def _state_result(code: int, state: ShareState | None) -> StateResult:
     return code, state and _encode_state(state)
 
 
-def _write_result(code: int, state: ShareState | None) -> StateResult:
-    """The result of a write. Its caller knows the state, but earlier releases expect one."""
-    return code, state and [state.state_epoch]
+def _write_result(code: int, _state: ShareState | None) -> StateResult:
+    """The result of a write, whose caller knows the state."""
+    return code, None
 
 
 def _gather(outcomes: Sequence[Deferred[Any]], to_result: Callable[[int, ShareState | None], T]) -> Deferred[list[T]]:

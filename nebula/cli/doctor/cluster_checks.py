@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING
 
 from nebula.broker.admin.node_plans import NamedNode
 from nebula.broker.health.problem_kinds import ProblemKind
-from nebula.cli.doctor import older_reports
 from nebula.cli.doctor.failures import failure_findings
 from nebula.cli.doctor.findings import Finding
 from nebula.cli.doctor.node_checks import node_findings
@@ -93,10 +92,8 @@ def cluster_findings(
 
 
 def _verdict(verdict: Verdict, problems: Sequence[Finding], upgrading: Sequence[Finding]) -> Finding:
-    if "mentions_upgrade" not in verdict:
-        return older_reports.verdict_finding(verdict, [*problems, *upgrading])
     included = [problems[verdict["problem_index"]]] if "problem_index" in verdict else []
-    if verdict["mentions_upgrade"]:
+    if verdict.get("mentions_upgrade"):
         included += upgrading
     return Finding(verdict["status"], "cluster", None, verdict["text"], verdict["todo"], tuple(included))
 

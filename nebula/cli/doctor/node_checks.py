@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from nebula.addresses import text_of
-from nebula.cli.doctor import older_reports
 from nebula.cli.doctor.findings import Finding, FindingStatus
 from nebula.cli.doctor.load import check_load
 from nebula.cli.output import format_count
@@ -117,10 +116,7 @@ def _fast_path(node: NodeRow) -> Finding:
     status = node.get("fast_path") or ("on" if language == "C" else f"off: {node.get('kernel_reason')}")
     if not language:
         return Finding("ok", "kernel", node["node"], "an older release does not report its fast path")
-    is_disabled = node.get("fast_path_disabled")
-    if is_disabled is None:
-        is_disabled = older_reports.is_fast_path_disabled(status)
-    is_intended = status == "on" or is_disabled
+    is_intended = status == "on" or node.get("fast_path_disabled")
     return Finding("ok" if is_intended else "unknown", "kernel", node["node"], f"fast path is {status}")
 
 

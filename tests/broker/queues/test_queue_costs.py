@@ -16,7 +16,7 @@ from nebula.broker.queues.share_fetch import ShareApi, ShareFetchAttempts
 from nebula.broker.queues.states import MAX_DELAY_S, ShareStateShard
 from nebula.broker.queues.waiting import ATTEMPTS_AT_ONCE
 from nebula.cluster.shares import ShareRefused
-from nebula.cluster.shares.records import ShareKey, ShareState
+from nebula.cluster.shares.records import ShareKey
 from nebula.wire import errors
 from tests.broker.queues.share_group_case import ShareGroupTestCase
 from tests.support.tiers import in_tier
@@ -417,16 +417,6 @@ class StateTests(QueueTestCase):
         asked = [self.accept(index) for index in range(3)]
         self.node.run()
         self.assertEqual(([self.code(each) for each in asked], self.counts["write"]), ([0] * 3, 3))
-
-    def test_the_result_for_an_earlier_release(self) -> None:
-        """If this failed, a leader of release 0.3.0 could not parse the result of its write, and would stop serving."""
-        state = self.node.shares.states.shard_with(self.key()).states[self.key()]
-        asked = self.node.shares.states.serve_locally(
-            "write", [[*self.key(), [*state._replace(serial=state.serial + 1)]]]
-        )
-        self.node.run()
-        [(code, fields)] = self.successResultOf(asked)
-        self.assertEqual((code, ShareState(*fields).state_epoch), (0, state.state_epoch))
 
 
 class ManyPartitionsTests(QueueTestCase):

@@ -87,18 +87,15 @@ class LostPermissionTests(SynchronousTestCase):
         self.admin = self.broker.client(user="admin", password=PASSWORD)
         self.admin.set_password("mailer", PASSWORD)
         self.admin.add_acls([Acl("User:mailer", "read", kind, "mails") for kind in ("topic", "group")])
-        for name in ("mails", "hidden", "done"):
+        for name in ("mails", "done"):
             self.admin.create_topic(name, 1)
         self.admin.add_acls([Acl("User:mailer", "write", "topic", "done")])
-        self.run_as_admin("mails")  # this creates the retry topic
+        self.admin.run_jobs(len, "mails", group="mails", timeout=1)  # this creates the retry topic
         command = [sys.executable, "-c", FAIL_ONCE, self.broker.bootstrap, PASSWORD]
         self.worker = self.enterContext(subprocess.Popen(command, env=RELEASE.environ(), stderr=subprocess.PIPE))
         self.addCleanup(self.worker.kill)
         self.finish("first")
         self.assertEqual(self.retries(), [b"first"])
-
-    def run_as_admin(self, *topics: str) -> None:
-        self.admin.run_jobs(len, list(topics), group="mails", timeout=1)
 
     def finish(self, job: str) -> None:
         def is_done() -> bool:
@@ -121,17 +118,6 @@ class LostPermissionTests(SynchronousTestCase):
                 == [{*topics}]
             ),
         )
-
-    def test_the_group_gains_a_hidden_topic(self) -> None:
-        """If this failed, the worker would stop, keep retries from those who may read them, or ignore a later ACL."""
-        self.run_as_admin("mails", "hidden")
-        self.wait_for_assignment("mails")
-        self.finish("second")
-        self.assertEqual(self.retries(), [b"first"])
-        self.admin.add_acls([Acl("User:mailer", each, "topic", "retry.mails") for each in ("read", "write")])
-        self.wait_for_assignment("mails", "retry.mails")
-        self.finish("third")
-        self.assertEqual(self.retries(), [b"first", b"third"])
 
     def test_the_retry_topic_is_deleted(self) -> None:
         """If this failed, the worker would stop, because its permissions end with the topic."""

@@ -286,8 +286,7 @@ class Cluster:
             response = (await self.connection(address).call(DESCRIBE_CLUSTER, body, timeout)).body
         text = response.get("error_message") or f"{address} has not caught up with its cluster yet"
         error = ControllerUnavailable(text)
-        # Nodes up to 0.5.0 say so only in their message.
-        error.is_quorum_lost = response.get("is_quorum_lost", False) or text.endswith("so no quorum is left")
+        error.is_quorum_lost = response.get("is_quorum_lost", False)
         return error
 
     def unreachable_error(self, causes: dict[Address, ClientError]) -> ClientError:
