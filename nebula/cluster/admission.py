@@ -31,7 +31,7 @@ from nebula.records.batch import (
 )
 from nebula.records.batch_memory import ALWAYS_FITS_BYTES, PROCESSED, STORED, check_batch_size
 from nebula.records.compression import compress_to_fit
-from nebula.records.record import keys_and_times, uncompressed_records
+from nebula.records.record import scan_records, uncompressed_records
 from nebula.wire import bodies
 
 
@@ -244,7 +244,7 @@ def _check(
     problems: list[tuple[int, str]] = []
     count, bad_timestamp, largest = 0, False, NO_TIME
     divisor = PROCESSED if keys else STORED  # compaction will rewrite the batch
-    for number, (time, keyed) in enumerate(keys_and_times(batch, header, divisor)):
+    for number, (time, keyed, _at) in enumerate(scan_records(uncompressed_records(batch, header, divisor), header)):
         largest = max(largest, time)
         if keys and not keyed:
             problem = f"Compacted topic cannot accept message without key in topic partition {label}"

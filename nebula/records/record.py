@@ -273,34 +273,40 @@ def _read_field(data: bytes, at: int) -> tuple[bytes | None, int]:
     return (None, at) if size < 0 else (data[at : at + size], at + size)
 
 
-# A quick scan of a batch's records for their timestamps and whether they have keys. The rest of each record is skipped.
+# A quick scan of a batch's records, which skips their values and headers.
 
 
-def keys_and_times(batch: Buffer, header: Header, divisor: int = STORED) -> Iterator[tuple[int, bool]]:
-    """(timestamp, has a key) of each record.
+def scan_records(data: bytes, header: Header) -> Iterator[tuple[int, bool, int]]:
+    """Read `uncompressed_records` one at a time. Yield the timestamp of each, whether it has a key, and the index of
+    its offset delta. Most numbers have one byte and are read in place, because a call costs more.
 
-    :raises InvalidBatch: `uncompressed_records` raises it, or the records are not as many as the header says.
+    :raises InvalidBatch: the records are not as many as the header says.
     """
-    data = uncompressed_records(batch, header, divisor)
+    end, varint, count, base = 0, read_varint, header.count, header.base_timestamp
     try:
-        yield from _scan_records(data, header.count, header.base_timestamp)
+        for _ in range(count):
+            size = data[end]
+            size, at = (size >> 1 ^ -(size & 1), end + 1) if size < 0x80 else varint(data, end)
+            if size < 0:
+                raise InvalidBatch("a record with a negative length")
+            end = at + size
+            time = data[at + 1]  # after an unused attributes byte
+            time, delta_at = (time >> 1 ^ -(time & 1), at + 2) if time < 0x80 else varint(data, at + 1)
+            at = delta_at
+            while data[at] >= 0x80:  # skip the delta of its offset, except for the last byte
+                at += 1
+            yield base + time, not data[at + 1] & 1, delta_at  # the low bit of a zigzag number is its sign
     except IndexError:
         raise InvalidBatch("a record longer than its batch") from None
-
-
-def _scan_records(data: bytes, count: int, base: int) -> Iterator[tuple[int, bool]]:
-    """Read the records one at a time. Most numbers have one byte and are read in place, because a call costs more."""
-    end, varint = 0, read_varint
-    for _ in range(count):
-        size = data[end]
-        size, at = (size >> 1 ^ -(size & 1), end + 1) if size < 0x80 else varint(data, end)
-        if size < 0:
-            raise InvalidBatch("a record with a negative length")
-        end = at + size
-        time = data[at + 1]  # after an unused attributes byte
-        time, at = (time >> 1 ^ -(time & 1), at + 2) if time < 0x80 else varint(data, at + 1)
-        while data[at] >= 0x80:  # skip the delta of its offset, except for the last byte
-            at += 1
-        yield base + time, not data[at + 1] & 1  # the low bit of a zigzag number is its sign
     if end != len(data):
         raise InvalidBatch(f"{count} records take {end} bytes, but the batch has {len(data)}")
+
+
+def record_keys(batch: Buffer, header: Header) -> Iterator[tuple[Offset, bytes | None]]:
+    """The offset and the key of each record, read one at a time. :raises InvalidBatch: a record is invalid."""
+    data, base, width = uncompressed_records(batch, header), header.base_offset, header.width
+    for _timestamp, _has_key, at in scan_records(data, header):
+        delta, at = read_varint(data, at)
+        if not 0 <= delta < width:
+            raise InvalidBatch("a record with an offset outside its batch")
+        yield base + delta, _read_bytes(data, at)[0]

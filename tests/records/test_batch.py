@@ -27,7 +27,7 @@ from nebula.records.batch import (
     stamp,
     walk,
 )
-from nebula.records.record import build_batch, keys_and_times, read_records
+from nebula.records.record import build_batch, read_records, scan_records, uncompressed_records
 from tests.support.tiers import in_tier
 
 TIER = "quick"
@@ -54,9 +54,9 @@ class BatchTests(SynchronousTestCase):
     def test_a_glance(self, rows: list[tuple[bytes | None, int]], codec: int) -> None:
         """If this failed, a topic would refuse good records, or keep them for another time than they have."""
         batch = build_batch([(key, b"v" * (len(key or b"") * 9), (), time) for key, time in rows], codec=codec)
-        self.assertEqual(
-            list(keys_and_times(batch, read_header(batch))), [(time, key is not None) for key, time in rows]
-        )
+        header = read_header(batch)
+        found = scan_records(uncompressed_records(batch, header), header)
+        self.assertEqual([each[:2] for each in found], [(time, key is not None) for key, time in rows])
 
     def test_stamp_leaves_the_checksum_good(self) -> None:
         """If this failed, every stamped batch would be refused by followers and consumers."""

@@ -5,7 +5,14 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.model import InvalidBatch
 from nebula.records.batch import LOG_APPEND_TIME, check_produced
 from nebula.records.compression import BLOCK, compress_to_fit, decompress
-from nebula.records.record import build_batch, keys_and_times, read_records, timed_records
+from nebula.records.record import (
+    build_batch,
+    read_records,
+    record_keys,
+    scan_records,
+    timed_records,
+    uncompressed_records,
+)
 
 TIER = "quick"
 
@@ -24,9 +31,12 @@ class RecordTests(SynchronousTestCase):
             header = check_produced(batch, max_bytes=len(batch))
             self.assertEqual((header.codec, header.newest_ms), (codec, 1 << 41))
             self.assertEqual(read_records(batch), [(offset, row[3], *row[:3]) for offset, row in enumerate(rows)])
-            self.assertEqual(list(keys_and_times(batch, header)), [(row[3], row[0] is not None) for row in rows])
+            scanned = scan_records(uncompressed_records(batch, header), header)
+            self.assertEqual([each[:2] for each in scanned], [(row[3], row[0] is not None) for row in rows])
+            self.assertEqual(list(record_keys(batch, header)), list(enumerate(row[0] for row in rows)))
+            self.assertRaises(InvalidBatch, list, record_keys(batch, header._replace(last_offset_delta=1)))
             for count in (len(rows) - 1, len(rows) + 1):
-                self.assertRaises(InvalidBatch, list, keys_and_times(batch, header._replace(count=count)))
+                self.assertRaises(InvalidBatch, list, record_keys(batch, header._replace(count=count)))
 
     def test_the_limits_of_compression(self):
         """If this failed, records beyond a size limit would be accepted or cut off, or those at the limit refused."""

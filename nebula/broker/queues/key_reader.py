@@ -16,9 +16,8 @@ from nebula.broker.replicas.replica import Replica
 from nebula.cluster.shares import ShareSettings
 from nebula.cluster.shares.tenants import FairPartition, Tenant, TenantRun
 from nebula.model import Buffer, InvalidBatch, Offset
-from nebula.records.batch import HEADER_SIZE, Header
-from nebula.records.compression import decompress
-from nebula.records.record import MAX_RECORDS_BYTES, read_varint
+from nebula.records.batch import Header
+from nebula.records.record import record_keys
 from nebula.storage import CorruptLog, NotLocal
 
 READ_BYTES = 256 << 10
@@ -145,8 +144,8 @@ def _cover(batches: Iterable[tuple[Buffer, Header, bool]], at: Offset) -> Iterat
     """A run for each job from `at` on, and for the offsets between the jobs."""
     for batch, header, has_jobs in batches:
         last_key, tenant, rest = None, NO_KEY, NO_KEY if has_jobs else None
-        with suppress(InvalidBatch, IndexError):  # the member reports what is wrong with the rest
-            for offset, key in _keys(batch, header) if has_jobs else ():
+        with suppress(InvalidBatch):  # the member reports what is wrong with the rest
+            for offset, key in record_keys(batch, header) if has_jobs else ():
                 if offset < at:
                     continue
                 if offset > at:
@@ -159,25 +158,6 @@ def _cover(batches: Iterable[tuple[Buffer, Header, bool]], at: Offset) -> Iterat
         if at < header.end_offset:
             yield TenantRun(rest, at, header.end_offset)
             at = header.end_offset
-
-
-def _keys(batch: Buffer, header: Header) -> Iterator[tuple[Offset, bytes | None]]:
-    """The offset and the key of each record. :raises InvalidBatch, IndexError: a record is invalid."""
-    data, end = bytes(batch[HEADER_SIZE:]), 0
-    if header.codec:
-        data = decompress(header.codec, data, MAX_RECORDS_BYTES)
-    base, width = header.base_offset, header.width
-    for _ in range(header.count):
-        size, at = read_varint(data, end)
-        end = at + size
-        at += 1  # the attributes
-        while data[at] >= 0x80:  # the timestamp
-            at += 1
-        delta, at = read_varint(data, at + 1)
-        length, at = read_varint(data, at)
-        if not (0 <= delta < width and at + max(0, length) <= end <= len(data)):
-            raise InvalidBatch("a record has an invalid length or offset delta")
-        yield base + delta, None if length < 0 else data[at : at + length]
 
 
 def tenant_of(key: bytes | None) -> Tenant:
