@@ -139,7 +139,7 @@ class JobCommandTests(SynchronousTestCase):
         self.assertIn("only once", self.job("discard", "--key k --key other", 2))
         self.assertIn("--state ready", self.job("discard", "--error nothing"))
         self.client.create_topic("other", 1)
-        self.assertIn("does not read other-0", self.job("discard", "--key k --plan other-0@0:5", 1))
+        self.assertIn("does not read other.", self.job("discard", "--key k --plan other-0@0:5", 1))
 
     def test_a_large_value(self):
         """If this failed, describing a job would fill the terminal."""

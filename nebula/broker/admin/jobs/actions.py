@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from typing import Literal, NamedTuple
 
@@ -154,6 +154,17 @@ class JobActions:
                 found += [tp] * (row["lag"] != 0)
         return found
 
+    async def check_plan(self, request: JobRequest, topics: Iterable[str]) -> None:
+        """Check a plan's topics before anything is discarded. :raises BadRequest: the queue does not read one."""
+        self._check_request(request)
+        group = await self._group(request.group)
+        read = {row["topic"] for row in group["partitions"] if group.get("protocol") == "share"}
+        for name in topics:
+            self._check(request.caller, Operation.READ, Resource.TOPIC, name)
+            if name not in read:
+                remedy = "Use the plan of this queue's own preview."
+                raise BadRequest(f"{request.group} does not read {name}.", remedy, 409)
+
     async def discard_step(self, request: JobRequest, cursor: DiscardCursor, execute: bool) -> DiscardStep:
         """Run or preview a step of a discard in one partition of a queue. It raises the same errors as `step`."""
         name, partition, ranges, splits = cursor
@@ -171,10 +182,6 @@ class JobActions:
         try:
             return await self._cluster.ask_leader(raft_group, discard_jobs, discard, execute)
         except NotHere as error:
-            rows = (await self._group(request.group))["partitions"]
-            if not any((row["topic"], row["partition"]) == (name, partition) for row in rows):
-                text = f"{request.group} does not read {name}-{partition}."
-                raise BadRequest(text, "Use the plan of this queue's own preview.", 409) from None
             raise LeaderMoving(f"The jobs of {request.group} cannot be discarded: {error}.") from error
 
     async def _skip(self, request: JobRequest, group: DetailedGroupReport, execute: bool) -> int:

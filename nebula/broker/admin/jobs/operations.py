@@ -5,8 +5,9 @@
     jobs/start/VERB/BODY                a report: the step from which an action starts
     jobs/VERB/GROUP, with a BODY        an order: a further step
     jobs/partitions/BODY                a report: the partitions in which a discard may find further jobs
-    jobs/find/BODY                      a report: a step of the dry run in one of these
-    jobs/archive/GROUP, with a BODY     an order: a step of the discard in one of these
+    jobs/plan/BODY                      a report: refuses the topics of a plan, unless the queue reads them
+    jobs/find/BODY                      a report: a step of the dry run in one partition
+    jobs/archive/GROUP, with a BODY     an order: a step of the discard in one partition
 
 VERB is `retry` or `discard`. BODY is a JSON object with the parameters of the console's action, and with the last step.
 """
@@ -82,6 +83,10 @@ def _partition_operations(actions: JobActions) -> Iterator[AdminOperation]:
     def partitions(request: ReportRequest) -> Awaitable[object]:
         return _with_error_codes(actions.partitions(_parse("discard", _read_step, *request)[0]))
 
+    async def check_plan(request: ReportRequest) -> object:
+        await _with_error_codes(actions.check_plan(*_parse("discard", _read_topics, *request)))
+        return {}
+
     def find(request: ReportRequest) -> Awaitable[object]:
         return _with_error_codes(actions.discard_step(*_parse("discard", _read_cursor, *request), execute=False))
 
@@ -94,6 +99,7 @@ def _partition_operations(actions: JobActions) -> Iterator[AdminOperation]:
         return OrderResult(step._replace(ranges=[]))
 
     yield AdminReport("jobs/partitions/", ReportAcl.BY_CONTENT, partitions)
+    yield AdminReport("jobs/plan/", ReportAcl.BY_CONTENT, check_plan)
     yield AdminReport("jobs/find/", ReportAcl.BY_CONTENT, find)
     yield AdminOrder(
         name="jobs/archive/",
@@ -108,6 +114,10 @@ def _partition_operations(actions: JobActions) -> Iterator[AdminOperation]:
 
 def _read_step(step: Any) -> SteeringStep | None:
     return None if step is None else SteeringStep(*map(int, step))
+
+
+def _read_topics(step: Any) -> list[str]:
+    return list(map(str, step))
 
 
 def _read_cursor(step: Any) -> DiscardCursor:

@@ -232,6 +232,8 @@ class JobCalls:
         partitions: dict[tuple[str, int], OffsetPairs] = {}
         if planned is not None:
             partitions = _planned_ranges(planned) if verb == "discard" else {}
+            if topics := sorted({topic for topic, _index in partitions}):
+                await self._query("jobs/plan/" + json.dumps(body | {"step": topics}))
         elif has_keys and verb == "discard":  # first, because it checks the permissions for all topics
             found = await self._query("jobs/partitions/" + json.dumps(body))
             partitions = {(topic, index): [(0, LAST_OFFSET)] for topic, index in found}
