@@ -21,6 +21,7 @@ Around that path:
 - `partition_manager`: loads and unloads the partitions that this node leads.
 - `reader`: reads their logs. `excerpts`: reduces batches to the locked records.
 - `limiter`: this node's part of a group's limits. `allocators`: the node that divides them.
+  `demand_reporter`: the reports of a limiter to its allocator.
 - `fair_delivery`: replaces `delivery` in a queue whose keys take turns. `fair_queue`: the state of such a queue.
   `key_reader`: reads its keys ahead. `tenant_limiter`: this node's part of its limit per key.
 - `dead_letters`: publishes the jobs that a group has given up. `letter_topics`: provides the topic for them.

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from attrs import define, field
 from twisted.internet.defer import Deferred, fail
@@ -12,6 +11,7 @@ from nebula.broker.calls.declaration import PeerCall
 from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.calls import allocate_queue_limits, allocate_tenant_tickets, request_queue_demand
+from nebula.broker.queues.demand_reporter import Demand, Grant
 from nebula.broker.queues.states import ShareStates, ShareStateShard
 from nebula.cluster.shares import ShareRefused
 from nebula.cluster.shares.allocation import LimitAllocator, LimitDemand, LimitGrant
@@ -19,9 +19,6 @@ from nebula.cluster.shares.tenant_allocation import TenantAllocator, TenantCount
 from nebula.model import NebulaError, NodeName
 from nebula.wire import errors
 from nebula.wire.queue_restrictions import QueueRestrictions
-
-Demand = TypeVar("Demand")
-Grant = TypeVar("Grant")
 
 
 @define

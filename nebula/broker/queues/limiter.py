@@ -11,14 +11,13 @@ from collections.abc import Callable, Collection, Iterable
 from typing import Protocol
 
 from twisted.internet.defer import Deferred
-from twisted.python.failure import Failure
 
-from nebula.broker.process.clock import Clock, Timer
-from nebula.broker.process.turns import Once
+from nebula.broker.process.clock import Timer
+from nebula.broker.process.turns import Turns
+from nebula.broker.queues.demand_reporter import DemandReporter
 from nebula.cluster.configs import INT32_MAX
 from nebula.cluster.shares import SharePartition
 from nebula.cluster.shares.allocation import SLOT_LEASE_S, TOKEN_LIFE_S, LimitDemand, LimitGrant
-from nebula.model import NebulaError
 from nebula.wire.queue_restrictions import QueueRestrictions
 
 DEMAND_S = 0.6
@@ -46,21 +45,21 @@ class LimitedQueue(Protocol):
     def offer_withheld(self) -> None: ...
 
 
-class ShareLimiter:
-    """Holds a queue's slots and tokens on this node, and reports its demand. One report is in flight at a time."""
+class ShareLimiter(DemandReporter[LimitDemand, LimitGrant]):
+    """Holds a queue's slots and tokens on this node, and reports its demand."""
 
     def __init__(
         self,
         queue: LimitedQueue,
         partitions: Iterable[LimitedPartition],
         ask: Callable[[LimitDemand], Deferred[LimitGrant]],
-        clock: Clock,
-        soon: Callable[[Callable[[], None]], object],
+        turns: Turns,
     ) -> None:
+        super().__init__(ask, turns)
         self.limits = QueueRestrictions()
         self.grant = LimitGrant()
         """The latest grant."""
-        self._queue, self._ask, self._clock = queue, ask, clock
+        self._queue = queue
         self._busy = set(partitions)
         """The partitions that may have running jobs."""
         self._moved: list[tuple[float, int]] = []
@@ -72,10 +71,8 @@ class ShareLimiter:
         self._expected_until: dict[str, float] = {}
         """The members that may fetch here soon, each with the time until which it is expected."""
         self._reported = LimitDemand()
-        self._is_asking = self._is_due = self._has_failed = self._is_closed = False
         self._token_timer: Timer | None = None
         self._return_timer: Timer | None = None
-        self._report_soon = Once(soon, self._report_if_needed)
 
     def permits(self, now: float, is_alone: bool) -> int:
         """The number of jobs that a member may acquire now. If there are none, ask for more.
@@ -91,7 +88,7 @@ class ShareLimiter:
         self._peak = max(self._peak, running + 1, 2 * running if slots <= 0 else 0)
         if slots > 0 and not tokens:
             self._wants_tokens_until = now + DEMAND_S
-        self._report_soon()
+        self.report_soon()
         return max(0, min(slots, tokens)) if is_alone or now >= self._reserved_until else 0
 
     def expect(self, member: str, seconds: float = DEMAND_S) -> None:
@@ -101,10 +98,10 @@ class ShareLimiter:
     def note_answered(self, member: str, is_empty: bool) -> None:
         """Take note that a member has got its response, and may fetch from another node next."""
         self.expect(member, RETURN_S if is_empty else 0.0)
-        self._report_soon()
+        self.report_soon()
         if is_empty:
             _cancel(self._return_timer)
-            self._return_timer = self._clock.callLater(RETURN_S, self._report_soon)
+            self._return_timer = self._clock.callLater(RETURN_S, self.report_soon)
 
     def note_acquired(self, partition: LimitedPartition, count: int) -> None:
         self._busy.add(partition)
@@ -124,7 +121,7 @@ class ShareLimiter:
         """Take note that running jobs may have ended."""
         if self.limits.max_running_jobs is not None:
             self._queue.offer_withheld()
-            self._report_soon()
+            self.report_soon()
 
     def forget(self, partition: LimitedPartition, after_s: float) -> None:
         """Stop counting the jobs of a partition that this node no longer serves, once its next leader counts them."""
@@ -138,17 +135,10 @@ class ShareLimiter:
         self._expected_until = {member: until for member, until in self._expected_until.items() if now < until}
         self._moved = [(until, count) for until, count in self._moved if now < until]
         self._earlier_peak, self._peak = self._peak, self._running()
-        if any(self._reported) or any(self._demand(now)):
-            self.report_now()
-        self._has_failed = False
-
-    def report_now(self) -> None:
-        self._is_due = True
-        self._report_soon()
+        self._report_at_tick(any(self._reported) or any(self._demand(now)))
 
     def close(self) -> None:
-        """Report no more. The allocator forgets a silent node."""
-        self._is_closed = True
+        super().close()
         _cancel(self._token_timer)
         _cancel(self._return_timer)
 
@@ -182,40 +172,31 @@ class ShareLimiter:
             or (grant.lacks_slots and demand.held_slots < max(reported.held_slots, grant.slots))
         )
 
-    def _report_if_needed(self) -> None:
-        if self._is_asking or self._has_failed or self._is_closed:
-            return
-        now = self._clock.seconds()
+    def _next_report(self, now: float, is_due: bool) -> LimitDemand | None:
         if self.grant.lacks_slots:  # other nodes need the slots that this one cannot fill
             if not self._queue.has_records():
                 self._peak = self._earlier_peak = 0
             elif not self._has_members(now):
                 self._peak = self._earlier_peak = self._running()
         demand = self._demand(now)
-        if self._is_due or self._is_urgent(demand):
-            _cancel(self._token_timer)
-            self._token_timer = None
-            self._reported, self._is_asking, self._is_due = demand, True, False
-            self._slots, self._tokens = min(self._slots, demand.held_slots), self._tokens - demand.returned_tokens
-            self._ask(demand).addCallbacks(self._granted, self._failed, callbackArgs=(now,))
+        if not (is_due or self._is_urgent(demand)):
+            return None
+        _cancel(self._token_timer)
+        self._token_timer, self._reported = None, demand
+        self._slots, self._tokens = min(self._slots, demand.held_slots), self._tokens - demand.returned_tokens
+        return demand
 
-    def _granted(self, grant: LimitGrant, asked_at: float) -> None:
+    def _apply_grant(self, grant: LimitGrant, asked_at: float) -> None:
         has_more = grant.tokens > 0 or grant.slots > self._slots
-        self.grant, self._is_asking = grant, False
+        self.grant = grant
         self._slots, self._slots_until = grant.slots, asked_at + SLOT_LEASE_S
         if grant.tokens:
             self._tokens, self._tokens_until = grant.tokens, self._clock.seconds() + TOKEN_LIFE_S
             self._wants_tokens_until = -math.inf
-        elif self._reported.wants_tokens and not self._is_closed:
+        elif self._reported.wants_tokens:
             self._token_timer = self._clock.callLater(grant.wait_s, self.report_now)
         if has_more:
             self._queue.offer_withheld()
-        self._report_soon()
-
-    def _failed(self, failure: Failure) -> None:
-        """Wait for the next tick, by which the queue may have an allocator again."""
-        self._is_asking, self._has_failed = False, True
-        failure.trap(NebulaError)
 
 
 def _cancel(timer: Timer | None) -> None:

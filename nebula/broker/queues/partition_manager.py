@@ -153,7 +153,7 @@ class LedSharePartitions:
             if queue.limiter is None:
                 partitions = [led for led in self._partitions_of(group) if not led.end_code]
                 ask = partial(self._allocators.ask, allocate_queue_limits, group)
-                queue.limiter = ShareLimiter(queue, partitions, ask, self._clock, self._turns.soon)
+                queue.limiter = ShareLimiter(queue, partitions, ask, self._turns)
             queue.limiter.limits = limits
         elif queue.limiter is not None:
             queue.limiter.close()

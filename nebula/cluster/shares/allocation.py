@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from math import inf
-from typing import NamedTuple
+from typing import Generic, NamedTuple, Protocol, TypeVar
 
 from nebula.model import NodeName
 from nebula.wire.queue_restrictions import QueueRestrictions
@@ -79,16 +79,39 @@ class NodeAllocation:
     """`slots` and `lacks_slots` of its latest grant; None once it was asked to report again."""
 
 
-class LimitAllocator:
-    """The slots and tokens of one queue."""
+class ReportingNode(Protocol):
+    reported_at: float
+
+
+Node = TypeVar("Node", bound=ReportingNode)
+
+
+class Allocator(Generic[Node]):
+    """The nodes that report to an allocator, and the time for which it may not know all running jobs (rule 4)."""
+
+    def __init__(self, now: float, grace_until: float, silence_s: float) -> None:
+        """:param silence_s: the seconds after its latest report at which a node is forgotten."""
+        self._nodes: dict[NodeName, Node] = {}
+        """The nodes that hold or want anything."""
+        self._grace_until, self._silence_s = max(now + GRACE_S, grace_until), silence_s
+
+    def _forget_silent(self, now: float) -> None:
+        for name in [name for name, each in self._nodes.items() if now - each.reported_at > self._silence_s]:
+            self._forget(name)
+            self._grace_until = max(self._grace_until, now + GRACE_S)  # this node itself may have stalled
+
+    def _forget(self, node: NodeName) -> None:
+        del self._nodes[node]
+
+
+class LimitAllocator(Allocator[NodeAllocation]):
+    """The slots and tokens of one queue. Its nodes are in the order of their turns."""
 
     def __init__(self, now: float, taken_over_at: float = -inf) -> None:
         """`taken_over_at` is when this node replaced another one that may have had the queue's allocator."""
-        self._nodes: dict[NodeName, NodeAllocation] = {}
-        """The nodes that hold or want anything, in the order of their turns."""
+        super().__init__(now, taken_over_at + TAKEOVER_S, SILENCE_S)
         self._turn: tuple[NodeName, float] | None = None
         """The node whose turn has begun, and when it ends."""
-        self._grace_until = max(now + GRACE_S, taken_over_at + TAKEOVER_S)
         self._tokens, self._filled_at = 1.0, now
         self._token_queue: dict[NodeName, None] = {}
         self._shortage_until = now
@@ -97,9 +120,7 @@ class LimitAllocator:
         self, node: NodeName, demand: LimitDemand, limits: QueueRestrictions, now: float
     ) -> tuple[LimitGrant, list[NodeName]]:
         """Handle a report. Returns the grant, and the other nodes whose slots would change if they reported now."""
-        for name in [name for name, each in self._nodes.items() if now - each.reported_at > SILENCE_S]:
-            self._forget(name)
-            self._grace_until = now + GRACE_S  # this node itself may have stalled
+        self._forget_silent(now)
         own = self._nodes[node] = NodeAllocation(demand.held_slots, demand.wanted_slots, now)
         tokens, wait_s = self._take_tokens(node, demand, limits.max_jobs_per_second, now)
 
@@ -121,7 +142,7 @@ class LimitAllocator:
         return LimitGrant(*own.told, tokens, now < self._shortage_until, wait_s), outdated
 
     def _forget(self, node: NodeName) -> None:
-        del self._nodes[node]
+        super()._forget(node)
         self._token_queue.pop(node, None)
         if self._turn is not None and self._turn[0] == node:
             self._turn = None

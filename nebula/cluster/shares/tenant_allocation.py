@@ -20,7 +20,7 @@ from itertools import count
 from math import inf
 from typing import NamedTuple
 
-from nebula.cluster.shares.allocation import GRACE_S
+from nebula.cluster.shares.allocation import GRACE_S, Allocator
 from nebula.cluster.shares.tenants import Tenant
 from nebula.model import NodeName
 
@@ -49,13 +49,12 @@ class NodeTickets:
     reported_at: float
 
 
-class TenantAllocator:
+class TenantAllocator(Allocator[NodeTickets]):
     """The tickets of one queue."""
 
     def __init__(self, now: float, taken_over_at: float) -> None:
         """:param taken_over_at: the time until which another node may have had the queue's allocator."""
-        self._nodes: dict[NodeName, NodeTickets] = {}
-        self._grace_until = max(now + GRACE_S, taken_over_at + HANDOVER_S)
+        super().__init__(now, taken_over_at + HANDOVER_S, HANDOVER_S)
         self._next_place = count().__next__
 
     def allocate(
@@ -66,6 +65,9 @@ class TenantAllocator:
         A tenant is listed with 0 tickets if other nodes have them, or wait for them.
         """
         self._forget_silent(now)
+        for each in self._nodes.values():
+            if now - each.reported_at > GRACE_S:  # a node that has missed its reports holds up no other
+                each.waiting = {}
         waited = self._nodes[node].waiting if node in self._nodes else {}
         own = self._nodes[node] = NodeTickets(dict(demand.held), {}, now)
         if not (demand.held or demand.wanted):
@@ -89,11 +91,3 @@ class TenantAllocator:
         for each in self._nodes.values():
             limit -= each.held.get(tenant, 0) + (each.waiting.get(tenant, inf) < place)
         return max(0, limit)
-
-    def _forget_silent(self, now: float) -> None:
-        for name, each in list(self._nodes.items()):
-            if now - each.reported_at > GRACE_S:
-                each.waiting = {}
-            if now - each.reported_at > HANDOVER_S:
-                del self._nodes[name]
-                self._grace_until = max(self._grace_until, now + GRACE_S)  # this node itself may have stalled
