@@ -188,9 +188,9 @@ min.cleanable.dirty.ratio double default=0.5 high=1 fast_path=true broker=log.cl
   The fraction of a log that must be uncompacted before the log is compacted again.
 min.compaction.lag.ms long default=0 fast_path=true broker=log.cleaner.min.compaction.lag.ms copied=true deletes=compact
   Minimum time for which a record stays uncompacted.
-max.compaction.lag.ms long default=604800000 low=1 fast_path=true broker=log.cleaner.max.compaction.lag.ms copied=true
+max.compaction.lag.ms long default=max low=1 fast_path=true broker=log.cleaner.max.compaction.lag.ms copied=true
   Maximum time for which a record stays uncompacted. When a record reaches this age, its segment is rolled and the log is compacted
-  regardless of min.cleanable.dirty.ratio. It cannot be set to less than min.compaction.lag.ms.
+  regardless of min.cleanable.dirty.ratio. It cannot be less than min.compaction.lag.ms.
 unclean.leader.election.enable boolean default=false choices=false fast_path=true broker=unclean.leader.election.enable
   Must be false: a replica that lacks committed records can never be elected.
 write.caching boolean default=false fast_path=true
@@ -379,7 +379,7 @@ def validate_together(configs: Mapping[str, str]) -> None:
     :raises BadConfig: a record would have to stay uncompacted for longer than it may.
     """
     minimum, maximum = (int(effective_config(configs, name)) for name in COMPACTION_LAGS)
-    if minimum > maximum and COMPACTION_LAGS[1] in configs:  # the default yields to the minimum
+    if minimum > maximum:
         raise BadConfig(
             f"conflict topic config setting min.compaction.lag.ms ({minimum}) > max.compaction.lag.ms ({maximum})"
         )
@@ -411,15 +411,12 @@ BUILT_IN_SOURCE = 5
 def described_values(described: Mapping[str, DescribedConfig]) -> dict[str, str]:
     """The values of a topic that Nebula or Kafka has described, without `RETENTION_MS` if nobody has set it.
 
-    The unlimited compaction lag that is the default of Kafka and of 0.7.0 becomes this release's default.
     Kafka reports a retention from log.retention.hours as built in, so the value is compared too.
     """
     values = {name: each.value for name, each in described.items() if each.value is not None}
-    built_in = {(name, value) for name, value in values.items() if described[name].source == BUILT_IN_SOURCE}
-    if (RETENTION_MS, DEFINITIONS[RETENTION_MS].default) in built_in:
+    is_default = values.get(RETENTION_MS) == DEFINITIONS[RETENTION_MS].default
+    if is_default and described[RETENTION_MS].source == BUILT_IN_SOURCE:
         del values[RETENTION_MS]
-    if ((max_lag := COMPACTION_LAGS[1]), str(INT64_MAX)) in built_in:
-        values[max_lag] = DEFINITIONS[max_lag].default
     return values
 
 

@@ -96,8 +96,6 @@ DIFFERENCES = (
         Row("The offsets of every idle group expire.",
             "They stay while their topic has records, unless `offsets_retention` is set. Those of `TOPIC-resent` "
             "always stay.", "A group that runs rarely neither repeats nor skips records."),
-        Row("`max.compaction.lag.ms` is unlimited by default.", "It is 7 days.",
-            "A tombstone erases its key in a quiet topic too."),
     )),
     Difference("security", "Security", f"SaslHandshake ConsumerGroupDescribe ShareGroupDescribe {_TOKENS}", (
         Row("A consumer or share group is not described to a user who may not describe one of its topics.",

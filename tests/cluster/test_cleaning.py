@@ -18,7 +18,6 @@ from nebula.cluster.cleaning import (
     new_start,
     wants_roll,
 )
-from nebula.cluster.configs import INT64_MAX
 from tests.support.tiers import in_tier
 
 TIER = "quick"
@@ -186,7 +185,6 @@ class CompactionTests(SynchronousTestCase):
 
     def tick(self, clean: int, *first_ms: int, **configs: str) -> tuple[CompactionGain, bool, list[int]]:
         """Return the gain of a compaction pass, whether it is due, and the segments whose first batch was read."""
-        configs = {"max_compaction_lag_ms": str(INT64_MAX)} | configs
         policy = CompactionConfig.of({name.replace("_", "."): text for name, text in configs.items()})
         read: list[int] = []
 

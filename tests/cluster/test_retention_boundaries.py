@@ -16,7 +16,7 @@ from nebula.cluster.cleaning import (
     wants_roll,
 )
 from nebula.cluster.config_deletions import deletion_warning
-from nebula.cluster.configs import INT64_MAX, PROMOTION, UNFINISHED, UNRECONCILED, described_values, validate_together
+from nebula.cluster.configs import PROMOTION, UNFINISHED, UNRECONCILED, described_values
 from nebula.cluster.equality import inherited_differences
 from nebula.cluster.mirrors import MIRROR
 
@@ -153,15 +153,6 @@ class DefaultRetentionTests(SynchronousTestCase):
 
 
 class CompactionTests(SynchronousTestCase):
-    def test_the_default_lag(self):
-        """If this failed, a quiet topic would keep erased values, a long minimum would be refused,
-        or a copy of Kafka's topic would get Kafka's default as its own value."""
-        name = "max.compaction.lag.ms"
-        self.assertEqual(CompactionConfig.of(COMPACTED).max_lag_ms, 7 * 86_400_000)
-        validate_together({"min.compaction.lag.ms": str(30 * 86_400_000)})
-        values = [described_values({name: Config(name, str(INT64_MAX), True, False, source)}) for source in (5, 4)]
-        self.assertEqual([inherited_differences(each, {}) for each in values], [{}, {name: str(INT64_MAX)}])
-
     def test_which_topics_are_compacted(self):
         """If this failed, compaction would drop tombstones that a bucket or a former mirror still needs."""
         for extra, expected in (

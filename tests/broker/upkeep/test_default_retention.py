@@ -166,9 +166,20 @@ class ArrivalTests(RetentionTestCase):
         self.advance(1.1)
         self.assertEqual(self.start(FINISHED), 4)
 
-    def test_a_quiet_topic_is_compacted_after_a_week(self):
-        """If this failed, an erased value would stay for ever, or each segment of an import would cost a pass."""
+    def test_a_quiet_topic_has_no_deadline_by_default(self):
+        """If this failed, time alone would delete replaced values that nobody has read, as right after an upgrade."""
         self.node.configure(cleanup_policy="compact", min_cleanable_dirty_ratio="1")
+        for days in (-9, 8, 400):
+            self.node.segments(OLD)
+            self.advance(days)
+            self.start(FINISHED), self.start(FINISHED)
+            self.assertEqual(self.node.replica().log.compacted, 2, days)
+
+    def test_a_quiet_topic_is_compacted_by_its_deadline(self):
+        """If this failed, an erased value would stay for ever, or each segment of an import would cost a pass."""
+        self.node.configure(
+            cleanup_policy="compact", min_cleanable_dirty_ratio="1", max_compaction_lag_ms=str(7 * DAY_MS)
+        )
         for number, (begin, time_ms) in enumerate(((-9, OLD), (0, 0), (8, -30 * DAY_MS))):
             self.advance(begin)
             self.node.segments(time_ms)
