@@ -1,5 +1,5 @@
 """Workers of the latest release and of the checkout share their groups through an upgrade, its rollback, and a second
-upgrade. Jobs keep arriving, and half of them fail once."""
+upgrade. Jobs keep arriving, and half of them fail once. Long jobs run through each round of restarts."""
 
 from __future__ import annotations
 
@@ -35,9 +35,33 @@ def handle(job):
 with NebulaClient(brokers, timeout=120, delivery_timeout=120) as client:
     client.run(handle, "jobs", group=group, protocol=protocol, retry_for=3600, concurrency=2)
 """
+LONG_WORKER = """
+import os, sys, time
+from nebula.client import NebulaClient
+
+brokers, group, folder = sys.argv[1:]
+
+def note(job, event):
+    with open(f"{folder}/{group}.{event}", "a") as file:
+        print(int(job.value), file=file)
+
+def handle(job):
+    note(job, "started")
+    while not os.path.exists(f"{folder}/end-{job.key.decode()}"):
+        time.sleep(0.1)
+    note(job, "finished")
+
+with NebulaClient(brokers, timeout=120, delivery_timeout=120) as client:
+    client.run_jobs(handle, "reports", group=group, concurrency=8)
+"""
+"""Each job runs until a file says that its round of restarts has ended."""
+LONG_JOBS = 4
+"""The number of long jobs in each round."""
 GROUPS = {"queue": "share", "ordered": "consumer"}
 """The protocol of each group."""
 WORKERS = {"released": RELEASES[-1], "checkout": None}
+LONG_GROUPS = ("long-released", "long-checkout", "long-mixed")
+"""The queues of long jobs: one for each release's worker, and one that both share."""
 
 
 class MixedWorkerTests(UpgradeCase):
@@ -47,26 +71,54 @@ class MixedWorkerTests(UpgradeCase):
         self.admin.create_topic("jobs", 4, 3)
         self.folder = Path(self.cluster.directory, "jobs")
         self.folder.mkdir()
-        self.workers = [self.start_worker(group, name, each) for group in GROUPS for name, each in WORKERS.items()]
+        self.admin.create_topic("reports", LONG_JOBS, 3)
+        self.workers = []
+        for name, release in WORKERS.items():
+            for group in (f"long-{name}", "long-mixed"):
+                self.start_worker(release, LONG_WORKER, group, str(self.folder))
+            for group, protocol in GROUPS.items():
+                self.start_worker(release, WORKER, group, protocol, str(self.folder), name)
         self.sent, self.stopping = 0, threading.Event()
         self.producer = self.enterContext(ThreadPoolExecutor(1)).submit(self.publish)
         self.addCleanup(self.stopping.set)
 
-    def start_worker(self, group: str, name: str, release: Release | None) -> subprocess.Popen[bytes]:
-        command = [sys.executable, "-c", WORKER, self.cluster.bootstrap, group, GROUPS[group], str(self.folder), name]
+    def start_worker(self, release: Release | None, program: str, *arguments: str) -> None:
+        command = [sys.executable, "-c", program, self.cluster.bootstrap, *arguments]
         with open(self.folder / "log", "ab") as log:
             worker = self.enterContext(subprocess.Popen(command, env=release and release.environ(), stderr=log))
         self.addCleanup(worker.kill)
-        return worker
+        self.workers.append(worker)
 
     def publish(self) -> None:
         while not self.stopping.wait(0.03):
             self.admin.publish("jobs", str(self.sent), str(self.sent))
             self.sent += 1
 
+    def noted(self, pattern: str) -> Counter[int]:
+        """The jobs in the files that match a pattern."""
+        return Counter(int(line) for each in self.folder.glob(pattern) for line in each.read_text().split())
+
     def finished(self, group: str, name: str = "*") -> Counter[int]:
-        files = self.folder.glob(f"{group}-{name}.finished")
-        return Counter(int(line) for each in files for line in each.read_text().split())
+        return self.noted(f"{group}-{name}.finished")
+
+    def restart_under_long_jobs(self, number: int, release: Release | None) -> None:
+        """Restart each node with a release, while the workers of both releases run the long jobs of a round."""
+        jobs = range(number * LONG_JOBS, (number + 1) * LONG_JOBS)
+
+        def wait_for(event: str) -> None:
+            eventually(
+                f"the long jobs of round {number} have {event}",
+                lambda: all(self.noted(f"{group}.{event}").keys() >= set(jobs) for group in LONG_GROUPS),
+                LONG_S,
+            )
+
+        for partition, job in enumerate(jobs):
+            self.admin.publish("reports", str(number), str(job), partition=partition)
+        wait_for("started")
+        for name in self.cluster.names:
+            self.change(name, release)
+        (self.folder / f"end-{number}").touch()
+        wait_for("finished")
 
     def wait_for_jobs(self, count: int) -> None:
         """Wait until each group has finished the first `count` jobs."""
@@ -91,16 +143,18 @@ class MixedWorkerTests(UpgradeCase):
     def test_upgrade_and_rollback(self) -> None:
         """If this failed, an upgrade or a rollback would lose a job or its retry, or stop the workers of a release."""
         self.advance()
-        for release in (None, RELEASES[-1], None):
-            for name in self.cluster.names:
-                self.change(name, release)
+        for number, release in enumerate((None, RELEASES[-1], None)):
+            self.restart_under_long_jobs(number, release)
             self.advance()
         self.finish()
         self.advance()
         self.stopping.set()
         self.producer.result()
         self.wait_for_jobs(self.sent)
-        eventually("no lag is left", lambda: not any(row.lag for each in GROUPS for row in self.admin.group_lag(each)))
+        groups = [*GROUPS, *LONG_GROUPS]
+        eventually("no lag is left", lambda: not any(row.lag for each in groups for row in self.admin.group_lag(each)))
+        for topic in filter(lambda name: name.startswith("dlq."), self.admin.topics()):
+            self.assertEqual(list(self.admin.consume(topic, until_end=True)), [], "a healthy job was given up")
         for group in GROUPS:
             self.assertLess(self.finished(group).total(), 1.2 * self.sent, f"{group} has repeated many jobs")
         self.assertEqual(
