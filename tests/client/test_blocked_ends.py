@@ -5,7 +5,7 @@ from threading import Timer
 from urllib.error import HTTPError
 from urllib.request import urlopen
 
-from nebula.broker.http.rest import records
+from nebula.broker.http.rest import positions
 from nebula.client.core.consuming import blocked_ends, offsets
 from nebula.errors import BlockedByTransaction
 from nebula.testing import Broker
@@ -19,7 +19,7 @@ class BlockedEndTests(CommandCase):
     def setUp(self):
         super().setUp()
         self.patch(blocked_ends, "MARKER_WAIT_S", 0.0)
-        self.patch(records, "RETRY_TIMEOUT_S", 0.0)
+        self.patch(positions, "TRANSACTION_WAIT_S", 0.0)
         self.broker = self.enterContext(Broker())
         self.address, self.client = self.broker.bootstrap, self.broker.client()
         self.client.create_topic("t", 1)

@@ -14,7 +14,8 @@ A caller reaches one node only, which takes the cluster's state from `nebula.bro
 - `actions`, `record_actions`, `acl_actions`, `node_actions`, `transaction_actions`: state-changing actions.
 - `plans`, `node_plans`: the previews that the actions share with the CLI.
 - `group_resets`: resets a group. `user_clients`: runs the client's core as a user, for all actions.
-- `relay`: carries that core's requests, and those of the HTTP API. `leader_calls`: reads from coordinators and leaders.
+- `in_process`, `relay`: the transport of such a core, also for the HTTP API.
+- `leader_calls`: reads from coordinators and leaders.
 - `chaos`, `injected_faults`: fault injection in development clusters.
 - `responses`: the types of the API's responses.
 - `tables`: parameters, paging, differences between responses, and the outcomes of actions.

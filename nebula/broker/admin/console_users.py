@@ -61,9 +61,9 @@ class NoConnection:
     end_soon = abort
 
 
-def http_caller(principal: str, host: str) -> Caller:
+def http_caller(principal: str, host: str, listener: int = 0) -> Caller:
     """The `Caller` for a user who sends requests over HTTP."""
-    return Caller(cast(KafkaConnection, NoConnection()), "console", f"/{host}", principal=principal)
+    return Caller(cast(KafkaConnection, NoConnection()), "console", f"/{host}", listener, None, principal)
 
 
 def _digest(authorization: str) -> bytes:

@@ -241,7 +241,7 @@ def registry(node: NodeParts) -> SchemaRegistry:
 
 
 def relay(node: NodeParts) -> KafkaRelay:
-    return KafkaRelay(node.view, node.broker.calls.dispatch, node.calls)
+    return KafkaRelay(node.view, node.broker.calls.dispatch, node.calls, node.broker.budget)
 
 
 def rest(node: NodeParts) -> RestService:
@@ -257,7 +257,6 @@ def rest(node: NodeParts) -> RestService:
         jobs=node.env.new_thread,
         reader=node.http_users.reader,
         identity=node.identity,
-        budget=node.broker.budget,
     )
 
 

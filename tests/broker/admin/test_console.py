@@ -119,7 +119,9 @@ class ConsoleCase(SynchronousTestCase):
             readers,
             node,
             node.calls,
-            KafkaRelay(node.cluster, lambda *request: node.calls.dispatch(*request), node.peer_calls),
+            KafkaRelay(
+                node.cluster, lambda *request: node.calls.dispatch(*request), node.peer_calls, node.broker.budget
+            ),
             cluster=node.cluster,
             identity=node.broker.identity,
             settings=node.settings,

@@ -6,14 +6,15 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.http.rest.records import MAX_LARGE_READS
+from nebula.client.core.consuming.offsets import fetch_batches
 from nebula.cluster.admission import Admission
 from nebula.cluster.schedules import invalid_schedules
 from nebula.model import InvalidBatch, TopicPartition
-from nebula.records.batch import read_header
+from nebula.records.batch import crc_ok, read_header
 from nebula.records.batch_memory import PROCESS_MEMORY, PROCESSED, STORED, BatchExceedsMemory
 from nebula.records.compression import GZIP, LZ4, SNAPPY, ZSTD, compress, decompress
 from nebula.records.letters import CLIENT_PREFIX
-from nebula.records.record import build_batch
+from nebula.records.record import build_batch, read_records
 from tests.broker.admin.test_console import ConsoleCase
 from tests.broker.http.nodes import ROOT, SECURED, finish
 from tests.broker.http.rest.case import RestCase
@@ -176,3 +177,12 @@ class ConsoleTests(LittleMemory, ConsoleCase):
         for _ in range(2):
             self.store("dead", FITS, codec=ZSTD, headers=[(CLIENT_PREFIX + "topic", b"orders")])
         self.assertIn("Use the command", str(self.refused("topic-resend", topic="dead")))
+
+    def test_a_fetch_is_decompressed_once(self):
+        """If this failed, the check of a fetch's size would double the node's work, or change the records."""
+        self.node.create("dead")
+        self.store("dead", b"letter", codec=ZSTD, headers=[(CLIENT_PREFIX + "topic", b"orders")])
+        tp = TopicPartition("dead", 0)
+        fetching = self.console.clients.run(ROOT, lambda core, end: fetch_batches(core.cluster, tp, 0, 1000, end))
+        data = finish(self.node, fetching).data
+        self.assertEqual((read_header(data).codec, crc_ok(data), read_records(data)[0].value), (0, True, b"letter"))

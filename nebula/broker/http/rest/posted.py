@@ -18,7 +18,7 @@ from nebula.cluster.topics import INTERNAL, Topic
 from nebula.records.batch import HEADER_SIZE
 from nebula.records.lines import BASE64, MAX_HEADERS, RecordLine, parse_line, unknown_fields
 from nebula.records.partitioner import partition_of
-from nebula.records.record import HeaderPair, build_batch
+from nebula.records.record import HeaderPair, PlainRecord, build_batch
 from nebula.text_files import UnclearText, lines_as_utf8
 
 MAX_RECORDS = 50_000
@@ -56,13 +56,15 @@ class PostedBody(NamedTuple):
     notices: Sequence[str] = ()
 
 
-@dataclass
-class PooledProducer:
-    """An idempotent producer, which serves one request at a time."""
+@dataclass(slots=True)
+class PostedBatch:
+    """Records of a request that fit into one batch."""
 
-    id: int
-    sequences: dict[tuple[str, int], int] = field(default_factory=dict)
-    """The next sequence number, by topic id and partition."""
+    numbers: list[int] = field(default_factory=list)
+    """Their indexes in the request."""
+    rows: list[PlainRecord] = field(default_factory=list)
+    size: int = HEADER_SIZE
+    """An upper bound of the batch's bytes."""
 
 
 def flag(call: HttpCall, name: str) -> bool | None:
@@ -79,6 +81,11 @@ def may_have_lines(call: HttpCall) -> bool:
     """Whether the request's parameters or media type say that each line of the body is a record."""
     chosen = flag(call, "lines")
     return _media_type(call) in LINE_TYPES if chosen is None else chosen
+
+
+def is_slow_to_read(call: HttpCall) -> bool:
+    """Whether `posted_records` may have to decompress or parse the body, and so belongs on another thread."""
+    return may_have_lines(call) or "content-encoding" in call.headers
 
 
 def _media_type(call: HttpCall) -> str:
@@ -199,53 +206,35 @@ def _copied_headers(call: HttpCall) -> list[HeaderPair]:
     ]
 
 
-def batches_of(
-    records: list[PostedRecord], topic: Topic, turn: int, producer: PooledProducer
-) -> dict[int, list[tuple[list[int], bytearray]]]:
-    """The batches for each partition, with the indexes of their records.
-    Records without a key stay together, and so in order.
+def batches_of(records: list[PostedRecord], topic: Topic, turn: int) -> dict[int, list[PostedBatch]]:
+    """The batches for each partition. Records without a key stay together, and so in order.
 
     :raises RecordRequestRefused: the topic would refuse one of the records.
     """
-    limit = int(effective_config(topic.configs, "max.message.bytes"))
-    batches: dict[int, list[tuple[list[int], bytearray]]] = {}
-    for index, groups in _group_into_batches(records, topic, turn, limit - HEADER_SIZE).items():
-        for numbers in groups:
-            first = producer.sequences.get((topic.topic_id, index), 0)
-            producer.sequences[topic.topic_id, index] = first + len(numbers)
-            rows = (records[each][:4] for each in numbers)
-            batch = build_batch(rows, producer_id=producer.id, producer_epoch=0, base_sequence=first)
-            if len(batch) > limit:
-                text = f"Record {numbers[0] + 1} needs {len(batch):,} bytes, and max.message.bytes is {limit:,}."
-                raise RecordRequestRefused(413, text)
-            batches.setdefault(index, []).append((numbers, batch))
-    return batches
-
-
-def _group_into_batches(
-    records: list[PostedRecord], topic: Topic, turn: int, batch_bytes: int
-) -> dict[int, list[list[int]]]:
-    """The indexes of the records, by partition and batch."""
-    count = len(topic.partitions)
+    count, limit = len(topic.partitions), int(effective_config(topic.configs, "max.message.bytes"))
     needs_keys = "compact" in effective_config(topic.configs, "cleanup.policy") and topic.name not in INTERNAL
-    groups: dict[int, list[list[int]]] = {}
-    free: dict[int, int] = {}
+    batches: dict[int, list[PostedBatch]] = {}
     total = 0
-    for number, (key, value, headers, _time, index) in enumerate(records):
+    for number, (key, value, headers, timestamp, index) in enumerate(records):
         if key is None and needs_keys:
             raise RecordRequestRefused(422, f"Record {number + 1} has no key, and {topic.name} is compacted.")
         if index is None:
             index = turn % count if key is None else partition_of(key, count)
-        checked_partition(index, topic)
+        elif index >= count:
+            checked_partition(index, topic)
         size = 32 + len(key or b"") + len(value or b"")
         for name, content in headers:
             size += 10 + len(name.encode()) + len(content or b"")
         total += size
         if total > MAX_TOTAL_BYTES:
             raise RecordRequestRefused(413, f"The records of one request may have at most {MAX_TOTAL_BYTES >> 20} MiB.")
-        if size > free.get(index, 0):
-            groups.setdefault(index, []).append([])
-            free[index] = batch_bytes
-        groups[index][-1].append(number)
-        free[index] -= size
-    return groups
+        row = key, value, headers, timestamp
+        if index not in batches or (batch := batches[index][-1]).size + size > limit:
+            if HEADER_SIZE + size > limit and (exact := len(build_batch([row]))) > limit:
+                text = f"Record {number + 1} needs {exact:,} bytes, and max.message.bytes is {limit:,}."
+                raise RecordRequestRefused(413, text)
+            batches.setdefault(index, []).append(batch := PostedBatch())
+        batch.numbers.append(number)
+        batch.rows.append(row)
+        batch.size += size
+    return batches

@@ -11,6 +11,7 @@ from typing import Any
 from nebula.broker.admin.decoders import with_decoded_parts
 from nebula.broker.http.rest.registry import SchemaRegistry
 from nebula.broker.kafka.connection import Caller
+from nebula.client.core.records.building import AbortedBatches
 from nebula.cluster.topics import Topic
 from nebula.model import Offset
 from nebula.records.batch import Header, read_header, walk
@@ -61,8 +62,6 @@ class HttpReading:
 
         :raises InvalidBatch: a batch is corrupt, or too large for this node.
         """
-        from nebula.client.core.records.building import AbortedBatches  # few nodes need the client
-
         data, aborted = row["records"], AbortedBatches(row["aborted_transactions"] or ())
         start, end = self.offsets[index], math.inf if self.ends is None else self.ends[index]
         for at, header in walk(data):

@@ -10,12 +10,20 @@ from uuid import uuid4
 from nebula.broker.admin.source import HttpCall, HttpReply, RecordRequestRefused, json_reply
 from nebula.broker.control.change_refusals import UnknownTopic
 from nebula.broker.control.view import ClusterView
-from nebula.broker.http.rest.posted import PostedBody, PostedRecord, checked_partition, posted_records, whole_number
+from nebula.broker.http.rest.posted import (
+    PostedBody,
+    PostedRecord,
+    checked_partition,
+    is_slow_to_read,
+    posted_records,
+    whole_number,
+)
 from nebula.broker.http.rest.records import PUBLISH_PARAMETERS, HttpRecords, check_parameters
 from nebula.broker.http.rest.registry import Aside
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.schedules.service import MAX_LISTED, Schedules
+from nebula.client.core.producing.schedules import RuleOptions, due_ms_of_text, interval_of_text, schedule_times
 from nebula.cluster.access.acls import Operation
 from nebula.cluster.schedules import validate_new
 from nebula.cluster.topics import BadTopicName
@@ -67,7 +75,8 @@ class HttpSchedules:
     async def _schedule(self, call: HttpCall, target: str, caller: Caller) -> HttpReply:
         now_ms = self._clock.wall_ms()
         due_ms, rule = _times(call, now_ms)
-        posted, ids, partition = await self._in_thread(partial(_posted_schedules, call, due_ms, rule, now_ms))
+        reading = partial(_posted_schedules, call, due_ms, rule, now_ms)
+        posted, ids, partition = await self._in_thread(reading) if is_slow_to_read(call) else reading()
         checked_partition(partition, await self._records.topic(target, self._records.may_create(target, caller)))
         topic = await self._records.topic(schedule_topic(target), create=True)
         due = {"due_ms": due_ms} if rule is None else {}  # a rule that is declared again keeps its due time
@@ -94,8 +103,6 @@ def _schedule_id(call: HttpCall) -> str:
 
 def _times(call: HttpCall, now_ms: int) -> tuple[int, RecurrenceRule | None]:
     """The due time of a schedule or of its first occurrence, and its rule if it recurs."""
-    from nebula.client.core.producing.schedules import RuleOptions, interval_of_text, schedule_times
-
     cron, zone, every, schedule_id = (call.query.get(name, [None])[-1] for name in ("cron", "zone", "every", "id"))
     if cron is None and zone is None and every is None:
         return _due_ms(call, now_ms), None
@@ -112,8 +119,6 @@ def _sentence(text: str) -> str:
 
 
 def _due_ms(call: HttpCall, now_ms: int) -> int:
-    from nebula.client.core.producing.schedules import due_ms_of_text  # few nodes need the client
-
     text = call.query.get("at", [""])[-1]
     try:
         return due_ms_of_text(text, now_ms)

@@ -14,12 +14,13 @@ from twisted.logger import Logger
 
 from nebula import __version__
 from nebula.broker.admin.relay import KafkaRelay
-from nebula.broker.admin.source import HttpCall, HttpReply
+from nebula.broker.admin.source import HttpCall, HttpReply, RecordRequestRefused
 from nebula.broker.control.creation import TopicCreation
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.view import ClusterView
 from nebula.broker.disk.system import StoppableJobRunner
-from nebula.broker.http.rest.records import HttpRecords, RecordRequestRefused
+from nebula.broker.http.rest.cores import CorePool
+from nebula.broker.http.rest.records import HttpRecords
 from nebula.broker.http.rest.registry import SchemaRegistry
 from nebula.broker.http.rest.schedules import HttpSchedules
 from nebula.broker.kafka.auth.authorizer import Authorizer
@@ -27,7 +28,6 @@ from nebula.broker.kafka.connection import Caller
 from nebula.broker.lifecycle.service import NodeService
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.jobs import REST_S, Job, JobRunner
-from nebula.broker.replicas.commit_budget import CommitBudget
 from nebula.broker.schedules.service import Schedules
 from nebula.broker.settings import NodeSettings
 from nebula.model import NebulaError
@@ -56,7 +56,6 @@ class RestService(NodeService):
         reader: Callable[[str, str], Caller],
         identity: Identity,
         schedules: Schedules,
-        budget: CommitBudget,
     ) -> None:
         """:param reader: authenticates an `Authorization` header from an address."""
         self._cluster, self._authorizer, self._settings, self._reader = cluster, authorizer, settings, reader
@@ -64,16 +63,16 @@ class RestService(NodeService):
         self.registry = registry
         self._threads = jobs(), jobs()
         in_thread = partial(run_in_thread, self._threads[0], True)
+        self._cores = CorePool(cluster, relay, clock)
         self._records = HttpRecords(
             cluster=cluster,
             authorizer=authorizer,
-            relay=relay,
+            cores=self._cores,
             clock=clock,
             in_thread=in_thread,
             waiting=partial(run_in_thread, self._threads[1], False),
             schemas=self.registry,
             topics=topics,
-            budget=budget,
         )
         self._schedules = HttpSchedules(cluster, self._records, schedules, clock, in_thread)
 
@@ -148,6 +147,7 @@ class RestService(NodeService):
     def stopService(self) -> None:
         """End the threads, and before them the processes that they may wait for."""
         super().stopService()
+        self._cores.stop()
         self.registry.end_processes()
         for worker in self._records.tables:
             worker.stop()

@@ -162,6 +162,11 @@ class OutgoingBatch:
         self.error: ClientError | None = None
         """Error of the last try."""
 
+    @property
+    def is_divisible(self) -> bool:
+        """Whether its records can have different outcomes. Those of `Producer.publish_together` have one target."""
+        return len(self.targets) > 1
+
     def add(self, row: PlainRecord, size: int, target: Target, index: int) -> None:
         self.rows.append(row)
         self.targets.append(target)

@@ -42,7 +42,9 @@ from nebula.errors.client import (
     TimedOut,
 )
 from nebula.errors.words import format_count
+from nebula.model import TopicPartition
 from nebula.records.partitioner import partition_of
+from nebula.records.record import PlainRecord
 from nebula.records.schedules import target_of
 
 
@@ -135,6 +137,23 @@ class Producer:
             self.accept(PublishCall(topic, rows, promise))
         except ClientError as error:
             promise.reject(error)
+        return promise
+
+    def publish_together(self, tp: TopicPartition, rows: Sequence[PlainRecord], size: int) -> Publication:
+        """Publish valid records, which are stored or refused as a whole. The promise gives the place of the first.
+        Cancelling it does not withdraw them.
+
+        :raises ClientError: they are refused; nothing was accepted.
+        """
+        self._reserve(size)
+        promise = Publication(self._loop, tp.topic, lambda _topic, _target: None)
+        queue = self.routes.topic(tp.topic).queue_at(tp.partition)
+        needs_own_batch = len(rows) > 1
+        if needs_own_batch and queue.waiting:
+            queue.waiting[-1].closed = True
+        batch = self._put(queue, rows[0], size, promise, 0)
+        batch.rows += rows[1:]
+        batch.closed = needs_own_batch
         return promise
 
     def accept_one(self, topic: str, row: Outgoing, target: Target) -> None:

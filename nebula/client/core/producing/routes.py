@@ -42,7 +42,7 @@ class Route:
             partition = partition_of(key, count)
         elif not 0 <= partition < count:
             raise NoSuchTopic(f"{self._topic}-{partition}: the topic has {count} partitions")
-        return self._queue_at(partition)
+        return self.queue_at(partition)
 
     def split(self, known: KnownTopic, records: OutgoingColumns, batch_bytes: int) -> dict[int | None, RecordGroup]:
         """Group records by partition, in order. The partition is None if any will do for all of them."""
@@ -66,7 +66,8 @@ class Route:
         # Each group alternates row, size and handle.
         return {partition: (group[::3], group[1::3], group[2::3]) for partition, group in groups.items()}
 
-    def _queue_at(self, partition: int) -> PartitionQueue:
+    def queue_at(self, partition: int) -> PartitionQueue:
+        """The queue of a partition that is known to exist."""
         queue = self.queues.get(partition)
         if queue is None:
             queue = self.queues[partition] = PartitionQueue(TopicPartition(self._topic, partition))
@@ -79,7 +80,7 @@ class Route:
             last = queue.waiting[-1]
             if not last.closed and last.size < batch_bytes:
                 return queue
-        self.current = queue = self._queue_at(self.sticky.move(known))
+        self.current = queue = self.queue_at(self.sticky.move(known))
         return queue
 
 

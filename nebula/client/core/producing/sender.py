@@ -385,14 +385,14 @@ class Sender:
             queue.put_back(batch)  # it fails when the reason is known
         elif code in SEQUENCE_ERRORS and self._transactions is None:
             self._on_sequence_gap(queue, batch, error)
-        elif code == errors.MESSAGE_TOO_LARGE and len(batch.rows) > 1:
+        elif code == errors.MESSAGE_TOO_LARGE and batch.is_divisible:
             self._split(queue, batch)
         elif code == errors.MESSAGE_TOO_LARGE and (codec := self._next_codec(batch)):
             queue.sent.remove(batch)
             self._release_sequence(queue, batch)
             batch.codec = codec
             queue.put_back(batch)
-        elif code in RECORD_ERRORS and len(batch.rows) > 1 and not batch.doubt:
+        elif code in RECORD_ERRORS and batch.is_divisible and not batch.doubt:
             self._fail_rejected_records(queue, batch, error, row or {})
         elif error.retriable:
             # If the response has an offset, the batch was in the leader's log, and the next leader may have it.

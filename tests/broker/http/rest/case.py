@@ -79,19 +79,19 @@ class RestCase(SynchronousTestCase):
 
     def serve(self, settings, peer_calls):
         node, broker = self.node, self.node.broker
+        self.relay = KafkaRelay(node.cluster, self.kafka.dispatch, peer_calls, broker.budget)
         self.rest = RestService(
             cluster=node.cluster,
             authorizer=broker.authorizer,
             settings=settings,
             registry=self.registry,
             topics=broker.topics,
-            relay=KafkaRelay(node.cluster, self.kafka.dispatch, peer_calls),
+            relay=self.relay,
             clock=node.clock,
             jobs=JobsAtOnce,
             reader=self._authenticate,
             identity=broker.identity,
             schedules=self.schedules,
-            budget=broker.budget,
         )
 
     def _authenticate(self, _authorization, host):

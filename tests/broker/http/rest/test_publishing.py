@@ -6,18 +6,17 @@ import base64
 import json
 from types import SimpleNamespace
 
-from twisted.internet.defer import Deferred, succeed
+from twisted.internet.defer import Deferred, maybeDeferred, succeed
 
 from nebula import wire
 from nebula.broker.admin.calls import forward_kafka_request
 from nebula.broker.control.change_refusals import TooManyPartitions
 from nebula.broker.http.rest import posted
-from nebula.broker.http.rest.records import RETRY_TIMEOUT_S
+from nebula.broker.http.rest.cores import IDLE_S, RETRY_TIMEOUT_S
 from nebula.broker.replicas.commit_budget import MIN_BYTES, BudgetAccount
 from nebula.broker.schedules.service import MAX_LISTED
 from nebula.cluster.commands import AddPartitions, CreateTopic, DeleteTopic
 from nebula.model import NebulaError
-from nebula.records.batch import read_header
 from nebula.records.partitioner import partition_of
 from nebula.records.record import build_batch
 from nebula.records.recurrence_rules import RecurrenceRule
@@ -31,18 +30,33 @@ POST = "POST /topics/orders/records"
 SCHEDULED = "/topics/orders/schedules"
 
 
-class PublishingTests(RestCase):
+class PublishingCase(RestCase):
     def refuse(self, code, partition=0):
-        """Respond to the produce requests for one partition with an error."""
+        """Respond to the batches for one partition with an error."""
 
-        def respond(body, execute):
-            if body["topic_data"][0]["partition_data"][0]["index"] != partition:
-                return execute()
-            row = {"index": partition, "error_code": code, "base_offset": -1, "record_errors": []}
-            return {"responses": [{"name": "orders", "partition_responses": [row]}], "throttle_time_ms": 0}
+        async def respond(body, execute):
+            (data,) = body["topic_data"]
+            parts = data["partition_data"]
+            data["partition_data"] = [part for part in parts if part["index"] != partition]
+            response = await maybeDeferred(execute)
+            if len(data["partition_data"]) < len(parts):
+                row = {"index": partition, "error_code": code, "base_offset": -1, "record_errors": []}
+                response["responses"][0]["partition_responses"].append(row)
+            return response
 
-        self.kafka.handlers["Produce"] = respond
+        self.kafka.handlers["Produce"] = lambda *request: Deferred.fromCoroutine(respond(*request))
 
+    def forward_by(self, forward):
+        """Make the leader another node than the one that serves HTTP. `forward` gets the node and the call."""
+        self.patch(self.relay, "_calls", SimpleNamespace(ask=forward))
+        self.patch(
+            self.relay,
+            "_cluster",
+            SimpleNamespace(me=SimpleNamespace(node="n2"), topic=self.node.cluster.topic, my_id=2),
+        )
+
+
+class PublishingTests(PublishingCase):
     def test_the_response_has_each_records_offset(self):
         """If this failed, a record would be acknowledged without a quorum, or with the offset of another."""
         self.assertEqual(self.json(f"{POST}?partition=1&key=k&header=h=1", b"a"), {"partition": 1, "offset": 0})
@@ -74,7 +88,7 @@ class PublishingTests(RestCase):
         self.assertCountEqual([[row["partition"] for row in rows] for rows in requests], [[0, 0], [1, 1]])
 
     def test_a_lost_response_creates_no_duplicate(self):
-        """If this failed, a failover would store a record twice, or concurrent requests would share a producer."""
+        """If this failed, a failover would store a record twice, or delay a request for another partition."""
         self.reply(f"{POST}?partition=0", b"a")
 
         def lose_response(_body, execute):
@@ -84,10 +98,10 @@ class PublishingTests(RestCase):
 
         self.kafka.handlers["Produce"] = lose_response
         waiting = self.send(f"{POST}?partition=0", b"b")
-        self.reply(f"{POST}?partition=0", b"c")
+        self.reply(f"{POST}?partition=1", b"c")
         self.assertNoResult(waiting)
         self.assertEqual(json.loads(finish(self.node, waiting).body)["offset"], 1)
-        self.assertEqual(stored_values(self.node, "orders"), [b"a", b"b", b"c"])
+        self.assertEqual(stored_values(self.node, "orders"), [b"a", b"b"])
         self.assertEqual(len(set(self.kafka.producer_ids)), 2)
 
     def test_permanent_errors_are_not_retried(self):
@@ -176,9 +190,8 @@ class PublishingTests(RestCase):
         """If this failed, another node would execute the request with other permissions, or not get it."""
         ask, receivers = self.node.peer_calls.ask, []
         self.reply(f"{POST}?partition=0")
-        self.patch(self.node.peer_calls, "ask", lambda node, *call: receivers.append(node) or ask("n1", *call))
-        self.patch(self.node.cluster, "live_leader", lambda _group: ("n2", 1))
-        self.assertEqual((self.json(f"{POST}?partition=0")["offset"], receivers), (1, ["n2"]))
+        self.forward_by(lambda node, *call: receivers.append(node) or ask(node, *call))
+        self.assertEqual((self.json(f"{POST}?partition=0")["offset"], receivers), (1, ["n1"]))
         self.assertEqual(self.kafka.callers(), {("User:root", "/127.0.0.7", "http")})
 
     def test_large_records_wait_for_the_commit_budget(self):
@@ -198,10 +211,10 @@ class PublishingTests(RestCase):
             forwarded.append(Deferred().addCallback(lambda _none: ask("n1", *call)))
             return forwarded[-1]
 
-        self.reply(f"{POST}?partition=0")
-        self.patch(self.node.peer_calls, "ask", forward)
-        self.patch(self.node.cluster, "live_leader", lambda _group: ("n2", 1))
-        for count, pending in enumerate([self.send(f"{POST}?partition=0", bytes(MIN_BYTES)) for _ in range(2)], 1):
+        for pending in [self.send(f"{POST}?partition={index}") for index in (0, 1)]:
+            finish(self.node, pending)
+        self.forward_by(forward)
+        for count, pending in enumerate([self.send(f"{POST}?partition={at}", bytes(MIN_BYTES)) for at in (0, 1)], 1):
             self.node.run()
             self.assertEqual(len(forwarded), count)
             forwarded[-1].callback(None)
@@ -228,20 +241,12 @@ class PublishingTests(RestCase):
         self.node.create("t", max_message_bytes=str(len(build_batch([(None, bytes(99), (), 0)]))))
         self.assertEqual([self.status("POST /topics/t/records", bytes(size)) for size in (99, 100)], [200, 413])
 
-    def test_sequences_belong_to_a_partition_of_one_topic(self):
+    def test_a_recreated_topic_gets_its_records(self):
         """If this failed, a record would be acknowledged as a duplicate of another, or refused for a sequence gap."""
-        orders, producer = self.node.cluster.topic("orders"), posted.PooledProducer(1)
-        recreated = SimpleNamespace(name="orders", topic_id="other", partitions=orders.partitions, configs={})
-        for topic, partition, sequence in (
-            (orders, 0, 0),
-            (orders, 1, 0),
-            (recreated, 0, 0),
-            (orders, 0, 2),
-            (orders, 0, 4),
-        ):
-            pair = [posted.PostedRecord(None, b"v", (), 0, partition)] * 2
-            ((_numbers, batch),) = posted.batches_of(pair, topic, 0, producer)[partition]
-            self.assertEqual(read_header(batch).base_sequence, sequence)
+        self.reply(f"{POST}?partition=0", b"a")
+        self.node.submit(DeleteTopic("orders"), CreateTopic("orders", "1" * 32, ((0, ("n1",)),)))
+        self.assertEqual([self.json(POST, value)["offset"] for value in (b"b", b"c")], [0, 1])
+        self.assertEqual(stored_values(self.node, "orders"), [b"b", b"c"])
 
     def test_a_request_for_many_partitions(self):
         """If this failed, a partition would be left out, or a failure be hidden by the success of the others."""
@@ -252,7 +257,73 @@ class PublishingTests(RestCase):
         self.refuse(errors.INVALID_RECORD)
         reply = self.reply(f"{POST}?lines", body)
         missing = [index for index, row in enumerate(json.loads(reply.body)["records"]) if row is None]
-        self.assertEqual((reply.status, missing), (422, [0, 32]))
+        self.assertEqual((reply.status, missing), (422, [0]))
+
+
+class PoolTests(PublishingCase):
+    """The cores that requests borrow."""
+
+    settings = SECURED
+    FIRST = f"{POST}?partition=0"
+
+    def statuses(self, pending):
+        return [finish(self.node, each).status for each in pending]
+
+    def test_a_core_acts_as_its_present_user(self):
+        """If this failed, a request would have the permissions of an earlier one, or each user need a producer ID."""
+        allow_only(self.node, "write topic orders")
+        self.patch(self.rest._records, "admit", lambda *_request: None)  # so that only the leader checks
+        statuses = [self.status(self.FIRST) for self.user in ("root", "alice", "bob")]
+        self.assertEqual((statuses, len(set(self.kafka.producer_ids))), ([200, 200, 403], 1))
+
+    def test_concurrent_records_of_one_user_share_a_batch(self):
+        """If this failed, each record would cost a request, get another's offset, or be sent as another user."""
+        allow_only(self.node, "write topic orders")
+        self.reply(self.FIRST)
+        pending = [self.send(self.FIRST, b"%d" % at) for at, self.user in enumerate(["root"] * 5 + ["alice"])]
+        offsets = [json.loads(finish(self.node, each).body)["offset"] for each in pending]
+        values = stored_values(self.node, "orders")
+        self.assertEqual([int(values[offset]) for offset in offsets], [*range(6)])
+        self.assertEqual(len(self.kafka.bodies("Produce")), 1 + 2 + 1)
+
+    def test_a_refusal_concerns_one_whole_request(self):
+        """If this failed, a part of a refused body would be stored, or a record be refused for that of another."""
+        self.node.create("t", message_timestamp_after_max_ms="1000")
+        valid, invalid = {"value": "v"}, {"value": "i", "timestamp": 1 << 50}
+        self.assertEqual(self.status("POST /topics/t/records?lines", lines(valid, invalid, valid)), 422)
+        self.assertEqual(stored_values(self.node, "t"), [])
+        pending = [self.send("POST /topics/t/records?lines", lines(each)) for each in (valid, valid, invalid, valid)]
+        self.assertEqual(self.statuses(pending), [200, 200, 422, 200])
+        self.assertEqual(stored_values(self.node, "t"), [b"v"] * 3)
+
+    def test_a_new_leader_is_looked_up_first(self):
+        """If this failed, each core would wait for a timeout at a node that is known to be gone."""
+        self.reply(self.FIRST)
+        before = len(self.kafka.bodies("Metadata"))
+        self.reply(self.FIRST)
+        self.assertEqual(len(self.kafka.bodies("Metadata")), before)
+        self.patch(self.node.cluster, "live_leader", lambda _group: ("n2", 2))
+        self.send(self.FIRST)
+        self.assertEqual(len(self.kafka.bodies("Metadata")), before + 1)
+
+    def test_unused_cores_are_closed(self):
+        """If this failed, a burst of requests would take memory permanently, or an idle core send requests."""
+        self.statuses([self.send(f"{POST}?partition={index}") for index in (0, 1)])
+        idle, before = self.rest._cores._idle, len(self.kafka.bodies("Metadata"))
+        oldest = idle[0]
+        self.node.clock.advance(10 * IDLE_S)
+        self.node.step_on()
+        self.assertEqual(len(self.kafka.bodies("Metadata")), before)
+        self.reply(self.FIRST)
+        self.assertEqual((len(idle), oldest.core.cluster.closed), (1, True))
+
+    def test_a_stop_ends_all_requests(self):
+        """If this failed, a request would keep a stopped node's reactor busy."""
+        self.kafka.handlers["Produce"] = lambda *_request: Deferred()
+        pending = self.send(POST)
+        self.node.step_on()
+        self.rest.stopService()
+        self.assertEqual((self.successResultOf(pending).status, self.status(POST)), (503, 503))
 
 
 class PermissionTests(RestCase):
@@ -293,7 +364,7 @@ class PermissionTests(RestCase):
             self.assertEqual(self.node.cluster.topic(line.split("/")[2]) is not None, status == 200, line)
 
 
-class ScheduleTests(RestCase):
+class ScheduleTests(PublishingCase):
     settings = {"auto_create": False}
 
     def test_scheduling_and_cancelling(self):
@@ -353,7 +424,5 @@ class ScheduleTests(RestCase):
 
     def test_a_refused_write_is_not_acknowledged(self):
         """If this failed, a record would be delivered after its cancellation was confirmed, or never."""
-        row = {"index": 0, "error_code": errors.INVALID_RECORD, "base_offset": -1, "record_errors": []}
-        refusal = {"responses": [{"name": "", "partition_responses": [row]}], "throttle_time_ms": 0}
-        self.kafka.handlers["Produce"] = lambda *_: refusal
+        self.refuse(errors.INVALID_RECORD)
         self.assertEqual([self.status(f"POST {SCHEDULED}?at=1h"), self.status(f"DELETE {SCHEDULED}?id=a")], [422] * 2)
