@@ -122,6 +122,8 @@ def main() -> int:
     options = parser.parse_args()
     if not set(options.figures) <= set(FIGURES) or options.seconds < WINDOW_S or options.job_seconds <= 0:
         parser.error(f"choose among {', '.join(FIGURES)}, at least {WINDOW_S:g} seconds, and jobs that take some time")
+    if not 1 <= options.flooded <= options.partitions or options.workers < 1:
+        parser.error("choose at least one worker, and between 1 and --partitions flooded partitions")
     is_met = True
     for figure in dict.fromkeys(options.figures):
         for found in tenant_turns.measure(options) if figure == "tenants" else measure(figure, options):

@@ -1,6 +1,7 @@
-"""The figure `tenants` of `queue_limits.py`: a flood of jobs of 10 ms and quiet keys in one partition of a fair queue.
+"""The figure `tenants` of `queue_limits.py`: a flood of jobs of 10 ms and quiet keys in a fair queue.
 
-Its parts and their goals, each with `run_jobs` and with librdkafka's share consumer:
+The flood and the quiet keys share one partition, or each of `--flooded` partitions.
+The parts and their goals, each with `run_jobs` and with librdkafka's share consumer:
 
 wait    While the flood continues in the same compressed batches, 99 % of the quiet keys' jobs start within 1 s.
 alone   The flood alone runs at 0.8 times the rate of a plain queue.
@@ -27,7 +28,7 @@ from nebula.testing.watched import WatchedCluster
 from nebula.wire.queue_restrictions import FAIR_KEYS, MAX_RUNNING_PER_KEY
 
 PARTS, CONSUMERS = ("wait", "alone", "growth", "limit"), ("run_jobs", "librdkafka")
-PARTITIONS, WORKERS, HANDLERS = 3, 2, 4
+HANDLERS = 4
 JOB_S, WARM_UP_S = 0.01, 2.0
 QUIET_PER_S, FLOOD_PER_QUIET = 100, 10
 BATCH = 200
@@ -48,11 +49,13 @@ class TenantQueue:
 
     _numbers = count()
 
-    def __init__(self, cluster: WatchedCluster, client: NebulaClient, configs: Mapping[str, object]) -> None:
+    def __init__(
+        self, cluster: WatchedCluster, client: NebulaClient, options: argparse.Namespace, configs: Mapping[str, object]
+    ) -> None:
         self.name, self._bootstrap, self._client = f"tenants-{next(self._numbers)}", cluster.bootstrap, client
         self.runs: list[Run] = []
-        self._stop, self._job_s = threading.Event(), JOB_S
-        client.create_topic(self.name, PARTITIONS)
+        self._stop, self._job_s, self._workers = threading.Event(), JOB_S, options.workers
+        client.create_topic(self.name, options.partitions)
         client.alter_group_configs(self.name, {"share.auto.offset.reset": "earliest", **configs})
 
     def publish(self, jobs: list[tuple[str, str]], partition: int = 0) -> None:
@@ -85,9 +88,9 @@ class TenantQueue:
     def working(self, consumer: str = "run_jobs", job_s: float = JOB_S) -> Iterator[None]:
         """Run the workers, from their first finished job on."""
         self._job_s = job_s
-        works: list[Callable[[], None]] = [self._run_jobs] * WORKERS
+        works: list[Callable[[], None]] = [self._run_jobs] * self._workers
         if consumer == "librdkafka":
-            works = [self._librdkafka] * (WORKERS * HANDLERS)
+            works = [self._librdkafka] * (self._workers * HANDLERS)
         with ThreadPoolExecutor(len(works)) as threads:
             workers = [threads.submit(work) for work in works]
             try:
@@ -110,10 +113,13 @@ class TenantFigures:
     def __init__(self, cluster: WatchedCluster, client: NebulaClient, options: argparse.Namespace) -> None:
         self._cluster, self._client, self._options = cluster, client, options
 
+    def _queue(self, configs: Mapping[str, object]) -> TenantQueue:
+        return TenantQueue(self._cluster, self._client, self._options, configs)
+
     def _flooded(self, is_fair: bool = True) -> TenantQueue:
-        queue = TenantQueue(self._cluster, self._client, {FAIR_KEYS: is_fair})
-        for _ in range(self._options.flood // BATCH):
-            queue.publish([FLOOD] * BATCH)
+        queue = self._queue({FAIR_KEYS: is_fair})
+        for number in range(self._options.flood // BATCH):
+            queue.publish([FLOOD] * BATCH, number % self._options.flooded)
         return queue
 
     def wait(self, consumer: str) -> Iterator[Figures]:
@@ -124,9 +130,11 @@ class TenantFigures:
             for number in range(keys):
                 time.sleep(max(0.0, began + number / QUIET_PER_S - time.monotonic()))
                 published[key := f"quiet-{number}"] = time.monotonic()
-                queue.publish([*[FLOOD] * FLOOD_PER_QUIET, (key, "job")])
+                queue.publish([*[FLOOD] * FLOOD_PER_QUIET, (key, "job")], number % self._options.flooded)
             eventually("all quiet jobs", lambda: sum(run.key in published for run in queue.runs[:]) >= keys)
             rate = queue.rate(WARM_UP_S)
+        if len(queue.runs) >= self._options.flood:
+            raise SystemExit("the flood has ended during the measurement; raise --flood")
         waits = sorted(run.began - published[run.key] for run in queue.runs if run.key in published)
         p50, p99 = (round(waits[int(part * (len(waits) - 1))], 3) for part in (0.5, 0.99))
         yield {"p50_s": p50, "p99_s": p99, "flood_per_s_afterwards": round(rate), "met": p99 <= 1.0}
@@ -154,7 +162,7 @@ class TenantFigures:
 
     def _reading(self, key_of: Callable[[int], str], jobs: int) -> tuple[float, float]:
         """The CPU seconds and the MiB that a leader needs for the keys of these jobs, when a paused queue gets fair."""
-        queue = TenantQueue(self._cluster, self._client, {})
+        queue = self._queue({})
         queue.publish([FLOOD])
         with queue.working(job_s=0.0):
             self._client.pause_group(queue.name)
@@ -171,12 +179,12 @@ class TenantFigures:
 
     def limit(self) -> Iterator[Figures]:
         cluster, keys = self._cluster, ("a", "b", "c")
-        queue = TenantQueue(cluster, self._client, {MAX_RUNNING_PER_KEY: LIMIT})
-        for partition in range(PARTITIONS):
+        queue = self._queue({MAX_RUNNING_PER_KEY: LIMIT})
+        for partition in range(self._options.partitions):
             queue.publish([(key, "job") for key in keys] * 100, partition)
         with queue.working(job_s=LONG_JOB_S):
             for partition, end in enumerate((cluster.kill, cluster.stop, cluster.kill)):
-                end(leader := cluster.leader_of(queue.name, partition))
+                end(leader := cluster.leader_of(queue.name, partition % self._options.partitions))
                 cluster.restart(leader)
                 restarted = time.monotonic()
                 eventually("a job after the restart", lambda: any(run.began > restarted for run in queue.runs[:]))
@@ -205,6 +213,9 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     group.add_argument("--consumers", nargs="+", choices=CONSUMERS, default=CONSUMERS)
     group.add_argument("--flood", type=int, default=100_000, help="the jobs of the flood")
     group.add_argument("--quiet-keys", type=int, default=1000)
+    group.add_argument("--partitions", type=int, default=3, help="the partitions of the queue")
+    group.add_argument("--flooded", type=int, default=1, help="the partitions that have the flood and the quiet keys")
+    group.add_argument("--workers", type=int, default=2, help=f"each has {HANDLERS} handlers")
 
 
 def measure(options: argparse.Namespace) -> Iterator[Figures]:
