@@ -62,6 +62,8 @@ ROUND_S, LARGE_ROUND_S = 10.0, 20.0
 Lag is usually watched over minutes."""
 BACKLOG_S = 1.0
 """The lag from which a partition of a large share group may get more readers."""
+BACKLOG_PARTITIONS_PER_S = 500
+"""The backlogs of such groups are measured every `BACKLOG_S`, or less often if they have more partitions than this."""
 MAX_GROUP_PARTITIONS = 250_000
 """The maximum number of (group, partition) pairs measured per round. Each takes about 400 bytes meanwhile."""
 MAX_PARTITION_SERIES = 10_000
@@ -194,7 +196,7 @@ class LagWatch:
         self._links = links
         self._clock = clock
         self._rows: list[PartitionLag] = []
-        self._round_began_at = self._checked_at = float("-inf")
+        self._round_began_at = self._backlogs_due_at = float("-inf")
         self._by_group: dict[str, GroupLag] = {}
         self.round_s = ROUND_S
         """Seconds for which the latest round is reused."""
@@ -230,12 +232,27 @@ class LagWatch:
         return self._rows
 
     def tick(self) -> None:
-        """Measure even if nobody asks, while the assignment of a large share group depends on its backlogs."""
-        if (now := self._clock.seconds()) - self._checked_at >= ROUND_S / 4:
-            self._checked_at = now
+        """Measure the backlogs of the large share groups, whose assignments depend on them."""
+        if self._clock.seconds() >= self._backlogs_due_at:
+            self._backlogs_due_at = float("inf")
+            Deferred.fromCoroutine(self._note_backlogs()).addErrback(
+                lambda failure: self.log.failure("the backlogs of share groups could not be measured", failure)
+            )
+
+    async def _note_backlogs(self) -> None:
+        pace, failed, count = TimedPace(Turns(self._clock)), set[NodeName](), 0
+        try:
             groups = (group for shard in self._coordinators.shards() for group in shard.active.values())
-            if any(isinstance(group, ShareGroup) and group.is_large for group in groups):
-                self.rows()
+            for queue in [group for group in groups if isinstance(group, ShareGroup) and group.is_large]:
+                count += len(keys := _share_keys(queue))
+                rows = await self._measure(await self._starts(keys, pace), pace, failed)
+                backlogs = _backlogs(await self._with_states(rows, keys, pace), keys)
+                if queue.is_large:  # its members may have left meanwhile
+                    queue.note_backlogs(backlogs)
+        finally:
+            self._backlogs_due_at = self._clock.seconds() + max(
+                BACKLOG_S, min(count / BACKLOG_PARTITIONS_PER_S, ROUND_S)
+            )
 
     def by_group(self) -> Mapping[str, GroupLag]:
         """Like `rows`, by group. Groups with members come first."""
@@ -345,11 +362,6 @@ class LagWatch:
             part = await self._with_stalls(part, groups, stalls, now_ms, pace)
             rows += part
             by_group |= (measured := await _by_group(groups, part, pace))
-            for name, lag in measured.items():
-                if isinstance(queue := groups[name], ShareGroup) and queue.is_large:
-                    queue.note_backlogs(_backlogs(lag.partitions, keys))
-                    if pace.spend(5 + len(lag.partitions)):
-                        await pace.rest()
             if waiting and not measured.keys() <= self._by_group.keys():
                 self._by_group = {**self._by_group, **measured}
         omitted = [group async for group in pace.through(waiting, 1) if group.offsets or isinstance(group, ShareGroup)]

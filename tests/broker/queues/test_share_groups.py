@@ -363,7 +363,7 @@ class CallsTests(ShareGroupTestCase):
         def assignments() -> list[list[int]]:
             for _ in range(3):
                 lag.tick()
-                node.step_on(5)
+                node.step_on(1.5)
                 for member in "ab":
                     epochs[member] = self.beat(member, epochs.get(member, 0), ["t"])["member_epoch"]
             group = node.groups.shard("g").groups["g"]
