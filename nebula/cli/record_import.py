@@ -39,7 +39,7 @@ class TopicRules:
     """The configs by which a topic refuses single records."""
 
     def __init__(self, topic: str, configs: Mapping[str, str | None], compression: str | None) -> None:
-        """:param configs: those of the topic or, if it does not exist, of a node. Missing ones refuse nothing."""
+        """:param configs: the topic's configs, or a node's if there is no topic. Missing ones refuse nothing."""
 
         def config(name: str, of_node: str = "") -> str:
             return configs.get(name) or configs.get(of_node or f"log.{name}") or ""

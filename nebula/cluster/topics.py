@@ -135,7 +135,7 @@ class Topic:
 
     @property
     def is_closed(self) -> bool:
-        """Whether it must stay equal to a topic in another cluster or in a backup."""
+        """Whether the topic must stay equal to a topic in another cluster or in a backup."""
         return self.copies_offsets or self.own.get("nebula.mirror.fenced") == "true"
 
 

@@ -1,4 +1,4 @@
-"""What the controller's commands did below level 9, and what a migration does to keep a cluster's behavior.
+"""The effects of the controller's commands below level 9, and a migration's steps to keep a cluster's behavior.
 
 The controller's log is replayed at every start, and must lead to the same state as when it was written. So a command
 keeps the effect that it had at the level which the state had then. `level` is always that of the state.

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from nebula.broker.admin.node_plans import NamedNode, machines
+from nebula.broker.admin.node_plans import NamedNode, machines_by_node
 from nebula.cluster.placement import plan_balance, plan_replication, spread_over_racks
 from nebula.concurrency import map_concurrently
 from nebula.errors.words import format_count, join_names
@@ -68,7 +68,7 @@ def balancing_moves(
 ) -> WantedReplicas:
     """Return the moves that raise the replication factors to `min_replicas`, and then balance the nodes in service."""
     in_service = [node.id for node in nodes if not node.drained]
-    rack_of, machine_of = racks(client), machines(nodes)
+    rack_of, machine_of = racks(client), machines_by_node(nodes)
     raised = plan_replication(current, in_service, min_replicas, rack_of, machine_of)
     return raised | plan_balance(current | raised, in_service, rack_of, machine_of)
 
@@ -81,7 +81,7 @@ def spread_replicas(
     :raises OperationFailed: there are no racks, and each node has a machine of its own.
     """
     rack_of, nodes = racks(client), list_nodes(client, feedback)
-    machine_of = machines(nodes)
+    machine_of = machines_by_node(nodes)
     if not rack_of and len(set(machine_of.values())) == len(machine_of):
         raise OperationFailed(
             "no node has a rack, and no machine runs worker nodes. Restart the nodes with --rack, one at a time"

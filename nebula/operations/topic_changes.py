@@ -25,7 +25,7 @@ class ConfigChange(NamedTuple):
     before: Configs
     after: Configs
     warning: str | None
-    """The records that it deletes, now or when there are some."""
+    """A warning about the records that the change deletes, now or when there are some."""
 
 
 def plan_config_change(

@@ -51,7 +51,7 @@ class Disk(Protocol):
         """When a file was last written, in wall-clock milliseconds."""
 
     def set_modified_ms(self, path: str, time_ms: int) -> None:
-        """Set that time, if the file system allows it. A crash may undo this."""
+        """Set a file's modification time, if the file system allows it. A crash may undo this."""
 
     def listdir(self, path: str) -> list[str]: ...
     def makedirs(self, path: str) -> None: ...

@@ -22,7 +22,7 @@ DELETING = (
 NOT_ADVICE = ("examples.py", "group_resets.py", "node_actions.py")
 """The examples of --help, and the commands that equal what the user has confirmed in the console."""
 JOINS = re.compile(r"""["']\n +f?["']|", ["]""")
-"""What separates the parts of one command in source code."""
+"""The text between the parts of one command in source code."""
 
 
 class AdviceTests(FakeClusterCase):

@@ -40,7 +40,7 @@ from nebula.broker.admin.tables import (
     text,
 )
 from nebula.broker.admin.topics import existing_topic
-from nebula.broker.admin.transaction_actions import abort
+from nebula.broker.admin.transaction_actions import abort_open_transaction
 from nebula.broker.admin.user_clients import UserClients
 from nebula.broker.health.monitoring.cluster_snapshot import ClusterSnapshot
 from nebula.broker.kafka.connection import Caller
@@ -92,7 +92,7 @@ class Actions:
         self._by_name: dict[str, Callable[[ActionBody, Caller, bool], Awaitable[ActionOutcome]]] = {
             "publish": self._records.publish,
             "topic-resend": self._records.resend,
-            "transaction-abort": partial(abort, self._clients, self._check),
+            "transaction-abort": partial(abort_open_transaction, self._clients, self._check),
             "schedule-cancel": self._records.cancel_schedule,
             "topic-grow": self._grow,
             "topic-create": self._create,

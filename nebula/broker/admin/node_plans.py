@@ -29,7 +29,7 @@ class NamedNode(NamedTuple):
         return self.up and not self.drained
 
 
-def machines(nodes: Iterable[NamedNode]) -> dict[int, str]:
+def machines_by_node(nodes: Iterable[NamedNode]) -> dict[int, str]:
     """Return the machine of each node. Only worker nodes share one."""
     return {node.id: machine_of(node.name) for node in nodes}
 
@@ -43,7 +43,7 @@ def plan_drain_moves(
 ) -> dict[TopicPartition, list[int]]:
     """Plan the moves that empty a node. :raises InvalidReplication: no other node can take some of its replicas."""
     targets = [each.id for each in nodes if each.accepts_replicas and each != node]
-    moves, stuck = plan_drain(placement, node.id, targets, allow_fewer, racks, machines(nodes))
+    moves, stuck = plan_drain(placement, node.id, targets, allow_fewer, racks, machines_by_node(nodes))
     if stuck:
         names = ", ".join(map(str, stuck[:MAX_NAMED_PARTITIONS]))
         more = f" and {len(stuck) - MAX_NAMED_PARTITIONS:,} more" if len(stuck) > MAX_NAMED_PARTITIONS else ""

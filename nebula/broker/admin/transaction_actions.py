@@ -18,7 +18,7 @@ from nebula.client.core.client import Core
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 
 
-async def abort(
+async def abort_open_transaction(
     clients: UserClients,
     check: Callable[[Caller, Operation, Resource, str], None],
     body: ActionBody,

@@ -80,7 +80,7 @@ class Sweeps:
         self._work: deque[Iterator[int]] = deque()
         self._deleted = DeletedTopics(set(), {})
         self.find_empty: Callable[[Collection[str]], Deferred[set[str] | None]] = lambda _topics: succeed(None)
-        """Finds those of some topics that are known to have no records. None: the cluster state may be outdated."""
+        """Returns the given topics that are known to have no records. None: the cluster state may be outdated."""
 
     def topic_deleted(self, name: str, topic_id: bytes, now_ms: int) -> None:
         """Delete the offsets that were committed for this topic. A later topic of the same name has its own.

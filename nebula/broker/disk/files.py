@@ -204,7 +204,7 @@ class RealDisk:
         self, descriptors: Descriptors | None = None, system: System = SYSTEM, syncfs: SyncFileSystem | None = None
     ) -> None:
         """
-        :param descriptors: holds those of the files that are kept open.
+        :param descriptors: holds the descriptors of the files that are kept open.
             The default allows half of what this process may have.
         :param syncfs: syncs the whole file system and reports every failure since it was made
             (`System.syncfs_from_now`).

@@ -83,7 +83,7 @@ class Listener:
         self.takes_plain: Callable[[Any], bool] | None = None
         """Decides which connections may use plaintext although the listener has TLS."""
         self.is_local_only = False
-        """Whether it refuses an address that other machines can reach."""
+        """Whether the listener refuses an address that other machines can reach."""
         kind = self.kind = text.partition(":")[0]
         if kinds and kind not in kinds:
             raise StartRefused(

@@ -32,7 +32,7 @@ class TakenJobs:
     """The jobs, in the order of their turns."""
     batches: dict[OffsetRange, Buffer] = field(default_factory=dict)
     last_attempt: bool = False
-    """See `AcquiredRecords`."""
+    """Whether a job on its last attempt is in the response, or waits."""
     has_failed: bool = False
     """Whether the log cannot be read."""
 

@@ -31,7 +31,7 @@ class FairQueue:
         self._waiting, self._reader, self._node_turns, self.isolation = waiting, reader, turns, isolation
         self.turns = TenantTurns()
         self.limiter: TenantLimiter | None = None
-        """Set while the queue has a limit per key."""
+        """The limiter, while the queue has a limit per key."""
         self._partitions: dict[FairSource, KeyedPartition] = {}
         self._changed: dict[FairSource, None] = {}
         """The partitions whose running jobs may have changed since `refresh`."""

@@ -75,9 +75,9 @@ class ShareQueue:
         self.generation = 0
         """Rises whenever a partition is no longer served."""
         self.limiter: ShareLimiter | None = None
-        """Set while the group has limits on the jobs of all keys together."""
+        """The limiter, while the group has limits on the jobs of all keys together."""
         self.fair: FairQueue | None = None
-        """Set while the group's keys take turns."""
+        """The state of the keys' turns, while the group has them."""
         self._is_withheld = False
         self._offers: dict[QueuedPartition, Iterator[WaitingFetch] | None] = {}
         """The changed partitions, each with the fetches that it has yet to be offered to; None before the first."""

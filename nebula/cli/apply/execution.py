@@ -8,7 +8,7 @@ from itertools import groupby
 from typing import Any
 
 from nebula.backup.cluster_access import ClusterAccess, is_transient, raise_first, send_concurrently
-from nebula.broker.admin.node_plans import machines
+from nebula.broker.admin.node_plans import machines_by_node
 from nebula.cli.apply.declaration import Mistake
 from nebula.cli.apply.plan import ClusterChange, Step
 from nebula.cli.terminal import TERMINAL
@@ -125,5 +125,5 @@ def _plan_moves(cluster: ClusterAccess, changes: Sequence[ClusterChange]) -> Wan
     }
     for factor in set(factors.values()):
         some = {tp: nodes for tp, nodes in current.items() if factors[tp.topic] == factor}
-        moves |= plan_replication(some, usable, factor, rack_of, machines(cluster_nodes))
+        moves |= plan_replication(some, usable, factor, rack_of, machines_by_node(cluster_nodes))
     return moves

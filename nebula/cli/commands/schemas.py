@@ -19,7 +19,7 @@ from nebula.cli import context_files
 from nebula.cli.cluster import LOCAL_NODES, BrokerList, brokers_option, check_utf8, connect, credentials, tls_context
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import output_option, printable, show
-from nebula.client.serialization.registry import basic_authorization, exchange
+from nebula.client.serialization.registry import basic_authorization, send_registry_request
 from nebula.ports import Ports
 from nebula.schemas import RegistryRefusal
 from nebula.schemas.api import MAX_REQUEST_BYTES
@@ -93,7 +93,9 @@ def _request(urls: list[str], context: ssl.SSLContext | None, method: str, path:
     authorization = basic_authorization(user["user"], user["password"]) if user else ""
     for url in urls:
         try:
-            status, content = exchange(urlsplit(url), method, path, body, authorization, TIMEOUT_S, context)
+            status, content = send_registry_request(
+                urlsplit(url), method, path, body, authorization, TIMEOUT_S, context
+            )
             if status < 300:
                 return json.loads(content)
         except (OSError, ValueError, HTTPException) as error:

@@ -140,7 +140,7 @@ class RegistryClient:
         timeout = min(settings.request_timeout, max(settings.retry_first, time_per_url))
         token = settings.registry_token
         authorization = f"Bearer {_current_token(token)}" if token else ""
-        return exchange(url, method, path, body, authorization, timeout, settings.registry_ssl_context)
+        return send_registry_request(url, method, path, body, authorization, timeout, settings.registry_ssl_context)
 
 
 def basic_authorization(user: str, password: str) -> str:
@@ -148,7 +148,7 @@ def basic_authorization(user: str, password: str) -> str:
     return f"Basic {base64.b64encode(f'{user}:{password}'.encode()).decode()}"
 
 
-def exchange(
+def send_registry_request(
     url: SplitResult,
     method: str,
     path: str,

@@ -38,7 +38,7 @@ class HandlerSlot:
     hook_context: Context | None = None
     """The context variables within `around_attempt`, when its latest attempt began or failed."""
     job: FetchedJob[Any] | None = None
-    """The job of its latest attempt, unless that has failed or was cancelled."""
+    """The job of the handler's latest attempt, unless that has failed or was cancelled."""
     has_ended = False
 
 

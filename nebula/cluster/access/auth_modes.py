@@ -14,10 +14,10 @@ class AuthMode(IntEnum):
 
     OPEN = 0
     LOCAL = 1
-    """The node requires it only because it has joined with a secret. That must not close a cluster whose clients are
-    still migrating."""
+    """The node requires authentication only because it has joined with a secret. That must not close a cluster whose
+    clients are still migrating."""
     DEMANDED = 2
-    """The node requires it of the whole cluster."""
+    """The node requires authentication of the whole cluster."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -64,7 +64,7 @@ class FoundJob(NamedTuple):
     error: str = ""
     traceback: str | None = None
     key: str | None = None
-    """The name of its key, once it is `listed`."""
+    """The name of the job's key, once the job is `listed`."""
 
     def listed(self, form: RecordForm) -> FoundJob:
         """The job with only what a list shows of it."""

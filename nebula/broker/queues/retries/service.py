@@ -208,7 +208,7 @@ class RetryTopics(NodeService, GroupRetries):
         return count
 
     async def _find_due(self, group: ShareGroup, topic: Topic, jobs: list[JobRange] | None) -> list[DueRetries]:
-        """These jobs' unfinished retries in each partition of the retry topic."""
+        """The unfinished retries of `jobs` in each partition of the retry topic."""
         keys = [(ShareKey(group.name, topic.topic_id, partition), 0) for partition in range(len(topic.partitions))]
         found = []
         for partition, state in enumerate(await self._states.describe(keys, with_spans=True, strict=True)):

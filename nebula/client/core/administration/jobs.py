@@ -69,9 +69,9 @@ class JobInfo(NamedTuple):
     traceback: str | None
     """The traceback of a dead letter. Only `describe_job` gives it."""
     hidden: bool
-    """Whether its error and its contents are left out."""
+    """Whether the job's error and contents are left out."""
     key: str | None = None
-    """Its key, as the argument `key` takes it."""
+    """The job's key, as the argument `key` takes it."""
 
 
 @fields_in_help

@@ -24,7 +24,7 @@ RecordTest = Callable[[Record], bool]
 
 class RecordCount(NamedTuple):
     number: int | None
-    """None if it is unknown."""
+    """The number of records; None if it is unknown."""
     is_exact: bool = False
     """Otherwise the number is an upper bound."""
 

@@ -100,7 +100,7 @@ class GroupMember:
     heard_at: float = 0.0
     """The time of the member's last request other than a commit, in seconds."""
     committed_at: float = 0.0
-    """The time of its last commit, which renews its session too."""
+    """The time of the member's last commit, which renews its session too."""
     commit_line: MemberConnection | None = None
     """The connection of that commit."""
     on_joined: GroupReply[JoinResult] | None = None

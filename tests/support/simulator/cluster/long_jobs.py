@@ -116,7 +116,7 @@ FAULTS = (
 
 
 class LongJobsWorld(LongJobCluster):
-    """One seed's full workers, a worker that would take any job that they lose, and faults."""
+    """A world with faults, workers without free handlers, and an idle worker that would take any job they lose."""
 
     partitions = 1, 3
     RUNNING, JOB_S = 6, 12.0
