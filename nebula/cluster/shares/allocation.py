@@ -83,15 +83,15 @@ class ReportingNode(Protocol):
     reported_at: float
 
 
-Node = TypeVar("Node", bound=ReportingNode)
+NodeState = TypeVar("NodeState", bound=ReportingNode)
 
 
-class Allocator(Generic[Node]):
+class Allocator(Generic[NodeState]):
     """The nodes that report to an allocator, and the time for which it may not know all running jobs (rule 4)."""
 
     def __init__(self, now: float, grace_until: float, silence_s: float) -> None:
         """:param silence_s: the seconds after its latest report at which a node is forgotten."""
-        self._nodes: dict[NodeName, Node] = {}
+        self._nodes: dict[NodeName, NodeState] = {}
         """The nodes that hold or want anything."""
         self._grace_until, self._silence_s = max(now + GRACE_S, grace_until), silence_s
 
