@@ -11,14 +11,15 @@ import re
 from collections.abc import Callable, Iterator
 from decimal import Decimal, InvalidOperation
 from json.encoder import encode_basestring as _quote
-from typing import Any, Self
+from typing import Any
 
 WHITESPACE = " \t\r\n"
 _SPACE = re.compile(r"[ \t\r\n]*")
-_PLAIN_NAME = r'"([^"\\\x00-\x1f]*)"[ \t\r\n]*:[ \t\r\n]*'
-_match_first_name = re.compile(r"[ \t\r\n]*\{[ \t\r\n]*" + _PLAIN_NAME).match
-_match_next_name = re.compile(r"[ \t\r\n]*,[ \t\r\n]*" + _PLAIN_NAME).match
-"""These two match everything before a value of an object, if its name has no escapes."""
+_PLAIN_NAME = r' ?+"([^"\\\x00-\x1f]*+)": ?+'
+_SHORT_VALUE = r'("([^"\\\x00-\x1f]{0,40}+)"|(?:[1-9][0-9]*+|0)(?![.eE])|null|\[\])'
+_match_first_member = re.compile(rf"\{{{_PLAIN_NAME}(?:{_SHORT_VALUE}|(?![ \t\r\n]))").match
+_match_next_member = re.compile(rf",{_PLAIN_NAME}(?:{_SHORT_VALUE}|(?![ \t\r\n]))").match
+"""These two match a member's name as programs write it, and its value if that is not worth a call of the scanner."""
 _scan_value: Callable[[str, int], tuple[Any, int]] = vars(json.JSONDecoder(parse_float=len, parse_int=len))["scan_once"]
 """Validates a value and finds its end. Numbers are not converted, so they may have any length."""
 JsonMember = tuple[str, str | None]
@@ -29,12 +30,9 @@ class JsonNumber(float):
     """A JSON number with a fraction or an exponent, together with its source text."""
 
     __slots__ = ("text",)
-    text: str
 
-    def __new__(cls, text: str) -> Self:
-        number = float.__new__(cls, text)
-        number.text = text
-        return number
+    def __init__(self, text: str) -> None:
+        self.text = text
 
 
 def fits_double(text: str) -> bool:
@@ -49,8 +47,24 @@ def fits_double(text: str) -> bool:
     return exact in (Decimal(repr(number)), Decimal(f"{number:.{len(exact.as_tuple().digits) - 1}e}"))
 
 
-loads: Callable[[str], Any] = json.JSONDecoder(parse_float=JsonNumber).decode
+_PLAIN_DECODER, _EXACT_DECODER = json.JSONDecoder(), json.JSONDecoder(parse_float=JsonNumber)
+loads: Callable[[str], Any] = _EXACT_DECODER.decode
 """Like `json.loads`, with a `JsonNumber` in place of each float."""
+
+
+def parse_bytes(data: bytes, keeps_digits: bool) -> Any:
+    """Like `json.loads`, which spends a third of a small record's time on finding its encoding and its start.
+
+    :param keeps_digits: return a `JsonNumber` in place of each float.
+    """
+    decoder: Any = _EXACT_DECODER if keeps_digits else _PLAIN_DECODER
+    try:
+        value, end = decoder.scan_once(text := data.decode(), 0)
+        if end == len(text) or not text[end:].strip(WHITESPACE):
+            return value
+    except (ValueError, StopIteration):
+        pass  # it has another encoding, leading whitespace or an error
+    return decoder.decode(data.decode(json.detect_encoding(data), "surrogatepass"))
 
 
 def dumps(value: Any, separators: tuple[str, str] = (",", ":"), convert: Callable[[Any], Any] | None = None) -> str:
@@ -81,25 +95,28 @@ def members(text: str) -> Iterator[tuple[str, JsonMember]]:
 
     :raises ValueError: the text is not a JSON object or array. :raises RecursionError: it is nested too deeply.
     """
-    if plain := _match_first_name(text):
-        closing, name, at, has_more = "}", plain[1], plain.end(), True
-    else:
+    at, closing, has_more = 0, "}", True
+    if not (plain := _match_first_member(text)):
         at = _after_space(text, 0)
         if not (closing := {"{": "}", "[": "]"}.get(text[at : at + 1], "")):
             raise json.JSONDecodeError("Expecting an object or array", text, at)
         has_more = not text.startswith(closing, at := _after_space(text, at + 1))
-        name, at = _member_start(text, at, has_more and closing == "}")
     is_object = closing == "}"
     while has_more:
-        try:
-            value, end = _scan_value(text, at)
-        except StopIteration as missing:
-            raise json.JSONDecodeError("Expecting value", text, missing.value) from None
-        yield name, (text[at:end], value if value.__class__ is str else None)
-        if is_object and (plain := _match_next_name(text, end)):
-            name, at = plain[1], plain.end()
-        elif has_more := text.startswith(",", at := _after_space(text, end)):
-            name, at = _member_start(text, _after_space(text, at + 1), is_object)
+        if plain:
+            (name, source, content), at = plain.groups(), plain.end()
+        else:
+            (name, at), source = _member_start(text, at, is_object), None
+        if source is None:
+            try:
+                value, end = _scan_value(text, at)
+            except StopIteration as missing:
+                raise json.JSONDecodeError("Expecting value", text, missing.value) from None
+            source, content, at = text[at:end], value if value.__class__ is str else None, end
+        yield name, (source, content)
+        if not (plain := _match_next_member(text, at) if is_object else None):
+            if has_more := text.startswith(",", at := _after_space(text, at)):
+                at = _after_space(text, at + 1)
     if text[at:].rstrip(WHITESPACE) != closing:
         _expect(closing, text, at)
         raise json.JSONDecodeError("Extra data", text, at + 1)

@@ -41,6 +41,7 @@ NUMBER = re.compile(r"-?[0-9]{1,19}(\.[0-9]{1,30})?([eE][+-]?[0-9]{1,2})?")
 LONG_NUMBER = re.compile(r"[0-9]{9}")
 """The start of a text that is a number of milliseconds. Python would read some of those as dates in the year 1701."""
 LineHeaders = tuple[tuple[str, bytes | None], ...]
+_NO_NAMES = frozenset[str]()
 NULL: JsonMember = "null", None
 
 
@@ -111,10 +112,11 @@ def _json_of(data: Buffer | None) -> str:
     return "null" if text is None else _quote(text)
 
 
-def foreign_fields(names: AbstractSet[str]) -> AbstractSet[str]:
+def foreign_fields(names: Collection[str]) -> AbstractSet[str]:
     """The names whose values a record would lose.
     Without a partition and an offset, `topic` and `offset` are the user's data, and not a record's origin."""
-    return names - (FIELDS if "offset" in names and "partition" in names else OWN_FIELDS)
+    allowed = FIELDS if "offset" in names and "partition" in names else OWN_FIELDS
+    return _NO_NAMES if allowed.issuperset(names) else set(names) - allowed
 
 
 def unknown_fields(line: bytes) -> AbstractSet[str] | None:
@@ -136,7 +138,7 @@ def parse_line(line: bytes) -> RecordLine | None:
         fields = _fields_in(_decode_line(line))
     except (json.JSONDecodeError, RecursionError) as error:
         raise _invalid_json(error) from None
-    if foreign := foreign_fields(fields.keys()):
+    if foreign := foreign_fields(fields):
         raise ValueError(f"a record has no field {min(foreign)[:50]!r}; move it into the value or the headers")
     return parse_fields(fields)
 
@@ -169,7 +171,7 @@ def _invalid_json(error: json.JSONDecodeError | RecursionError) -> ValueError:
 
 
 def _decode_line(line: bytes) -> str:
-    if b"\0" in line:
+    if 0 in line:
         raise ValueError(
             "it contains zero bytes, so it may be UTF-16 without a byte-order mark; save the file as UTF-8"
         )
@@ -180,10 +182,9 @@ def _decode_line(line: bytes) -> str:
 
 
 def _fields_in(text: str) -> dict[str, JsonMember]:
-    start = text.lstrip(WHITESPACE)[:1]
-    if start == "[":
-        raise ValueError("it has no value, because it is an array; `jq -c '.[]'` turns an array into lines")
-    if start != "{":
+    if text[:1] != "{" and (start := text.lstrip(WHITESPACE)[:1]) != "{":
+        if start == "[":
+            raise ValueError("it has no value, because it is an array; `jq -c '.[]'` turns an array into lines")
         json.loads(text)  # a syntax error is the better explanation
         raise ValueError("it has no value, because it is not a JSON object")
     row: dict[str, JsonMember] = {}
@@ -274,7 +275,7 @@ def _parse_timestamp(member: JsonMember, is_copy: bool) -> int | None:
     number = _parse_number(member)
     if number == -1:
         return None
-    if number is not None and not is_copy and int(number) in RECENT_SECONDS:
+    if not is_copy and number is not None and int(number) in RECENT_SECONDS:
         raise ValueError(f"its timestamp is {number}, in seconds; give milliseconds ({int(number * 1000)}) or a date")
     if number is None or not 0 <= number < 1 << 62 or number != int(number):
         raise ValueError(f"its timestamp is {source[:40]!r}, which is neither whole milliseconds nor an ISO 8601 date")
