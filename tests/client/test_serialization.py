@@ -98,6 +98,18 @@ class Cancelled:
     reason: str
 
 
+@dataclass
+class Branch:
+    weight: float
+    branches: list[Branch] = field(default_factory=list)
+    prices: dict[str, list[Price]] | None = None
+
+
+@dataclass
+class Price:
+    amount: Decimal
+
+
 def event(name: str) -> Any:
     return {"type": "record", "name": name, "namespace": "shop", "fields": [{"name": "cents", "type": "long"}]}
 
@@ -245,6 +257,14 @@ class ValueTests(SynchronousTestCase):
             self.assertEqual((str(model_value[0]), str(model_value[1])), ("1.234567890123456789", "19.90"))
             self.assertEqual((type(model_value[2]), type(model_value[3][0])), (float, float))
 
+    def test_a_decimal_deep_in_a_class(self) -> None:
+        """If this failed, a number would be rounded to a float before it became a Decimal."""
+        text = '{"weight": 0.5, "branches": [{"weight": 1, "prices": {"a": [{"amount": 0.12345678901234567890}]}}]}'
+        expected = Branch(0.5, [Branch(1.0, [], {"a": [Price(Decimal("0.12345678901234567890"))]})])
+        for data in text.encode(), f" {text}\n".encode("utf-8-sig"), f"{text}\r\n".encode(), text.encode("utf-16-le"):
+            self.assertEqual(repr(record_of(data).json(Branch)), repr(expected))
+        self.assertIn("Extra data", str(self.assertRaises(ValueError, record_of(f"{text} 1".encode()).json, Branch)))
+
     def test_typed_dicts_and_sets(self) -> None:
         """If this failed, a typed dict would keep JSON's types or be refused, or a set could not be published."""
         tagged = TypedDict("tagged", {"tags": set[UUID]})  # noqa: UP013
@@ -272,6 +292,16 @@ class ValueTests(SynchronousTestCase):
         self.assertEqual(codec.encode({"sku": "é", "count": -2}), codec.encode(Line("é", -2)))
         for count in 1 << 31, True, [1]:
             self.assertRaisesRegex(InvalidRecord, "count", codec.encode, {"sku": "a", "count": count})
+
+    def test_protobuf_members_that_need_conversion_beside_others(self) -> None:
+        """If this failed, converting one member of a message would drop the others, or an error would lack its path."""
+        codec = Codec("PROTOBUF", PROTO)
+        lines = [{"sku": "a", "count": "2"}, Line("b"), {"sku": None}]
+        found = codec.round_trip({"id": "x", "status": Status.PAID, "lines": lines, "gift": {}})
+        self.assertEqual(found["lines"], [{"sku": "a", "count": 2}, {"sku": "b", "count": 1}, {"sku": "", "count": 0}])
+        self.assertEqual((found["id"], found["status"], found["gift"]), ("x", "PAID", {"sku": "", "count": 0}))
+        error = self.assertRaises(InvalidRecord, codec.round_trip, {"lines": [{}, {"other": None}]})
+        self.assertIn("value.lines[1] has fields that shop.Order.Line lacks: other", str(error))
 
     def test_a_newer_protobuf_class(self) -> None:
         """If this failed, the serializer would write a field that its schema lacks,

@@ -61,21 +61,25 @@ _decode_names = json.JSONDecoder(object_pairs_hook=_check_pairs, parse_float=len
 
 def check_dump(value: Any, dumped: Any, path: str = "value") -> None:
     """:raises ValueError: pydantic's dump of a value lacks a part of it."""
-    _check_for(value.__class__)(value, dumped, path)
+    if check := _check_for(value.__class__):
+        check(value, dumped, path)
 
 
 @lru_cache(maxsize=CACHED_CLASSES)
-def _check_for(cls: type) -> Callable[[Any, Any, str], None]:
+def _check_for(cls: type) -> Callable[[Any, Any, str], None] | None:
+    """None for a class whose instances are always dumped whole."""
     if (layout := layout_of(cls)) is not None:
         return layout.check
+    if cls is not float and cls in PLAIN_TYPES:
+        return None
     return _check_collection if issubclass(cls, Collection) else _check_scalar
 
 
 def _check_collection(value: Any, dumped: Any, path: str) -> None:
     if isinstance(dumped, ARRAYS):
         for at, (item, each) in enumerate(zip(value, dumped)):  # noqa: B905  # a keyword takes longer than the loop
-            if each.__class__ not in NUMBERS:
-                _check_for(item.__class__)(item, each, f"{path}[{at}]")
+            if each.__class__ not in NUMBERS and (check := _check_for(item.__class__)):
+                check(item, each, f"{path}[{at}]")
     elif isinstance(dumped, dict) and isinstance(value, Mapping):
         _check_entries(value, dumped, path)
     else:
@@ -123,6 +127,7 @@ class Layout:
         ]
         """The name and the fields of each base class, and the fields that this class adds."""
         self._count, self._is_dataclass = len(written), is_dataclass(cls)
+        self._is_flat = not (self._to_check or self._is_dataclass or self._has_extras)
 
     def check(self, value: Any, dumped: Any, path: str) -> None:
         if self.is_root:
@@ -130,11 +135,14 @@ class Layout:
         elif isinstance(dumped, dict):
             if len(dumped) < self._count:
                 self._check_class(value, {self.attributes.get(key) for key in dumped}, path)
+            elif self._is_flat:
+                return
             is_by_position = self._is_dataclass and len(dumped) == self._count  # only pydantic knows its aliases
             for key, name in zip(dumped, self.attributes, strict=True) if is_by_position else self._to_check:
                 if key in dumped:
                     item: Any = getattr(value, name, None)
-                    _check_for(item.__class__)(item, dumped[key], f"{path}.{key}")
+                    if check := _check_for(item.__class__):
+                        check(item, dumped[key], f"{path}.{key}")
             if self._has_extras:
                 for key, item in value.model_extra.items():
                     check_dump(item, dumped.get(key, ()), f"{path}.{key}")
