@@ -34,6 +34,9 @@ _encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
 _encode_as_lines = json.JSONEncoder(ensure_ascii=False, separators=("\n", ":")).encode
 """Writes a list of scalars with a line for each."""
 TEXT = pa.large_string()
+ESCAPED_IN_JSON = r'["\\\x00-\x1f]'
+PLAIN_FRACTION = r"^-?([1-9][0-9]*\.|0\.0{0,3}[1-9])[0-9]*$"
+"""The floats that Arrow and Python write alike. They differ in whole numbers, and in when they use an exponent."""
 
 
 def plain(value: Any) -> Any:
@@ -105,8 +108,27 @@ def json_cells(column: pa.Array | pa.ChunkedArray) -> pa.Array:
     elif pa.types.is_nested(kind) or pa.types.is_dictionary(kind):
         return pa.array(map(_encode, plain_cells(column)), TEXT)
     else:
-        return pc.split_pattern(pa.array([_encode_as_lines(plain_cells(column))[1:-1]], TEXT), "\n").flatten()
+        texts = _json_scalars(column)
     return pc.if_else(column.is_valid(), texts, pa.scalar("null", TEXT)) if column.null_count else texts
+
+
+def _json_scalars(column: pa.Array) -> pa.Array:
+    """Arrow's text of each cell or, where JSON has another, that of `json`."""
+    if pa.types.is_integer(column.type) or pa.types.is_boolean(column.type):
+        return column.cast(TEXT)
+    if pa.types.is_string(column.type):
+        texts, differs = _concatenated('"', column.cast(TEXT), '"'), pc.match_substring_regex(column, ESCAPED_IN_JSON)
+    elif pa.types.is_float64(column.type):
+        differs = pc.invert(pc.match_substring_regex(texts := column.cast(TEXT), PLAIN_FRACTION))
+    else:
+        return _encoded_cells(column)
+    if not (differs := differs.fill_null(False)).true_count:
+        return texts
+    return pc.replace_with_mask(texts, differs, _encoded_cells(column.filter(differs)))
+
+
+def _encoded_cells(column: pa.Array) -> pa.Array:
+    return pc.split_pattern(pa.array([_encode_as_lines(plain_cells(column))[1:-1]], TEXT), "\n").flatten()
 
 
 def _json_objects(names: Sequence[str], columns: Sequence[Any], count: int, end: str = "") -> pa.Array:

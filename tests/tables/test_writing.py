@@ -25,6 +25,13 @@ class NestedCellTests(SynchronousTestCase):
         expected = [json.dumps(each, ensure_ascii=False, separators=(",", ":")) for each in plain_cells(column)]
         self.assertEqual(json_cells(column).to_pylist(), expected)
 
+    def test_scalars_are_what_json_writes(self):
+        """If this failed, a whole float would become an integer in an export, or a string would lack an escape."""
+        floats = [sign * digits * 10.0**power for sign in (1, -1) for digits in (0, 1, 1.25) for power in range(-9, 23)]
+        for cells in floats, [f"a{chr(code)}" for code in range(256)], [True, False], [0, -(2**63)]:
+            expected = [json.dumps(each, ensure_ascii=False) for each in (*cells, None)]
+            self.assertEqual(json_cells(pa.array([*cells, None])).to_pylist(), expected)
+
     def test_a_missing_cell(self):
         """If this failed, a missing list would be the text null in CSV, or be left out of a JSON line."""
         table = pa.table({"n": [1, 2], "tags": [["=a"], None]})
