@@ -13,7 +13,7 @@ from functools import cache
 from importlib import import_module
 from typing import Any
 
-from nebula.model import InvalidBatch
+from nebula.model import Buffer, InvalidBatch
 from nebula.records.batch_memory import STORED, BatchExceedsMemory, max_batch_bytes
 
 GZIP, SNAPPY, LZ4, ZSTD = 1, 2, 3, 4
@@ -36,7 +36,7 @@ def import_codecs() -> None:
         _library(name)
 
 
-def compress(codec: int, data: bytes | bytearray, level: int | None = None) -> bytes:
+def compress(codec: int, data: Buffer, level: int | None = None) -> bytes:
     """Compress for storage or sending; snappy has no levels. :raises InvalidBatch: unknown codec."""
     if codec == GZIP:
         return _library("gzip").compress(data, 6 if level is None else level, mtime=0)

@@ -12,8 +12,8 @@ from collections.abc import Iterable
 
 from nebula.model import Buffer, InvalidBatch, Offset
 from nebula.records.batch import CODEC_MASK, HEADER, HEADER_SIZE, LENGTH_FROM, Header, crc_ok
-from nebula.records.compression import compress, decompress
-from nebula.records.record import read_varint, sealed_batch
+from nebula.records.compression import decompress
+from nebula.records.record import compress_batch, read_varint, sealed_batch
 
 
 class IndexedBatch:
@@ -43,16 +43,14 @@ class IndexedBatch:
         for first, end in ranges:
             self._scan(end - header.base_offset)
             low, high = (bisect_left(self._deltas, each - header.base_offset) for each in (first, end))
-            parts.append(self._data[self._starts[low] : self._starts[high]])
+            parts.append(memoryview(self._data)[self._starts[low] : self._starts[high]])
             count += high - low
         if not count:
             return None
-        records = b"".join(parts)
-        codec = header.codec if HEADER_SIZE + len(records) > header.size else 0
-        records = compress(codec, records) if codec else records
-        length = HEADER_SIZE - LENGTH_FROM + len(records)
-        attributes = header.attributes & ~CODEC_MASK | codec
-        return sealed_batch(HEADER.pack(*header._replace(length=length, attributes=attributes, count=count)), records)
+        length = HEADER_SIZE - LENGTH_FROM + sum(map(len, parts))
+        head = HEADER.pack(*header._replace(length=length, attributes=header.attributes & ~CODEC_MASK, count=count))
+        batch = sealed_batch(head, b"".join(parts))
+        return compress_batch(batch, header.codec) if len(batch) > header.size else batch
 
     def _scan(self, end_delta: int) -> None:
         """Index the records whose offset deltas are below `end_delta`."""

@@ -157,6 +157,14 @@ def sealed_batch(head: bytes, packed: bytes | bytearray) -> bytearray:
     return batch
 
 
+def compress_batch(batch: bytes | bytearray, codec: int) -> bytearray:
+    """A copy of an uncompressed batch with its records compressed. :raises InvalidBatch: unknown codec."""
+    header = read_header(batch)
+    packed = compress(codec, memoryview(batch)[HEADER_SIZE:])
+    length = HEADER_SIZE - LENGTH_FROM + len(packed)
+    return sealed_batch(HEADER.pack(*header._replace(length=length, attributes=header.attributes | codec)), packed)
+
+
 def _read_bytes(buf: Buffer, at: int) -> tuple[bytes | None, int]:
     size, at = read_varint(buf, at)
     if size < 0:
