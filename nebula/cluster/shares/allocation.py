@@ -83,15 +83,15 @@ class ReportingNode(Protocol):
     reported_at: float
 
 
-NodeState = TypeVar("NodeState", bound=ReportingNode)
+ReportingNodeT = TypeVar("ReportingNodeT", bound=ReportingNode)
 
 
-class Allocator(Generic[NodeState]):
+class Allocator(Generic[ReportingNodeT]):
     """The nodes that report to an allocator, and the time for which it may not know all running jobs (rule 4)."""
 
     def __init__(self, now: float, grace_until: float, silence_s: float) -> None:
         """:param silence_s: the seconds after its latest report at which a node is forgotten."""
-        self._nodes: dict[NodeName, NodeState] = {}
+        self._nodes: dict[NodeName, ReportingNodeT] = {}
         """The nodes that hold or want anything."""
         self._grace_until, self._silence_s = max(now + GRACE_S, grace_until), silence_s
 
