@@ -7,6 +7,7 @@ from nebula.broker.kafka.apis.config_codes import (
     RESOURCE_TOPIC,
 )
 from nebula.cluster.access.acls import Filter, Operation, RemoveRules, Resource
+from nebula.cluster.configs import DELETION_PROTECTION
 from nebula.cluster.group_configs import LETTERS_TO
 from nebula.cluster.mirrors import MIRROR
 from nebula.records.schedules import PREFIX as SCHEDULES_OF
@@ -42,6 +43,14 @@ class ConfigChangeTests(ApiTestCase):
         self.assertEqual(self.own(), {"retention.ms": "-1"})
         self.assert_ok(self.ask("AlterConfigs", resources=[resource({"retention.bytes": "6"})]))
         self.assertEqual(self.own(), {"retention.bytes": "6"})
+
+    def test_the_legacy_api_keeps_the_deletion_protection(self):
+        """If this failed, a tool that changes a retention would let the topic be deleted, or none could allow that."""
+        self.assert_ok(self.alter({DELETION_PROTECTION: "true", "retention.ms": "-1"}))
+        self.assert_ok(self.ask("AlterConfigs", resources=[resource({"retention.bytes": "6"})]))
+        self.assertEqual(self.own(), {DELETION_PROTECTION: "true", "retention.bytes": "6"})
+        self.assert_ok(self.ask("AlterConfigs", resources=[resource({DELETION_PROTECTION: "false"})]))
+        self.assertEqual(self.own(), {DELETION_PROTECTION: "false"})
 
     def test_invalid_changes(self):
         """If this failed, an invalid or ambiguous change would be stored, or pass a dry run."""
