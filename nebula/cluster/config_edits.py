@@ -59,8 +59,7 @@ GRACE_PERIOD = Definition(
     type="long",
     default="86400000",
     since=TIER_GRACE,
-    doc="How long the objects of tiered storage stay in the bucket after their records or their topic were deleted. "
-    "A cluster that was founded before 0.5.0 has it set to 0.",
+    doc="How long the objects of tiered storage stay in the bucket after their records or their topic were deleted.",
 )
 CLUSTER_ALONE: dict[str, Definition] = {each.name: each for each in (PRODUCER_EXPIRATION, LETTER_TOPICS, GRACE_PERIOD)}
 """Configs that can be set for the whole cluster only and are not defaults of topic configs."""
