@@ -12,12 +12,12 @@ import pyarrow as pa
 
 from nebula.client.checked_calls import at_once
 from nebula.client.core.consuming.offsets import COMMITTED, Fetched, fetch_batches, offsets_at, unblock_ends
-from nebula.client.core.consuming.starts import Start, starts_by_partition
+from nebula.client.core.consuming.starts import Start, is_time, scan_end, starts_by_partition, time_range
 from nebula.client.core.records.building import AbortedBatches
 from nebula.errors.client import ClientError, CorruptRecords, InvalidArgument, NotAuthorised, OffsetOutOfRange
 from nebula.errors.words import format_count
 from nebula.model import Offset, TopicPartition
-from nebula.tables.batches import raw_rows
+from nebula.tables.batches import raw_rows, within_times
 from nebula.tables.shapes import Shape
 
 if TYPE_CHECKING:
@@ -49,6 +49,7 @@ class TableBatches:
         """Whether the caller has declared that the values reference schemas.
         Schemas of other topics then decode them too."""
         self._spans: Spans = {}
+        self._times: range | None = None
         self._sample: list[pa.RecordBatch] = []
         self._reported: set[str] = set()
         self.failure: ClientError | None = None
@@ -73,18 +74,26 @@ class TableBatches:
     async def _open(self, since: Start, until: Start, partitions: Sequence[int] | None) -> None:
         """Fix the range, and find the types in a sample.
         An empty range has the columns of the topic's newest records."""
-        self._spans = sample_spans = await self._range(self._topic, since, until, partitions, waits=True)
-        if not sample_spans:
-            sample_spans = await self._range(self._topic, "earliest", "latest", partitions)
+        self._times = time_range(since, until)
+        self._spans = await self._range(self._topic, since, scan_end(until), partitions, waits=True)
+        if is_time(until):  # few records of the range follow the first later one
+            await self._read_sample(await self._range(self._topic, since, until, partitions), self._times)
         sample = self._sample
-        for tp, (first, end) in list(sample_spans.items())[:: max(1, len(sample_spans) // SAMPLED_PARTITIONS)]:
-            for begin in {first: None, max(first, end - SAMPLED): None}:
-                async for raw in self._raw_batches({tp: (begin, end)}, SAMPLE_FETCH_BYTES):
-                    sample.append(raw.slice(0, SAMPLED))
-                    break
+        if not sample:
+            await self._read_sample(self._spans, self._times)
+        if not sample:
+            await self._read_sample(await self._range(self._topic, "earliest", "latest", partitions), None)
         if self._shape.may_name_schemas(sample):
             self._shape.registered = await self._registry(sample)
         await self._host.work(partial(self._shape.find, sample))
+
+    async def _read_sample(self, spans: Spans, times: range | None) -> None:
+        """Add the first and the last records of some partitions to the sample."""
+        for tp, (first, end) in list(spans.items())[:: max(1, len(spans) // SAMPLED_PARTITIONS)]:
+            for begin in {first: None, max(first, end - SAMPLED): None}:
+                async for raw in self._raw_batches({tp: (begin, end)}, times, SAMPLE_FETCH_BYTES):
+                    self._sample.append(raw.slice(0, SAMPLED))
+                    break
 
     async def _range(
         self, topic: str, since: Start, until: Start, partitions: Sequence[int] | None = None, waits: bool = False
@@ -146,8 +155,10 @@ class TableBatches:
 
         return registered
 
-    async def _raw_batches(self, spans: Spans, size: int = FETCH_BYTES) -> AsyncIterator[pa.RecordBatch]:
-        """Yield the stored records, partition by partition.
+    async def _raw_batches(
+        self, spans: Spans, times: range | None = None, size: int = FETCH_BYTES
+    ) -> AsyncIterator[pa.RecordBatch]:
+        """Yield the stored records that have these timestamps, partition by partition.
         The next fetch is in flight while the caller processes one."""
         for tp, (offset, end) in spans.items():
             next_fetch = None
@@ -168,7 +179,7 @@ class TableBatches:
                     piece = await self._host.work(partial(next, pieces, None))
                     should_prefetch = piece is None and offset < end and size == FETCH_BYTES
                     next_fetch = await self._start_fetch(tp, offset, size) if should_prefetch else None
-                    if len(raw):
+                    if len(raw := within_times(raw, times)):
                         yield raw
                 if offset <= start:
                     raise CorruptRecords(f"the response for offset {start} of {tp} has no complete batch")
@@ -200,7 +211,7 @@ class TableBatches:
     async def _scan(self, keep: bool) -> list[pa.Table] | None:
         kept: list[pa.Table] | None = [] if keep else None
         self._shape.skipped = 0
-        async for raw in self._raw_batches(self._spans):
+        async for raw in self._raw_batches(self._spans, self._times):
             table = await self._host.work(partial(self._shape.widened, raw))
             if table is None:
                 kept = None
@@ -221,7 +232,7 @@ class TableBatches:
         self._shape.skipped, self.failure = 0, None
         self._log_notices()
         try:
-            async for raw in self._raw_batches(self._spans):
+            async for raw in self._raw_batches(self._spans, self._times):
                 table = await self._host.work(partial(self._shape.rows, raw))
                 for batch in table.to_batches():
                     yield batch

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from nebula import native
 from nebula.errors.client import CorruptRecords
@@ -59,6 +60,14 @@ def raw_rows(
         raise CorruptRecords(f"the batch at offset {max(first, next_offset)} of {tp}: {error}") from error
     if next_offset >= 0:
         yield _from_uncompressed(uncompressed, tp, first, end), next_offset
+
+
+def within_times(raw: pa.RecordBatch, times: range | None) -> pa.RecordBatch:
+    """The records of a table of the schema `RAW` whose timestamps are in a range; all of them without one."""
+    if times is None:
+        return raw
+    first, last = (min(each, (1 << 63) - 1) for each in (times.start, times.stop - 1))
+    return raw.filter(pc.and_(pc.greater_equal(raw["time"], first), pc.less_equal(raw["time"], last)))
 
 
 def _from_uncompressed(uncompressed: bytearray, tp: TopicPartition, first: Offset, end: Offset) -> pa.RecordBatch:

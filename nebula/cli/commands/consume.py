@@ -55,7 +55,7 @@ MAX_TAIL_RECORDS = 100_000
     "--until",
     help=(
         "Where to stop, in the same forms as --from. The record at that position is excluded. "
-        "A future time means the current end."
+        "With -u or -e, times select the records by their timestamps, up to the current end."
     ),
 )
 @click.option(

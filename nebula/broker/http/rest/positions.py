@@ -12,7 +12,7 @@ from nebula.broker.http.rest.registry import Aside
 from nebula.client.core.consuming.blocked_ends import wait_for_transactions
 from nebula.client.core.consuming.offsets import COMMITTED, ClusterLookup
 from nebula.client.core.consuming.start_offsets import resolve_starts
-from nebula.client.core.consuming.starts import TEXT_FORMS, Start, offsets_by_partition, start_of
+from nebula.client.core.consuming.starts import TEXT_FORMS, Start, offsets_by_partition, scan_end, start_of, time_range
 from nebula.cluster.topics import Topic
 from nebula.errors.client import InvalidArgument
 from nebula.model import Offset, TopicPartition
@@ -29,6 +29,18 @@ class TopicRecreated(RecordRequestRefused):
 def topic_tag(topic: Topic) -> str:
     """A short digest of a topic's id. In an event id it distinguishes the topic from a later one with the same name."""
     return sha256(topic.topic_id.encode()).hexdigest()[:8]
+
+
+def times_between(since: str, until: str, now_ms: int) -> range | None:
+    """The timestamps that the parameters `from` and `until` select; None if neither is a time."""
+    return time_range(_parse("from", since, now_ms), _parse("until", until, now_ms))
+
+
+def _parse(name: str, text: str, now_ms: int) -> Start:
+    try:
+        return text if offsets_by_partition(text) else start_of(name, text, now_ms)
+    except InvalidArgument:
+        raise RecordRequestRefused(400, f"{name} is {text[:50]!r}. It should be {TEXT_FORMS}.") from None
 
 
 class ThreadedLookup(ClusterLookup):
@@ -59,12 +71,10 @@ class TopicPositions:
         """The offsets that the parameter `from` or `until` stands for."""
         if by_partition := offsets_by_partition(text):
             return await self._given_offsets(name, *by_partition)
-        try:
-            start = start_of(name, text, self._host.wall_ms())
-        except InvalidArgument:
-            raise RecordRequestRefused(400, f"{name} is {text[:50]!r}. It should be {TEXT_FORMS}.") from None
+        start = _parse(name, text, self._host.wall_ms())
         try:
             if name == "until":
+                start = scan_end(start)
                 await self._unblock(dict.fromkeys(self._partitions, start))
             return await self.resolve(start)
         except InvalidArgument as error:

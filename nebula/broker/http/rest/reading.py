@@ -52,6 +52,8 @@ class HttpReading:
     tag: str = ""
     """The suffix of event ids."""
     as_declared: bool = False
+    times: range | None = None
+    """The timestamps of the wanted records, in a range that has a time as a bound."""
     turn_for: int | None = None
     """While the request is one of the few that may decode large batches: the partition for which it has waited."""
     stopped_at: Offset | None = None
@@ -69,6 +71,8 @@ class HttpReading:
                 if (records := self._decode(memoryview(data)[at : at + header.size], header)) is None:
                     self.stopped_at = header.base_offset
                     return
+                if self.times is not None:
+                    records = [record for record in records if record.timestamp in self.times]
                 yield from [record for record in records if start <= record.offset < end]
 
     def _decode(self, batch: memoryview, header: Header) -> list[Record] | None:

@@ -87,12 +87,19 @@ class TableResponse:
         return self._parsed.get(key)
 
     def _raw_tables(
-        self, index: int, first: int, end: int, aborted: list[bodies.FetchResponseAbortedTransactions], data: str
+        self,
+        index: int,
+        first: int,
+        end: int,
+        times: list[int] | None,
+        aborted: list[bodies.FetchResponseAbortedTransactions],
+        data: str,
     ) -> Iterator[RecordBatch]:
-        from nebula.tables.batches import raw_rows
+        from nebula.tables.batches import raw_rows, within_times
 
         hidden = AbortedBatches(aborted).covers if aborted else None
         for raw, _behind in raw_rows(base64.b64decode(data), TopicPartition(self._topic, index), first, end, hidden):
+            raw = within_times(raw, range(*times) if times else None)
             raw = raw.slice(0, int(min(len(raw), self._left)))
             self._left -= len(raw)
             if len(raw):

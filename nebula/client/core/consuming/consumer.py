@@ -10,7 +10,7 @@ from nebula.client.core.consuming.fetcher import Fetcher
 from nebula.client.core.consuming.offsets import EARLIEST, LATEST, list_offsets, offsets_at
 from nebula.client.core.consuming.outage import Outage
 from nebula.client.core.consuming.positions import ReadPosition, Unconfirmed
-from nebula.client.core.consuming.starts import Start, partition_offsets, time_hint
+from nebula.client.core.consuming.starts import Start, partition_offsets, time_hint, time_range
 from nebula.client.core.loop import Promise
 from nebula.client.core.producing.outputs import CollectedOutputs
 from nebula.client.core.records.building import Message
@@ -81,7 +81,8 @@ class Consumer:
         self._turn = 0
         self._has_raised = False
         """Whether the last poll has raised the error of a partition."""
-        self._bounded = False
+        self._until: Start | None = None
+        """The end that the program has asked for."""
         self.on_pollable: Callable[[], object] = lambda: None
         """Called when `poll` may have records or an error. A worker uses this instead of `wait`."""
         self.batch: Sequence[Message] = ()
@@ -140,6 +141,8 @@ class Consumer:
             start = offsets[tp.partition]
         position = self.position(tp)
         position.seek(start)
+        if self._until is not None:
+            position.times = time_range(start, self._until)
         if position.is_recreated:
             position.forget_source()
         self.has_timed_out = False
@@ -312,16 +315,18 @@ class Consumer:
 
     # Bounded reading, and closing.
 
-    async def end_at(self, ends: Mapping[TopicPartition, Start], deadline: float) -> None:
-        """Stop reading there, or at the present end of a partition that does not reach so far.
+    async def end_at(self, until: Start, ends: Mapping[TopicPartition, Start], deadline: float) -> None:
+        """Stop reading at `ends`, or at the present end of a partition that does not reach so far.
 
+        :param until: the position that `ends` stand for. If it or the start is a time, timestamps select the records.
         :raises OffsetOutOfRange: reading would begin after the present end.
         """
         isolation = 1 if self._cluster.settings.isolation == "read_committed" else 0
         found = await offsets_at(self._cluster, ends, deadline, isolation)
-        self._bounded = True
+        self._until = until
         for tp, offset in found.items():
-            self.positions[tp].stop = offset
+            position = self.positions[tp]
+            position.stop, position.times = offset, time_range(position.start, until)
         beyond = [tp for tp, stop in found.items() if self.positions[tp].fetch_at > stop]
         if not beyond or self._fetcher.reset is not None:
             return
@@ -336,12 +341,12 @@ class Consumer:
     @property
     def at_end(self) -> bool:
         """Whether the program has received all records before the end that `end_at` has set."""
-        return self._bounded and all(each.at_stop for each in self.positions.values())
+        return not self.endless and all(each.at_stop for each in self.positions.values())
 
     @property
     def endless(self) -> bool:
         """Whether the consumer reads until it is closed."""
-        return not self._bounded
+        return self._until is None
 
     def close(self) -> None:
         """Close at once. Calls that wait fail with `ClientClosed`."""

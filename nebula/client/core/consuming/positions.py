@@ -83,6 +83,7 @@ class ReadPosition:
         "start",
         "stop",
         "taken",
+        "times",
         "token",
         "tp",
         "tries",
@@ -97,6 +98,8 @@ class ReadPosition:
         """The next offset to fetch; -1 until the start is known as a number."""
         self.stop: int | None = None
         """Records from this offset on are not given to the program."""
+        self.times: range | None = None
+        """In a range with a time as a bound, the timestamps of the records that are given to the program."""
         self.handed = self.fetch_at
         """The offset after the last record that the program has got. `commit()` commits it."""
         self.done = self.fetch_at
@@ -298,6 +301,9 @@ class ReadPosition:
         self._is_undecodable = False
         if self.stop is not None and chunk.end > self.stop:
             self._records = [record for record in self._records if record.offset < self.stop]
+        if self.times is not None:
+            first, end = self.times.start, self.times.stop
+            self._records = [record for record in self._records if first <= record.timestamp < end]
         self._at = 0
 
 

@@ -90,6 +90,23 @@ def starts_by_partition(
     return {TopicPartition(topic, number): offsets.get(number, default if offsets else start) for number in numbers}
 
 
+def is_time(position: Start) -> bool:
+    return isinstance(position, str) and position.startswith("@")
+
+
+def time_range(since: Start, until: Start) -> range | None:
+    """The timestamps of the records between two positions; None if neither position is a time."""
+    if not is_time(since) and not is_time(until):
+        return None
+    first, end = (int(str(at)[1:]) if is_time(at) else default for at, default in ((since, -LONG), (until, LONG)))
+    return range(first, end)
+
+
+def scan_end(until: Start) -> Start:
+    """How far a range has to be read. Timestamps need not be in order, so any later record may be before a time."""
+    return "latest" if is_time(until) else until
+
+
 def time_hint(offset: int) -> str:
     """A hint to append to the error for an out-of-range offset that looks like a time; otherwise empty."""
     return f"; to give a time, write '@{offset}'" if offset in MILLISECONDS or offset in RECENT_SECONDS else ""
