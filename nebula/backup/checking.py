@@ -275,7 +275,8 @@ def verify_backup(
         if any(each.first < gap.end and gap.first < each.end for each in inventory.ranges.get((topic_id, number), ()))
     ]
     if faults:
+        advice = "Create" if failed else "Run `nebula backup create` again. If the fault stays, create"
         raise BackupFailed(
-            f"{join_abridged(faults)}. The intact data can be restored. Create a new backup in another location"
+            f"{join_abridged(faults)}. The intact data can be restored. {advice} a new backup in another location"
         )
     return count

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from nebula.backup.checking import join_abridged
 from nebula.backup.cluster_access import ClusterAccess
+from nebula.backup.later_transactions import check_later_transactions
 from nebula.backup.making import BackupWriter
 from nebula.backup.places import Place
 from nebula.backup.restore_notes import omitted_schemas, restore_notes
@@ -73,6 +74,7 @@ class RestoreOptions:
     tier_only: bool = False
     source_cluster: str = ""
     with_deleted: bool = False
+    partial_transactions: bool = False
     dry_run: bool = False
 
     @property
@@ -130,6 +132,11 @@ class Restore:
         offsets = restorer.check_topics(topics)
         if not options.keep_closed:
             restorer.check_groups(topics, is_whole=is_whole)
+        own = [name for name, into in self.topics if name == into]
+        # A topic that returns to its cluster alone needs all its transactions, because the inputs' groups have gone on.
+        returns_alone = len(options.topics) == 1 and client.cluster_id() == self.catalog.cluster
+        if is_latest and not (options.partial_transactions or returns_alone):
+            check_later_transactions(self._place, plan, own)
         differences = restore_notes(self.catalog, options.names, client.cluster_id(), len(client.nodes()))
         for note in (*differences, *plan.notes, *restorer.notes):  # now, because the rest may take hours
             on_note(note)

@@ -291,7 +291,7 @@ class Restorer:
         has_all = names == self._catalog.topics.keys()
         for name, what in self._catalog.incomplete:
             if name in names or (has_all and name in ("", WHOLE_CLUSTER)) or (not name and _under_own_names(topics)):
-                self.missing[f"missing from the backup: {what}"] = None
+                self.missing[f"what the backup lacks: {what}"] = None
         return sum(end - first for topic in topics for first, end in self._catalog.topics[topic.name].partitions)
 
     def check_groups(self, topics: list[TopicToRestore], is_whole: bool) -> None:

@@ -77,13 +77,13 @@ class MemoryLog:
         stamp(batch, self.end, self.epoch)
         self.batches[self.end], self.end = batch, read_header(batch).end_offset
 
-    def write(self, letters, producer=None, time_ms=NOW_MS):
+    def write(self, letters, producer=None, time_ms=NOW_MS, headers=()):
         """Append a batch for each letter, which is its record's key and value. A producer uses a transaction."""
         options = {"producer_id": producer, "attributes": TRANSACTIONAL} if producer else {}
         if producer:
             self.open.setdefault(producer, self.end)
         for letter in letters:
-            self.append(build_batch([(letter.encode(), letter.encode(), (), time_ms)], **options))
+            self.append(build_batch([(letter.encode(), letter.encode(), headers, time_ms)], **options))
 
     def finish(self, producer, committed=True):
         first = self.open.pop(producer)
@@ -321,11 +321,11 @@ class MemoryCase(TextCase):
         self.assert_texts(writer.notes, *notes)
         return writer
 
-    def restore(self, *topics, configs=None, keep_closed=False, missing=(), notes=()):
+    def restore(self, *topics, configs=None, missing=(), notes=(), **more):
         """Restore all topics, or those given as NAME or NAME=NEW_NAME, and assert what that reports.
         With `notes=None`, the notes are not compared."""
         named = [TopicToRestore.parse(each) for each in topics]
-        options = RestoreOptions(topics=named, configs=configs or {}, keep_closed=keep_closed)
+        options = RestoreOptions(topics=named, configs=configs or {}, **more)
         reported, progress = [], []
         restore = Restore(self.place, options, self.new.cluster_id)
         result = restore.run(self.new, reported.append, lambda _total: nullcontext(progress.append))

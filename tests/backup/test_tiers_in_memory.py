@@ -20,6 +20,7 @@ from nebula.cluster.configs import RESTORING
 from nebula.errors.client import (
     TimedOut,
 )
+from nebula.records.schedules import DELIVERY_ID
 from nebula.records.tier_metadata import (
     PartitionDescription,
     PositionsSnapshot,
@@ -31,7 +32,7 @@ from nebula.records.tier_metadata import (
     registry_path,
 )
 from nebula.records.tier_objects import ObjectWriter, partition_prefix
-from tests.backup.memory_cluster import COMPACTED, T0, T1, MemoryCase, before
+from tests.backup.memory_cluster import COMPACTED, T0, T1, MemoryCase, MemoryCluster, before
 from tests.backup.test_registry_merge import schema
 
 TIER = "quick"
@@ -163,6 +164,48 @@ class ReferenceTests(TieredCase):
         self.describe(1, partitions=3, log_start=1, uploaded=4)
         text = self.restored(missing=["offsets 1 to 1 of t-1"], notes=["includes 7 offsets", UNKNOWN_END, "t-2$"])
         self.assertEqual((text, self.new.text(*T1), self.new.partition_count("t")), ("abcdefgh..i", "..cd", 3))
+
+    def commit_and_upload(self):
+        first = self.log.end
+        self.log.write("x", producer=1)
+        self.log.finish(1, committed=True)
+        self.upload(6, first + 2)
+
+    def test_transactions_after_the_backup(self):
+        """If this failed, an exactly-once application would repeat its output after a restore with status 0."""
+        self.commit_and_upload()
+        made = self.back_up().catalog.made
+        self.assertEqual(self.restored(notes=None), "abcdefghx.")
+        self.commit_and_upload()
+        for options in {}, {"dry_run": True}, {"keep_closed": True}:
+            with self.assertRaisesRegex(BackupFailed, f"transactions of t .* --at {made} .* --partial-transactions"):
+                self.restored(**options)
+            self.assertEqual(self.new.topics(), [])
+        self.assertEqual(self.restored(restore_point=made), "abcdefghx.")
+        self.assertEqual(self.restored(partial_transactions=True, notes=None), "abcdefghx.x.")
+
+    def test_transactions_without_a_backup(self):
+        """If this failed, the positions of a minute before would pass for those of the uploaded transactions."""
+        self.commit_and_upload()
+        self.assertRaisesRegex(BackupFailed, r"output\. Add --partial-transactions", self.restored, tier_only=True)
+        self.assertEqual(self.restored(tier_only=True, partial_transactions=True, notes=None), "abcdefghx.")
+
+    def test_transactions_that_no_position_contradicts(self):
+        """If this failed, a copy, or a deleted topic whose writers have gone on, could not get all its records."""
+        self.back_up()
+        self.commit_and_upload()
+        self.new = MemoryCluster("old")
+        for topic in "t", "t=copy":
+            self.restore(topic, notes=None)
+        self.assertEqual([self.new.text(name, 0) for name in ("t", "copy")], ["abcdefghx."] * 2)
+
+    def test_deliveries_after_the_backup(self):
+        """If this failed, the delivery of a schedule, which a restore reconciles, would stop the restore."""
+        self.back_up()
+        self.log.write("x", producer=1, headers=[(DELIVERY_ID, b"1")])
+        self.log.finish(1, committed=True)
+        self.upload(6, 10)
+        self.assertEqual(self.restored(notes=None), "abcdefghx.")
 
     def test_newer_objects_of_another_cluster(self):
         """If this failed, a restore would take the outdated backup of a cluster's predecessor."""

@@ -108,7 +108,7 @@ class CreationTests(NodeCase):
         recorded, create = [], f"backup create {self.place}"
         self.patch(ClusterAccess, "record_backup", lambda _access, made: recorded.append(made))
         for _ in range(3):
-            self.expect(0, f"{create} --strict --keep 2", "1 topic with 1 record")
+            self.expect(0, f"{create} --strict --keep 2", "1 topic with at most 1 record")
         self.assertEqual(self.columns(0, f"backup list {self.place}", "moment"), [(made,) for made in recorded[1:]])
         self.client.create_topic("other", 1)
         self.expect(0, f"{create} -t orders", "has 1 topic")
@@ -121,7 +121,7 @@ class CreationTests(NodeCase):
     def test_the_topics_that_come_with_a_named_one(self):
         """If this failed, a backup of one topic would report two, without saying which."""
         self.client.publish("orders", "k", "later", at=timedelta(hours=1))
-        phrase = f"has 1 topic (and the schedules or retries in {schedule_topic('orders')}) with 2 records"
+        phrase = f"has 1 topic (and the schedules or retries in {schedule_topic('orders')}) with at most 2 records"
         self.expect(0, f"backup create {self.place} -t orders", phrase)
 
     def test_a_restore_names_the_newer_point_that_it_skips(self):
@@ -319,6 +319,7 @@ class RestoreStepTests(FakeClusterCase):
         self.patch(backup, "bucket_at", lambda *_arguments: MemoryStore())
         self.patch(procedures, "restore_plan", lambda *_arguments: self.plan)
         self.patch(procedures, "include_deleted_records", lambda *_arguments: None)
+        self.patch(procedures, "check_later_transactions", lambda *_arguments: None)
         self.enterContext(mock.patch("nebula.backup.procedures.restore_notes", return_value=[]))
 
     def test_selection_of_topics(self):

@@ -131,9 +131,8 @@ def create(
     added = sorted(catalog.topics.keys() - {*topics}) if topics else []
     counted = format_count(len(catalog.topics) - len(added), "topic")
     counted += f" (and the schedules or retries in {join_abridged(added, ', ')})" if added else ""
-    text = (
-        f"{place} has {counted} with {format_count(catalog.records, 'record')}, {writer.offsets_to_copy:,} of them new"
-    )
+    records = format_count(catalog.records, "record")
+    text = f"{place} has {counted} with at most {records}, {writer.offsets_to_copy:,} of them new"
     _print_note(text + ("; it refers to the tier for the uploaded ones" if writer.referenced else ""))
     if catalog.incomplete:
         raise _failure(f"the backup has everything except {join_abridged([what for _, what in catalog.incomplete])}")
@@ -157,7 +156,7 @@ def list_(place: str, s3_keys_file: str | None, s3_role: bool, output: str) -> i
         {
             "moment": each.made,
             "topics": len(each.topics),
-            "records": each.records,
+            "records" if output == "json" else "records_at_most": each.records,
             "groups": len(each.groups),
             "users": None if each.users is None else len({user for user, *_rest in each.users}),
             "complete": not each.incomplete and tier(each.cluster).has_topics_of(each),
@@ -210,6 +209,12 @@ def list_(place: str, s3_keys_file: str | None, s3_role: bool, output: str) -> i
     help="Also restore the records that retention or `topic trim` has deleted, while tiered storage keeps them for the"
     " grace period. The topics get no retention limit, unless -c sets one.",
 )
+@click.option(
+    "--partial-transactions",
+    is_flag=True,
+    help="Also restore the transactions that tiered storage has uploaded after the backup. They may be restored in"
+    " part, and without their offsets.",
+)
 @click.option("--dry-run", is_flag=True, help="Show the chosen restore point and topics, and change nothing.")
 @bucket_options
 @brokers_option
@@ -222,6 +227,7 @@ def restore(
     tier_only: bool,
     cluster: str,
     with_deleted: bool,
+    partial_transactions: bool,
     dry_run: bool,
     s3_keys_file: str | None,
     s3_role: bool,
@@ -229,7 +235,8 @@ def restore(
 ) -> None:
     """Restore the backup in PLACE into a running cluster, which must not have these topics.
 
-    If PLACE is a cluster's --tier, everything that was uploaded is restored too, even if there is no backup.
+    If PLACE is a cluster's --tier, everything that was uploaded is restored too, even if there is no backup. If that
+    includes transactions that the backup lacks, choose between --at and --partial-transactions.
 
     Stop the consumers of the groups that read these topics first, so that their positions can be restored.
     Records keep their offsets and timestamps. If the command is interrupted, rerun it. Data that is corrupt in the
@@ -253,6 +260,7 @@ def restore(
         tier_only=tier_only,
         source_cluster=cluster,
         with_deleted=with_deleted,
+        partial_transactions=partial_transactions,
         dry_run=dry_run,
     )
     procedure = Restore(store, options, partial(_cluster_id, brokers))
