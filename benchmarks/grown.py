@@ -20,6 +20,7 @@ sends 100 records of 1 KiB per second to a topic of its own, and reads them. Its
 A backlog's figure is its largest series in any scrape of the phase. Turns are in CPU time; those up to 2 ms are shown
 as 2 ms. `--stacks` names their causes, and raises the nodes' CPU time and the latency. The exit status is 1 if a run
 has no result, if the crowd does not recover from the restart, or if a record of the bystander is missing.
+`--control` adds a process that only syncs a block: a delay that its p99 shows too is the machine's.
 
 Systems: `release` is the Nebula of the interpreter in NEBULA_RELEASE_PYTHON. `kafka` has flush.messages=1, and
 `kafka-nosync` Kafka's default. They run on one node only, are warmed up for 30 s before `alone` and `steady`, and are
@@ -35,7 +36,7 @@ import resource
 import signal
 import sys
 import tempfile
-from contextlib import closing
+from contextlib import closing, nullcontext
 from dataclasses import replace
 from itertools import product
 from math import inf
@@ -48,6 +49,7 @@ from peers.grown.scenario import Scenario
 from peers.grown.servers import SYSTEMS, GrownKafka, start_servers
 from peers.loads import NoFigure
 from peers.network import on_equal_terms, tcp
+from peers.sync_control import SyncControl
 from peers.systems import MissingProgram
 from peers.traffic.generators import go_program
 
@@ -70,6 +72,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--seconds", default=15.0, type=float, help="of each phase (default: 15)")
     parser.add_argument("--slowdown", type=float, help="of the crowd's rates, 1 to 8 (default: 3; 8 on three nodes)")
     parser.add_argument("--stacks", action="store_true", help="sample the turns' stacks, which slows the nodes")
+    parser.add_argument("--control", action="store_true", help="time a plain loop of fdatasync beside the nodes")
     parser.add_argument("--json", type=Path, help="write the figures of all runs to this file")
     options = parser.parse_args()
     systems = options.systems.split(",")
@@ -100,14 +103,17 @@ def measure(
 
     :raises NoFigure, NebulaError, OSError: a client, a change or a node has failed.
     """
+    control = SyncControl()
     try:
         with (
             tempfile.TemporaryDirectory(prefix="nebula-grown-") as folder,
             closing(start_servers(system, Path(folder), nodes, options.stacks)) as servers,
+            control.running(Path(folder)) if options.control else nullcontext(),
         ):
             run = Scenario(servers, program, population, options.seconds, options.slowdown or SLOWDOWNS[nodes]).run()
     finally:
         os.sync()  # the next run is not to pay for this one's writeback
+    run.control = control
     summary = summarize(run)
     print(f"\n{system}, {nodes} node{'s' * (nodes > 1)}", *describe(run, summary), sep="\n", flush=True)
     return {"system": system, "nodes": nodes, "scale": options.scale, **summary}

@@ -20,6 +20,10 @@ of the nodes together. Above 2 % of steal time, the hypervisor's pauses hide tho
 latency over time in each load's last round, and needs matplotlib. "worst p99" is that of the worst minute; it and
 "MB grown" need a measurement of at least two minutes.
 
+"behind" is the median time by which consumption follows the acknowledgement, and "its growth" the change of that lag
+during the measurement. If there is a lag, and it grows by over half a second, the rate is not sustained, and stands in
+parentheses. `--control` adds a process that only syncs a block: a delay that its p99 shows too is the machine's.
+
 Systems: `limit` is a C program that does only what a durable, replicated log cannot leave out; `kafka` has
 flush.messages=1, and `kafka-nosync` Kafka's default; `tls` is Nebula with TLS, SCRAM and ACLs; `python` is Nebula
 without the fast path; `nats` is NATS JetStream with fsync, and one stream; `workers-2` is Nebula with two workers on
@@ -38,6 +42,7 @@ import shutil
 import signal
 import sys
 import tempfile
+import time
 from contextlib import closing, nullcontext
 from importlib.util import find_spec
 from itertools import product
@@ -46,6 +51,7 @@ from statistics import median
 
 from peers.loads import NoFigure
 from peers.network import on_equal_terms, tcp
+from peers.sync_control import SyncControl
 from peers.systems import MissingProgram
 from peers.traffic.clusters import SYSTEMS, TOPIC, start_cluster
 from peers.traffic.disturbances import AWAY, disturbing
@@ -63,6 +69,8 @@ HEADINGS = (
     "ack p99",
     "e2e p50",
     "e2e p99",
+    "behind",
+    "its growth",
     "cores",
     "generator",
     "MB",
@@ -74,11 +82,13 @@ HEADINGS = (
     "e2e p99.9",
     "e2e max",
     "steal %",
+    "control p99",
 )
-DECIMALS = (0, 1, 1, 1, 1, 2, 2, 0, 0, 0, 1, 0, 1, 1, 1, 1)
+DECIMALS = (0, 1, 1, 1, 1, 1, 1, 2, 2, 0, 0, 0, 1, 0, 1, 1, 1, 1, 1)
 HEADER = f"\n{'load':<15}{'system':<13}" + "".join(f"{heading:>12}" for heading in HEADINGS)
 LONG_RUNS_ONLY = ("worst p99", "MB grown")
 MAX_STEAL_PERCENT = 2.0
+MAX_GROWTH_MS = 500
 MAX_SIZE = 999_000
 """The clients' default limit for a batch is 1 MB."""
 
@@ -93,7 +103,7 @@ def measure(system: str, load: Load, options: argparse.Namespace, build: Path) -
     :raises NodeEnded: a node has ended.
     """
     folder = Path(tempfile.mkdtemp(dir=build))
-    wrapper = WRAPPER if options.turns else ()
+    wrapper, control = WRAPPER if options.turns else (), SyncControl()
     try:
         with closing(start_cluster(system, folder, load, options.sync_delay_ms, options.nodes, wrapper)) as cluster:
             if load.meanwhile == "catch-up":
@@ -115,6 +125,7 @@ def measure(system: str, load: Load, options: argparse.Namespace, build: Path) -
                 with (
                     copying(plan.brokers, TOPIC, COPIES, folder) if plan.consumed_topic else nullcontext(),
                     disturbing(load.meanwhile, cluster, plan.seconds / 3) as reached,
+                    control.running(folder) if options.control else nullcontext(),
                 ):
                     command = command_of(options.client, build)
                     pids = cluster.pids[:-1] if load.meanwhile == "failover" else cluster.pids  # those that stay
@@ -123,19 +134,24 @@ def measure(system: str, load: Load, options: argparse.Namespace, build: Path) -
                 cluster.check()
         if options.turns:
             print(f"\n{load.name}:", "\n".join(report_turns(folder, *measurement.period)))
-        return measurement
+        control_ms = control.p99_ms(*(at + time.time() - time.monotonic() for at in measurement.period))
+        return measurement._replace(result=measurement.result._replace(control_p99_ms=control_ms or 0))
     finally:
         shutil.rmtree(folder)
         os.sync()  # the next measurement is not to pay for this one's writeback
 
 
 def row(load: str, system: str, result: Result) -> str:
-    unmeasured = () if result.worst_minute_p99_ms else LONG_RUNS_ONLY
-    cells = "".join(
-        f"{'-':>12}" if heading in unmeasured else f"{value:>12,.{decimals}f}"
-        for heading, value, decimals in zip(HEADINGS, result, DECIMALS, strict=True)
-    )
-    return f"{load:<15}{system:<13}{cells}"
+    cells = {
+        heading: f"{value:,.{decimals}f}" for heading, value, decimals in zip(HEADINGS, result, DECIMALS, strict=True)
+    }
+    if not result.worst_minute_p99_ms:
+        cells |= dict.fromkeys(LONG_RUNS_ONLY, "-")
+    if not result.control_p99_ms:
+        cells["control p99"] = "-"
+    if result.behind_ms and result.behind_growth_ms > MAX_GROWTH_MS:
+        cells["records/s"] = f"({cells['records/s']})"
+    return f"{load:<15}{system:<13}" + "".join(f"{cell:>12}" for cell in cells.values())
 
 
 def parse_options() -> argparse.Namespace:
@@ -152,6 +168,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--plot", type=Path, help="draw the latency over time into this file")
     parser.add_argument("--nodes", default=3, type=int, choices=(1, 3), help="of each cluster")
     parser.add_argument("--turns", action="store_true", help="list the longest turns of the nodes' event loops")
+    parser.add_argument("--control", action="store_true", help="time a plain loop of fdatasync beside the systems")
     options = parser.parse_args()
     check_numbers(parser, options)
     check_outputs(parser, options)

@@ -55,6 +55,7 @@ def _figures(run: Run, phase: Phase) -> Figures:
         "  end-to-end p50": _percentile_ms(deliveries, 50),
         "  end-to-end p99": _percentile_ms(deliveries, 99),
         "  end-to-end max": _percentile_ms(deliveries, 100),
+        "control: fdatasync p99": run.control.p99_ms(begin, end),
         "longest turn, ms of CPU time": None if run.turns is None else max(turns, default=RECORDED_MS),
         f"turns above {TURN_GOAL_MS:g} ms": None if run.turns is None else sum(ms > TURN_GOAL_MS for ms in turns),
         "cores: nodes": (phase.end.nodes_cpu_s - phase.begin.nodes_cpu_s) / seconds,

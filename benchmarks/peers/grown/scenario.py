@@ -25,6 +25,7 @@ from peers.grown.population import (
 )
 from peers.grown.servers import GrownServers
 from peers.loads import NoFigure
+from peers.sync_control import SyncControl
 from peers.traffic.turns import Turn, read_turns
 
 ALONE, RESTART = "alone", "restart"
@@ -59,6 +60,7 @@ class Run:
     changes: list[Change] = field(default_factory=list)
     turns: list[Turn] | None = None
     """None if they were not recorded."""
+    control: SyncControl = field(default_factory=SyncControl)
     failure: str = ""
     """The description of a failure in the restart."""
 

@@ -16,7 +16,8 @@ import org.apache.kafka.common.serialization.*;
 public class Traffic {
     static JsonNode plan;
     static volatile long begin, end;
-    static final AtomicInteger sent = new AtomicInteger(), failed = new AtomicInteger(), ackedInTime = new AtomicInteger();
+    static final AtomicInteger sent = new AtomicInteger(), failed = new AtomicInteger();
+    static final AtomicInteger ackedInTime = new AtomicInteger(), consumedInTime = new AtomicInteger();
     static final List<Long> acked = new Vector<>(), consumed = new Vector<>();
 
     static long nowUs() {
@@ -47,6 +48,7 @@ public class Traffic {
         while (true) {
             for (var record : consumer.poll(Duration.ofSeconds(1))) {
                 long due = ByteBuffer.wrap(record.value()).getLong();
+                consumedInTime.addAndGet(isMeasured(nowUs()) ? 1 : 0);
                 if (isMeasured(due)) {
                     consumed.add(nowUs() - due);
                 }
@@ -111,7 +113,7 @@ public class Traffic {
             Thread.sleep(50);
         }
         System.out.println(json.writeValueAsString(Map.of("sent", sent, "failed", failed, "acked_in_time", ackedInTime,
-            "ack_us", acked.toArray(), "end_to_end_us", consumed.toArray())));
+            "consumed_in_time", consumedInTime, "ack_us", acked.toArray(), "end_to_end_us", consumed.toArray())));
         System.exit(0);
     }
 }

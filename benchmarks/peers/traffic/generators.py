@@ -74,6 +74,10 @@ class Result(NamedTuple):
     ack_p99_ms: float
     end_to_end_p50_ms: float
     end_to_end_p99_ms: float
+    behind_ms: float
+    """How far the consumers are behind the acknowledgements: the difference between the two medians."""
+    behind_growth_ms: float
+    """How much further behind they are at the end of the measurement than at its beginning."""
     cores: float
     """CPU time of the three nodes together, per second."""
     generator_cores: float
@@ -89,6 +93,8 @@ class Result(NamedTuple):
     end_to_end_max_ms: float
     steal_percent: float
     """The share of the time in which the hypervisor kept the machine's cores."""
+    control_p99_ms: float = 0
+    """The latency of `SyncControl`; 0 without one."""
 
 
 class Measurement(NamedTuple):
@@ -180,6 +186,8 @@ def _result_of(report: dict[str, Any], plan: Plan, samples: list[tuple[float, ..
         ack_p99_ms=_percentile_ms(acks, 99),
         end_to_end_p50_ms=_percentile_ms(deliveries, 50),
         end_to_end_p99_ms=_percentile_ms(deliveries, 99),
+        behind_ms=max(0, _percentile_ms(deliveries, 50) - _percentile_ms(acks, 50)),
+        behind_growth_ms=_behind_growth_ms(report, plan),
         cores=nodes_cpu / elapsed,
         generator_cores=own_cpu / elapsed,
         memory_mb=memory,
@@ -192,6 +200,13 @@ def _result_of(report: dict[str, Any], plan: Plan, samples: list[tuple[float, ..
         end_to_end_max_ms=_percentile_ms(deliveries, 100),
         steal_percent=100 * stolen / ticks,
     )
+
+
+def _behind_growth_ms(report: dict[str, Any], plan: Plan) -> float:
+    """The records that were acknowledged but not consumed during the measurement, as the time that they took."""
+    if plan.has_backlog or not (plan.groups and report["acked_in_time"]):
+        return 0
+    return 1000 * plan.seconds * (1 - report["consumed_in_time"] / plan.groups / report["acked_in_time"])
 
 
 def _worst_p99_ms(latencies_us: list[int], parts: int) -> float:

@@ -32,6 +32,7 @@ class Generator:
         self.sent: list[int] = []
         self.failures: list[Any] = []
         self.ack_times: list[int] = []
+        self.delivery_times: list[int] = []
         self.ack_us: list[int] = []
         self.end_to_end_us: list[int] = []
 
@@ -42,6 +43,8 @@ class Generator:
         while True:
             message = consumer.poll(1.0)
             value = message.value() if message is not None and not message.error() else None
+            if value:
+                self.delivery_times.append(now_us())
             if value and (due := int.from_bytes(value[:8])) in self.measured:
                 self.end_to_end_us.append(now_us() - due)
 
@@ -100,6 +103,7 @@ class Generator:
             "sent": len(self.sent),
             "failed": len(self.failures),
             "acked_in_time": sum(moment in self.measured for moment in self.ack_times),
+            "consumed_in_time": sum(moment in self.measured for moment in self.delivery_times),
             "ack_us": self.ack_us,
             "end_to_end_us": self.end_to_end_us,
         }
