@@ -151,6 +151,8 @@ class Session:
         """Requests that have no response yet."""
         self.is_over = False
         """No further request will continue it."""
+        self.is_current = self.has_backlog = False
+        """Whether the latest response had mostly recent records, and whether it was large and left some out."""
         self.take_back: Callable[[], None] | None = None
         """While the fast path has the session: the call that brings its state back."""
         self._waiting: dict[Callable[[], None], None] = {}

@@ -242,6 +242,7 @@ class ServiceHost:
                 self.turns,
                 self._read_ahead,
                 self._responses,
+                self.budget,
             ),
             LogApi(cluster, replicas, partitions, self.settings, reactor, self.turns),
             MetadataApi(

@@ -120,6 +120,11 @@ class FramedProtocol(Protocol):
     def send_resumed(self) -> None:
         """Little is queued again."""
 
+    def report_partial_writes(self, call: Callable[[int], object] | None) -> None:
+        """Make `call` with the bytes of each write to the socket that leaves a part of the queue. None ends that."""
+        if isinstance(transport := self._tcp_transport, GatherTransport):
+            transport.wrote_part = call
+
     def send(self, chunks: Sequence[Buffer]) -> None:
         """Send the buffers in order, immediately as far as the socket accepts them."""
         if self._writer is not None:
@@ -351,6 +356,8 @@ class GatherTransport(tcp.Connection):
 
     _framed: FramedProtocol | None = None
     queued_bytes = 0
+    wrote_part: Callable[[int], object] | None = None
+    """See `FramedProtocol.report_partial_writes`."""
     _chunks_made: deque[Buffer] | None = None
 
     @property
@@ -404,6 +411,8 @@ class GatherTransport(tcp.Connection):
                     self._report()
                 return
         self._queue(chunks, size, sent)
+        if sent and self.wrote_part is not None:
+            self.wrote_part(sent)
 
     @property
     def is_writable(self) -> bool:
@@ -445,10 +454,13 @@ class GatherTransport(tcp.Connection):
 
     def doWrite(self) -> Any:
         """Write the queue. Once it is empty, continue as Twisted does: close, resume a producer, or stop writing."""
+        before = self.queued_bytes
         lost = self._gather()
         if lost is not None:
             return lost
         if self._chunks:
+            if self.wrote_part is not None:
+                self.wrote_part(before - self.queued_bytes)
             self._report()
             return None
         ended = super().doWrite()  # type: ignore[no-untyped-call]

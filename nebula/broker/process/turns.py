@@ -52,6 +52,8 @@ class SocketClass(IntEnum):
 
     CLIENTS = auto()
     """The default."""
+    BULK_PRODUCERS = auto()
+    """Clients that have had to wait for the commit budget. One read of their requests can use up a slice."""
     LOGINS = auto()
     """Listening sockets, and connections before their first authenticated request."""
     PEERS = auto()

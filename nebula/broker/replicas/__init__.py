@@ -16,6 +16,7 @@ once per reactor turn the drain carries out what Raft asks of all replicas, in a
   `rounds`: visits all replicas, a few at a time. `log_checkpoints`: chooses the logs that get a checkpoint.
   `peer_disks`: the other nodes whose disks are full.
 - `commit_budget`: how much the node accepts from producers. `internal_producer`: those without a connection.
+- `producer_hold`: when producers wait for consumers. `recent_records`: for which of them.
 - `slow_followers`: the followers that get a queue of their own in that budget.
 - `repair`: repairs corrupt replicas. `damaged`: lists them. `catch_up`: paces the reads for followers that are behind.
   `read_ahead`: loads old records into the page cache. `statistics` and `samples`: figures for monitoring.

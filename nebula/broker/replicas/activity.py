@@ -33,6 +33,7 @@ class Activity:
         least once in `MAX_STALE_S` while batches arrive. That is less than `RECENT_S`.
         """
         now = replica.appended_at = self._clock()
+        replica.note_recent_records(now)
         self._latest.pop(replica, None)
         self._latest[replica] = None
         if replica.leads:

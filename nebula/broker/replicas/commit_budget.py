@@ -22,6 +22,7 @@ CPU and links, and one for each slow follower (`slow_followers.py`). Rules 1 to 
 6. A connection that writes to a partition whose quorum needs a slow follower moves to that follower's queue, with all
    its bytes. Its requests are ordered, so all of them share that bottleneck.
 7. A request that would wait only for other quorums is accepted at once as a *probe*, if its own has no recent sample.
+8. While current consumers need the node's time, only light requests are accepted (`producer_hold.py`).
 
 The fast path serves the node's own queue: it applies rule 2 to its connections, counts their bytes, and queues here
 (`native/src/produce.c`). It does not measure single commits, so Python handles a few requests as samples.
@@ -39,6 +40,7 @@ from typing import NamedTuple
 
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.turns import Once, at_turn_end
+from nebula.broker.replicas.producer_hold import MAX_TURN_BYTES, ProducerHold
 from nebula.broker.replicas.slow_followers import QuorumReplica, SlowFollowers
 from nebula.model import GroupID, NodeName
 from nebula.native.boundary import NEVER
@@ -161,6 +163,7 @@ class BudgetQueue:
         """Whether the round began with an accepted request. Otherwise its bytes were partly on their way already."""
         self._sampled = clock.seconds(), 0
         self._grant_soon = Once(partial(at_turn_end, clock), self._grant)
+        self.hold = ProducerHold(clock, self._grant)
 
     @property
     def waiting(self) -> int:
@@ -170,7 +173,7 @@ class BudgetQueue:
     @property
     def max_request_bytes(self) -> int:
         """The size of the largest request that is accepted in one piece. Some clients send up to 100 MB."""
-        return max(self.limit, USUAL_REQUEST_BYTES)
+        return min(max(self.limit, USUAL_REQUEST_BYTES), MAX_TURN_BYTES)
 
     # ── connections ─────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -183,7 +186,7 @@ class BudgetQueue:
             self.note_producer(account)
             return True
         fits = not self.uncommitted or self.uncommitted + size <= self.limit
-        return fits and not (self._queue or account.stalled)
+        return fits and not (self._queue or account.stalled or self.hold.is_on)
 
     def note_producer(self, account: BudgetAccount) -> None:
         """Record that a connection produces. One that never waits gets a short queue in front of the bottleneck."""
@@ -233,6 +236,7 @@ class BudgetQueue:
         self._reservations[reservation] = None
         account.uncommitted += nbytes
         self.uncommitted += nbytes
+        self.hold.accepted(nbytes)
         return reservation
 
     def release(self, reservation: ReservedBytes) -> None:
@@ -259,7 +263,8 @@ class BudgetQueue:
         until_round_end = self._round_end - self.committed if self._round_bytes else NEVER
         if self._queue:
             return 0, min(until_round_end, self._excess()), LIGHT_BYTES, USUAL_REQUEST_BYTES
-        return self.limit - self.uncommitted + self.on_fast_path, until_round_end, LIGHT_BYTES, USUAL_REQUEST_BYTES
+        room = 0 if self.hold.is_on else self.limit - self.uncommitted + self.on_fast_path
+        return room, until_round_end, LIGHT_BYTES, USUAL_REQUEST_BYTES
 
     def update_fast_path(self, uncommitted: int, committed: int = 0) -> None:
         """Record the bytes that the fast path has now, and those that it has committed since the last call."""
@@ -302,7 +307,7 @@ class BudgetQueue:
         """End the round if it is over, accept the waiting requests that fit, and begin the next round."""
         must_grant_one = self._end_round_if_over()
         has_granted = False
-        while self._queue and (must_grant_one or self._first_fits()):
+        while self._queue and not self.hold.is_on and (must_grant_one or self._first_fits()):
             must_grant_one = False
             self._grant_first()
             has_granted = True

@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple, Protocol
 
 from nebula.broker.replicas.appends import ReplicaProducers, Traffic
+from nebula.broker.replicas.recent_records import RecentRecords
 from nebula.broker.replicas.statistics import NOTHING_UNREPORTED, ReplicaStatistics, UnreportedCounters, statistics_of
 from nebula.cluster.cleaning import SegmentSummary
 from nebula.model import OFFSETS, Buffer, GroupID, Offset, Position, Term, Voter
@@ -73,6 +74,7 @@ class ReplicaState:
         self._producers = ReplicaProducers(log)
         self._produced = Traffic()
         self._fetched = Traffic()
+        self.recent = RecentRecords()
         self.take_progress: Callable[[Any], None] | None = None
         """Set while the fast path has progress that this state lacks:
         the call that brings a replica up to date, and clears this."""
@@ -190,6 +192,10 @@ class ReplicaState:
         if self._producers.needs_expiry(now, after):
             self.producers.expire(now, after, self.high_watermark)
         return self._producers.state.size
+
+    def note_recent_records(self, now: float) -> None:
+        """Tell `recent` of an append. That needs no refresh: a leader lacks at most a megabyte without one."""
+        self.recent.appended(self._raft.commit.offset, now)
 
     def count_fetched(self, records: int, nbytes: int) -> None:
         """Add to `fetched`, without a refresh."""

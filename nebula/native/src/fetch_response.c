@@ -240,6 +240,9 @@ static void respond_if_due(FastPath *fp, Connection *connection) {
         connection_send(fp, connection, &response, 1);
         record_response(fp, connection, &budget);
         fp->limits.response_memory -= connection->is_writable ? 0 : budget.size;
+        if (budget.is_incomplete && budget.size > SMALL_RESPONSE_BYTES) {
+            connection_return(fp, connection); /* a backlog is no steady state (replicas/producer_hold.py) */
+        }
     }
 }
 

@@ -16,6 +16,7 @@ from nebula.broker.kafka.apis.produce import _refuse, _row
 from nebula.broker.kafka.long_poll import MAX_WAIT_MS
 from nebula.broker.kafka.refusals import CallRefused
 from nebula.broker.replicas.appends import Traffic
+from nebula.broker.replicas.recent_records import RecentRecords
 from nebula.broker.replicas.replica_state import Batches
 from nebula.model import DiskFull, NotLeading, Position, TopicPartition
 from nebula.storage import CorruptLog
@@ -54,6 +55,7 @@ class FakePartition:
             epoch_end=lambda term: (term, self.high), chain=SimpleNamespace(old_range=lambda *_: None)
         )
         self.fetched = Traffic()
+        self.recent = RecentRecords()
         self.producers = SimpleNamespace(last_stable=lambda high: high)
         self.read_failed = self.reported.append
 

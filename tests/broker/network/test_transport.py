@@ -200,6 +200,16 @@ class OwnTransportTests(SynchronousTestCase):
         self.assertEqual([bytes(frame) for frame in self.server.frames], bodies)
         self.assertEqual(self.client.pending_bytes, 0)
 
+    def test_partial_writes_are_reported(self) -> None:
+        """Broken: producers do not wait for a consumer whose response needs several writes, or wait after it."""
+        transport, reported = self.client.transport, []
+        transport.socket = RecordingSocket(transport.socket, limit=7)
+        self.client.report_partial_writes(reported.append)
+        self.client.send([framed(bytes(20))])
+        self.client.send([framed(b"x")])
+        self.turn_until(lambda: len(self.server.frames) == 2)
+        self.assertEqual(reported, [7, 7, 7, 7])
+
     def test_more_chunks_than_one_sendmsg_takes(self) -> None:
         """Broken: a burst of small answers fails with EMSGSIZE."""
         self.client.send([framed(b"%d" % number) for number in range(3000)])

@@ -19,6 +19,7 @@ from nebula.broker.kafka.refusals import CallRefused, code_of, known_code
 from nebula.broker.kafka.response_memory import SMALL_BYTES, ResponseMemory
 from nebula.broker.kafka.rows import all_done
 from nebula.broker.process.turns import Turns
+from nebula.broker.replicas.commit_budget import CommitBudget
 from nebula.broker.replicas.read_ahead import ReadAhead, find_cold_range
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replica_manager import Replicas
@@ -93,6 +94,8 @@ class FetchAttempts:
         """The offset at which the latest read ended."""
         self._read_bytes = 0
         """The size of the records in the response that is being built."""
+        self._recent_bytes = 0
+        """The part of it that is recent."""
         self._max_bytes = int(min(MAX_RESPONSE_BYTES, api.quotas.fetch_bytes(caller)))
 
     def start(self) -> bodies.FetchResponse | Deferred[bodies.FetchResponse]:
@@ -148,6 +151,9 @@ class FetchAttempts:
             if row["records"]:
                 session.rotate(part)
             _set_quiet_if_idle(part, row)
+        session.is_current, session.has_backlog = self._is_current, self._more and self._read_bytes > SMALL_BYTES
+        if session.is_current and session.has_backlog:  # its next fetch follows at once
+            self._api.budget.own.hold.delivered(self._read_bytes)
         self._finish()
         return response
 
@@ -217,7 +223,7 @@ class FetchAttempts:
         self._offset_errors = []
         self._more = False
         session = self._session
-        total = work = self._read_bytes = 0
+        total = work = held_for = self._read_bytes = self._recent_bytes = 0
         is_long = False
         reported = []
         responses: list[bodies.FetchResponseResponses] = []
@@ -227,9 +233,9 @@ class FetchAttempts:
             for part in list((fetched.changed if self._incremental else fetched.partitions).values()):
                 loading = None if is_refused or part.quiet_row else self._read_ahead(topic, part.asked, left - total)
                 if loading is not None or work >= SLICE_US:
-                    yield loading or self._api.turns.next()
+                    yield loading or self._next_turn(total - held_for)
                     topic, is_refused = self._resolve(fetched)
-                    work = 0
+                    work, held_for = 0, total
                     is_long = True
                 if part.quiet_row is not None and not self._incremental:
                     rows.append(part.quiet_row)
@@ -254,9 +260,19 @@ class FetchAttempts:
         if self._version >= ENDPOINTS and any(code in MOVED for code in failed):
             response["node_endpoints"] = self._api.partitions.brokers(self._caller)
         if is_long:  # recording and encoding a long response needs its own reactor turn
-            yield self._api.turns.next()
+            yield self._next_turn(total - held_for)
         is_enough = self._more or total >= self._min_bytes or self._body["max_wait_ms"] <= 0
         yield response, bool(failed) or is_enough or not session.size
+
+    @property
+    def _is_current(self) -> bool:
+        return 2 * self._recent_bytes > self._read_bytes
+
+    def _next_turn(self, read_bytes: int) -> Deferred[None]:
+        """Wait for the next slice, after one that has read so many bytes."""
+        if self._is_current and read_bytes > SMALL_BYTES:
+            self._api.budget.own.hold.delivered(read_bytes)
+        return self._api.turns.next()
 
     def _read_ahead(self, topic: Topic | None, part: bodies.FetchRequestPartitions, left: int) -> Deferred[None] | None:
         replica = self._replica_of(topic, part)
@@ -405,6 +421,8 @@ class FetchAttempts:
             return row, 0, replica
         row["records"] = chunks
         self._read_to = end
+        if replica.recent.include(part["fetch_offset"], self._api.turns.clock.seconds()):
+            self._recent_bytes += size
         replica.fetched.add(end - part["fetch_offset"], size)
         if committed:
             row["aborted_transactions"] = [
@@ -428,6 +446,7 @@ class FetchApi:
     turns: Turns
     read_ahead: ReadAhead
     memory: ResponseMemory
+    budget: CommitBudget
 
     def fetch(
         self, body: bodies.FetchRequest, version: int, caller: Caller
