@@ -14,7 +14,7 @@ from nebula.broker.admin.partition_search import NotHere
 from nebula.broker.admin.tables import BadRequest
 from nebula.broker.admin.user_clients import refusal_of
 from nebula.broker.calls.errors import PeerGone
-from nebula.broker.calls.retries import retried
+from nebula.broker.calls.retries import retry_while_transient
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.shard import coordinating_partition
 from nebula.broker.health.failures.calls import get_resent_offsets
@@ -151,6 +151,6 @@ async def with_retries(clock: Clock, attempt: Callable[[], Awaitable[T]]) -> T:
     :raises LeaderMoving: they are still moving at the timeout.
     """
     try:
-        return await retried(clock, attempt, lambda error: isinstance(error, MOVING), RETRY_TIMEOUT_S)
+        return await retry_while_transient(clock, attempt, lambda error: isinstance(error, MOVING), RETRY_TIMEOUT_S)
     except MOVING as error:
         raise LeaderMoving(str(error) or "The request timed out.") from error

@@ -12,7 +12,7 @@ T = TypeVar("T")
 PAUSE_S = 0.1
 
 
-async def retried(
+async def retry_while_transient(
     clock: Clock, attempt: Callable[[], Awaitable[T]], is_transient: Callable[[Exception], bool], timeout_s: float
 ) -> T:
     """Return the result of `attempt`. A transient error is raised only `timeout_s` after the first one."""

@@ -10,7 +10,7 @@ from functools import partial
 from attrs import define
 from twisted.internet.defer import Deferred
 
-from nebula.broker.calls.retries import retried
+from nebula.broker.calls.retries import retry_while_transient
 from nebula.broker.control.change_refusals import UnknownTopic
 from nebula.broker.control.creation import TopicCreation
 from nebula.broker.control.view import ClusterView
@@ -76,7 +76,7 @@ class InProcessPublisher:
         check_batch_size(len(batch), RELAYED)
         attempt = partial(self._attempt, topic, key, batch, partition)
         try:
-            return await retried(self._reactor, attempt, _is_transient, TIMEOUT_S)
+            return await retry_while_transient(self._reactor, attempt, _is_transient, TIMEOUT_S)
         except NebulaError as error:
             if not _is_transient(error):
                 raise
