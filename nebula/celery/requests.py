@@ -7,6 +7,9 @@ acknowledgement is sent then too: Celery would leave it to its event loop, which
 The gevent pool reports a killed task as a success. The solo pool cannot kill a task, and raises that error within it.
 In both cases Celery acknowledges the task in spite of `acks_late`. The prefork pool acknowledges no killed task, and
 the threads pool lets its tasks finish.
+
+If only a process of the prefork pool dies, Celery acknowledges its task unless `reject_on_worker_lost` is set, for fear
+of an endless loop. A queue limits the attempts, so that option is on here unless the application has set it.
 """
 
 from __future__ import annotations
@@ -25,6 +28,8 @@ def watch_request(sender: Any, request: Any, **_signal: object) -> None:
     channel, pool = request.message.channel, type(sender.pool).__module__.removeprefix("celery.concurrency.")
     if not hasattr(channel, "defer_start"):
         return
+    if request.task.acks_late and request.task.reject_on_worker_lost is None:
+        request.task.reject_on_worker_lost = True
     in_process = sender.pool.is_green or pool in ("thread", "solo")
     if may_start := channel.defer_start(request.message.delivery_tag, in_process and not request.task.acks_late):
         step = "on_accepted" if in_process else "execute_using_pool"

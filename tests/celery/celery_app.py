@@ -110,7 +110,7 @@ def poison(self: Task, path: str) -> None:
     os.killpg(0, signal.SIGKILL)
 
 
-@shared_task(name="crash_once", bind=True, acks_late=True, reject_on_worker_lost=True)
+@shared_task(name="crash_once", bind=True, acks_late=True)
 def crash_once(self: Task) -> str:
     if not self.request.delivery_info["redelivered"]:
         os.kill(os.getpid(), signal.SIGKILL)

@@ -190,8 +190,9 @@ class AcknowledgementTests(WorkerCase):
 class TaskRequest:
     """Celery's request. Its cancellation acknowledges the task, as with the pools solo and gevent."""
 
-    def __init__(self, message, acks_late):
-        self.id, self.message, self.task = "1", message, SimpleNamespace(acks_late=acks_late)
+    def __init__(self, message, acks_late, reject_on_worker_lost):
+        self.id, self.message = "1", message
+        self.task = SimpleNamespace(acks_late=acks_late, reject_on_worker_lost=reject_on_worker_lost)
 
     def on_accepted(self, argument):
         return argument
@@ -214,10 +215,10 @@ class PoolTests(WorkerCase):
         modules = {"greenlet": SimpleNamespace(GreenletExit=GreenletExit), state.__name__: state}
         self.patch(requests, "import_module", modules.get)
 
-    def receive(self, pool, acks_late):
+    def receive(self, pool, acks_late, reject_on_worker_lost=None):
         """Prefetch a task, and return the method with which the pool starts it."""
         self.acknowledgements.clear()
-        self.request = TaskRequest(*self.deliver(1), acks_late)
+        self.request = TaskRequest(*self.deliver(1), acks_late, reject_on_worker_lost)
         pool_class = type("Pool", (), {"__module__": f"celery.concurrency.{pool}", "is_green": pool == "gevent"})
         task_received.send(Mock(pool=pool_class()), request=self.request)
         return self.request.execute_using_pool if pool == "prefork" else self.request.on_accepted
@@ -232,6 +233,12 @@ class PoolTests(WorkerCase):
                 start = self.receive(pool, acks_late)
                 self.assertEqual((self.outcomes(), start("started")), ([], "started"))
                 self.assertEqual(self.outcomes(), [] if acks_late or pool == "prefork" else ["accept"])
+
+    def test_a_lost_process_returns_its_task_by_default(self):
+        """If this failed, the OOM killer would lose a task with `acks_late`, or an application could not opt out."""
+        for acks_late, configured, effective in (True, None, True), (True, False, False), (False, None, None):
+            self.receive("prefork", acks_late, configured)
+            self.assertIs(self.request.task.reject_on_worker_lost, effective)
 
     def test_a_prefetched_task_counts_as_started_only_at_its_start(self):
         """If this failed, a task that never ran would be marked as redelivered."""

@@ -129,7 +129,7 @@ class FeatureTests(CeleryCase):
         self.assertRaises(SoftTimeLimitExceeded, limited.get, TIMEOUT_S)
 
     def test_lost_pool_process(self) -> None:
-        """If this failed, `reject_on_worker_lost` would lose its task,
+        """If this failed, the death of a pool's process would lose a task with `acks_late`,
         or forking a new process would break the worker's connection."""
         self.assertEqual(self.task("crash_once").delay().get(TIMEOUT_S), "redelivered")
 
