@@ -207,6 +207,7 @@ class FakeClusterCase(CommandCase):
     def setUp(self):
         super().setUp()
         self.nodes, self.topics, self.configs = {}, {}, {}
+        self.patch(plans, "_warn_of_retries", mock.AsyncMock(return_value=None))
         self.count_records = mock.AsyncMock(return_value=RecordCount(25, True))
         for name in "count_records", "count_older":
             self.patch(plans, name, self.count_records)

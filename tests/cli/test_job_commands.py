@@ -54,6 +54,22 @@ class JobCommandTests(SynchronousTestCase):
         self.client.run_jobs(handle, "mails", group=GROUP, pause=300, stop=StopAfter(seen, count), timeout=30)
         return sorted(seen)
 
+    def test_deleting_a_topic_names_its_retries(self):
+        """If this failed, jobs of a deleted topic would run later, although the preview has said that all go."""
+        self.work(6, [OSError("down")] * 4 + [GiveUp("a")] * 2)
+        self.client.create_topic("other", 1)
+        for line, is_named in ("mails", True), ("other", False), ("mails --yes", True):
+            ran = nebula("topic", "delete", *line.split(), "-b", self.broker.bootstrap)
+            self.assertEqual((ran.code, f"may still run: 4 jobs of {GROUP}." in ran.err), (0, is_named), ran)
+        self.assertIn("4 jobs discarded", self.job("discard", "--all --yes"))
+
+    def test_a_state_alone_selects_jobs(self):
+        """If this failed, the manual's way to discard all ready jobs would be refused, or would take retries too."""
+        self.work(6, [OSError("down")] * 6)
+        self.client.publish_many("mails", [("k", "v")] * 2)
+        self.assertIn("2 jobs discarded", self.job("discard", "--state ready --yes"))
+        self.assertIn("6 retrying, 0 dead, 0 ready", self.job("list"))
+
     def test_an_outage(self):
         """If this failed, a command would show or change other jobs than it says, or leave no audit line."""
         self.patch(steering, "STEP_RETRIES", 2)

@@ -18,14 +18,18 @@ from nebula.client.core.client import Core
 from nebula.client.core.consuming.starts import Start
 from nebula.cluster.config_deletions import Configs, deletion_warning, lowered_limits, starts_compaction
 from nebula.cluster.configs import DELETION_PROTECTION, RETENTION_MS, effective_config
-from nebula.errors.client import InvalidGroup, InvalidRequest, TopicProtected
+from nebula.errors.client import ClientError, InvalidGroup, InvalidRequest, TopicProtected
+from nebula.errors.words import format_count
 from nebula.model import Offset, TopicPartition
 from nebula.records.group_resets import MAX_OFFSET
+from nebula.records.retries import PREFIX, retry_topic
 from nebula.schemas.store import SCHEMAS_TOPIC
 
 Apply = Callable[[float], Coroutine[Any, Any, object]]
 """Makes a planned change. It takes a deadline."""
 SCHEMAS_WARNING = "This deletes all schemas of the registry. Records that use them can then no longer be decoded."
+RETRY_COUNT_S = 3.0
+"""The time for counting the retries of a topic's jobs. A coordinator that is down must not prevent a deletion."""
 
 
 class Applicable(Protocol):
@@ -107,8 +111,28 @@ async def plan_topic_deletion(topic: str, configs: Configs, core: Core, deadline
     topic_id = (await core.cluster.topic(topic, deadline)).id
     return TopicDeletion(
         await count_records(core.cluster, topic, deadline),
-        SCHEMAS_WARNING if topic == SCHEMAS_TOPIC else None,
+        SCHEMAS_WARNING if topic == SCHEMAS_TOPIC else await _warn_of_retries(topic, core, deadline),
         partial(core.admin.delete, topic, topic_id=topic_id),
+    )
+
+
+async def _warn_of_retries(topic: str, core: Core, deadline: float) -> str | None:
+    """Name the queues in which jobs of a topic wait for a retry. Each retry is a copy of its job."""
+    deadline, counts = min(deadline, core.loop.now + RETRY_COUNT_S), list[str]()
+    with suppress(ClientError):
+        partitions = len((await core.cluster.topic(topic, deadline)).leaders)
+        ends = {TopicPartition(topic, number): MAX_OFFSET for number in range(partitions)}
+        topics = {name for name in await core.topics(deadline, internal=True) if name.startswith(PREFIX)}
+        for group in await core.groups.all(deadline) if topics else ():
+            if retry_topic(group.name) in topics:
+                with suppress(ClientError):
+                    if count := await core.groups.retries_before(group.name, ends, deadline):
+                        counts.append(f"{format_count(count, 'job')} of {group.name}")
+    if not counts:
+        return None
+    return (
+        f"Jobs that wait for a retry are not deleted with their topic, and may still run: {', '.join(counts)}. "
+        "`nebula job discard` deletes them."
     )
 
 

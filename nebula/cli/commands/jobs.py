@@ -243,7 +243,9 @@ def _selection(
     ids: tuple[str, ...], error: str | None, key: str | None, is_all: bool, state: WaitingState | None = None
 ) -> dict[str, Any]:
     """The arguments of the client's methods."""
-    if bool(ids) + (error is not None or key is not None) + is_all != 1:
+    is_filtered = error is not None or key is not None
+    is_all = is_all or (state is not None and not ids and not is_filtered)
+    if bool(ids) + is_filtered + is_all != 1:
         raise click.UsageError("select the jobs in one way: by their IDs, with --error and --key, or with --all")
     _validate(ids, error, key, state)
     return {"jobs": ids or None, "error": error, "key": key, "all": is_all}
