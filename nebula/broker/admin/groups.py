@@ -235,7 +235,7 @@ def _notice(is_paused: bool, unattended: int, retries: int, letters: int) -> str
     failures += [format_count(letters, "dead letter")] if letters else []
     sentences = [
         "is paused." if is_paused else "",
-        f"has {format_count(unattended, 'job')} and no worker." if unattended else "",
+        f"has at most {format_count(unattended, 'job')} and no worker." if unattended else "",
         f"has {' and '.join(failures)}." if failures else "",
     ]
     return " It ".join(filter(None, sentences))

@@ -207,6 +207,7 @@ class QueueTests(QueueCase):
         page = self.page(rows="0", state="dead")
         self.assertEqual((page["counts"]["ready"], page["ready_is_exact"]), (3, True))
         self.assertEqual(self.get("groups", "g", current="1")["queue"]["ready"], 3)
+        self.assertIn("has at most ", self.get("queues")["rows"][0]["text"])
         self.patch(listing, "MAX_COUNTED_JOBS", 2)
         self.assertEqual(((page := self.page())["counts"]["ready"], page["ready_is_exact"]), (6, False))
 

@@ -23,8 +23,9 @@ const Behind = ({ row }) => (row.seconds == null ? "–" : row.seconds < 1 ? htm
  * without joining it. A queue's workers always join. Delayed jobs count as lag, but not as time lag.
  * @param {any} group @param {number} members
  */
-function problemOf({ protocol, lag, seconds, trouble }, members) {
-  if (protocol === "share" && !members && lag > 0 && seconds > 0) return `${plural(lag, "job is", "jobs are")} waiting, and no worker is running.`;
+function problemOf({ protocol, lag, seconds, trouble, queue }, members) {
+  const waiting = queue?.ready_is_exact ? plural(queue.ready, "job is", "jobs are") : `At most ${plural(lag, "job is", "jobs are")}`;
+  if (protocol === "share" && !members && lag > 0 && seconds > 0) return `${waiting} waiting, and no worker is running.`;
   return trouble ? `${trouble.replace(/^(a|no|other|the) /, (word) => word[0].toUpperCase() + word.slice(1))}.` : "";
 }
 

@@ -70,10 +70,10 @@ const Groups = ({ topic }) => topic.groups.length ? html`<${Table} caption=${`Gr
 
 /** @param {{topic: any, writes: boolean}} props */
 function Settings({ topic, writes }) {
-  const [away, setAway] = useState(false);
+  const [deletion, setDeletion] = useState(null); // it keeps the ID, because another topic may take the name meanwhile
   return html`<${Configs} kind="topic" name=${topic.topic} configs=${topic.configs} writes=${writes} />
-    ${writes && (!topic.internal || topic.topic.startsWith("__schedules.")) && html`<p class="row" style="margin-top:20px"><button type="button" class="grave" onClick=${() => setAway(true)}>Delete this topic</button></p>`}
-    ${away && html`<${Ask} title=${`Delete ${topic.topic}`} name="topic-delete" press="Delete all its records" grave close=${() => setAway(false)} body=${{ topic: topic.topic, id: topic.id }} done=${() => (location.hash = "#/topics")} />`}`;
+    ${writes && (!topic.internal || topic.topic.startsWith("__schedules.")) && html`<p class="row" style="margin-top:20px"><button type="button" class="grave" onClick=${() => setDeletion({ topic: topic.topic, id: topic.id })}>Delete this topic</button></p>`}
+    ${deletion && html`<${Ask} title=${`Delete ${topic.topic}`} name="topic-delete" press="Delete all its records" grave close=${() => setDeletion(null)} body=${deletion} done=${() => (location.hash = "#/topics")} />`}`;
 }
 
 /** The same search elsewhere. @param {{topic: string, query: Record<string, string>, close: () => void}} props */

@@ -49,6 +49,19 @@ class DialogTests(BrowserTestCase):
     def wait_until_closed(self):
         self.page.locator("dialog").wait_for(state="detached")
 
+    def test_a_topic_that_is_replaced_during_its_deletion(self):
+        """If this failed, an open dialog would turn to a new topic of the same name, and delete that."""
+        self.client.create_topic("replaced", 1)
+        self.tab.go("#/topics/replaced/settings")
+        self.tab.press("Delete this topic")
+        self.tab.wait_for("would be deleted")
+        self.client.delete_topic("replaced")
+        self.client.create_topic("replaced", 1, configs={"max.message.bytes": "54321"})
+        self.page.get_by_text("override").wait_for(state="attached")
+        self.tab.press("Delete all its records")
+        self.tab.wait_for("it was deleted and created again")
+        self.assertIn("replaced", self.client.topics())
+
     def test_the_keyboard_alone(self):
         """If this failed, a user without a mouse could not create, fill, change or delete a topic, or skip a record."""
         self.tab.wait_for("Nodes")

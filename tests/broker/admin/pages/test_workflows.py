@@ -315,12 +315,12 @@ class WorkflowTests(BrowserTestCase):
         self.client.publish_many("texts", [(None, "waiting")] * 28)
         problem = "28 jobs are waiting, and no worker is running."
         self.tab.go("#/groups?q=texts")
-        row = self.page.get_by_role("row", name=problem)
+        row = self.page.get_by_role("row", name=f"At most {problem}")
         self.assertRegex(row.inner_text(), r"queue \(share\)\s+no workers")
         self.page.set_viewport_size({"width": 390, "height": 844})
         row.locator(".narrow").get_by_text(problem).wait_for()
         row.get_by_role("link", name="texts").first.click()
-        self.page.locator(".note.warn").get_by_text(problem).wait_for()
+        self.page.locator(".note.warn").get_by_text(problem, exact=True).wait_for()
 
     def test_the_error_of_a_dead_letter(self) -> None:
         """If this fails, the error is squeezed into a narrow column or missing on a phone,
