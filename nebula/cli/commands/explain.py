@@ -14,7 +14,7 @@ from nebula.cli.advice import with_cluster
 from nebula.cli.celery_priorities import note_priority_topics
 from nebula.cli.cluster import BrokerList, brokers_option, connect, is_nebula, parse_partition, unreachable_reason
 from nebula.cli.commands.transactions import age
-from nebula.cli.doctor.failures import describe_failures
+from nebula.cli.doctor.failures import describe_failed_jobs, describe_failures
 from nebula.cli.doctor.restricted_queues import describe_restrictions
 from nebula.cli.group_life import describe_problems, describe_remedies, rebalances
 from nebula.cli.health import group_lag, is_healthy, node_names, note_missing_offsets, out_of_sync, with_reported_isr
@@ -319,6 +319,9 @@ def _explain_group(client: NebulaClient, name: str) -> Iterator[str]:
     yield from _waiting_retries(report.get("partitions", ()) if report else ())
     if report and (failures := report.get("failures")):
         yield from describe_failures(client, name, failures)
+    elif report is None and description is not None:
+        with TERMINAL.leaving_out("the group's dead letters and retries"):
+            yield from describe_failed_jobs(client, name)
     if description is not None and description["rebalances"]:
         yield "Its latest rebalances:"
         yield from (f"  {line}" for line in rebalances(description))

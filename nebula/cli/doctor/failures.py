@@ -74,6 +74,15 @@ def describe_failures(client: NebulaClient, group: str, failures: GroupFailures)
         yield f"It may have dead letters: {_uncounted(failures['uncounted'])}."
 
 
+def describe_failed_jobs(client: NebulaClient, group: str) -> Iterator[str]:
+    """The lines of `nebula explain` without the group's report, which needs a permission on the cluster."""
+    counts = client.list_jobs(group, limit=0, timeout=TIMEOUT_S).counts
+    for state, noun, rest in ("retrying", "job", " waiting for a retry"), ("dead", "dead letter", ""):
+        if (count := counts[state]) != 0:
+            what = f"may have {noun}s" if count is None else f"has {format_count(count, noun)}"
+            yield f"It {what}{rest}. `nebula job list {quote(group)} --state {state}` lists them."
+
+
 def _error_lines(rows: list[tuple[int, str]], total: int) -> Iterator[str]:
     """The first of some counts with their errors. An empty error stands for all others."""
     listed = rows[:LISTED_ERRORS]

@@ -2,6 +2,7 @@
 
 import logging
 import os
+import re
 import ssl
 from datetime import timedelta
 
@@ -83,6 +84,26 @@ class AclFileTests(SecuredClusterCase):
     def test_a_queue_that_is_never_paused(self):
         """If this failed, a worker without `alter-configs` would miss the jobs that were published before it."""
         self.give_up_without_altering_configs(self.mailer.run_jobs)
+
+    def test_the_commands_for_a_team(self):
+        """If this failed, a team with the ACLs of these pages could not see or resend its dead letters."""
+        pages = "".join((DOCS / name).read_text(encoding="utf-8") for name in ("permissions.md", "celery.md"))
+        for command in re.findall(r"^nebula (acl add shop .* --prefix)$", pages, re.MULTILINE):
+            self.expect(0, command)
+        self.log_in("shop", "password of shop")
+        for name, option in ("shop.jobs", ""), ("celery.celery", "--all-groups"):
+            self.shop.create_topic(name, 1)
+            self.expect(0, f"group reset {name} -t {name} --to earliest --queue --yes")
+            if not option:  # as in any queue of `run_jobs`, letters return through the retry topic
+                self.shop.run_jobs(print, name, group=name, timeout=2)
+            for command in f"job resend {name} --all", f"topic resend dlq.{name}":
+                self.shop.publish(name, None, command)
+                with self.shop.consume(name, group=name, protocol="share", timeout=30) as jobs:
+                    jobs.reject(next(job for job in jobs if job.text() == command))
+                eventually("a letter", lambda name=name: "1 dead," in self.expect(0, f"job list {name}").out)
+                self.expect(0, f"explain {name}", "It has 1 dead letter.")
+                self.expect(0, f"{command} {option} --yes")
+                self.expect(0, f"job list {name}", "0 dead,")
 
     def test_no_role_may_do_more(self):
         """If this failed, a file would grant more than its page says."""
