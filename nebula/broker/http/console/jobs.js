@@ -10,6 +10,8 @@ import { get, live } from "./store.js";
 import { Ask, Choice, Sheet, Sign, Table, Window, Wrong } from "./ui.js";
 
 const POLL_MS = 2000;
+/** A longer request lengthens the pause no further, because the browser may have been suspended during it. */
+const MAX_DURATION_MS = 3000;
 const TOP_KEYS = 5;
 const STATES = ["running", "retrying", "dead", "ready"];
 const VERBS = { retry: "Run now", discard: "Discard", resend: "Send back" };
@@ -34,7 +36,7 @@ function usePolled(path, query, rest = 4) {
       } catch (error) {
         if (!ended) set({ key, error });
       }
-      if (!ended) later(Math.max(POLL_MS, rest * (Date.now() - began)));
+      if (!ended) later(Math.max(POLL_MS, rest * Math.min(MAX_DURATION_MS, Date.now() - began)));
     }
     poll();
     return () => ((ended = true), clearTimeout(timer));

@@ -28,10 +28,10 @@ CHANGING = "Publish\\b|Create|Delete|Reset|Pause|Run now|Discard|Send |Add |Canc
 
 def fail_jobs(client):
     """Let the queue `mailers` have two waiting retries and a dead letter. Their records and errors have `SECRET`."""
-    seen = []
+    seen = set()  # of offsets, because a job may be delivered twice
 
     def send(job):
-        seen.append(job)
+        seen.add(job.offset)
         raise (OSError if job.offset < 2 else GiveUp)(f"refused {SECRET}")
 
     client.create_topic("mails", 1)
