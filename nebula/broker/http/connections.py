@@ -8,7 +8,7 @@ read, and health probes are answered even when all other requests get 503.
 from __future__ import annotations
 
 from functools import cached_property
-from typing import Any
+from typing import Any, cast
 
 from twisted.internet.interfaces import IAddress, IDelayedCall, IReactorTime
 from twisted.internet.protocol import connectionDone
@@ -70,6 +70,14 @@ class PromptConnection(ProtocolWrapper):
         self.factory.working.add(self)
         request.notifyFinish().addBoth(self._end_response)
         return True
+
+    @cached_property
+    def _own_address(self) -> IAddress:
+        return cast(IAddress, super().getHost())
+
+    def getHost(self) -> IAddress:
+        """The node's address. Several checks of each request need it, and asking the socket is a system call."""
+        return self._own_address
 
     @cached_property
     def certificate(self) -> str:

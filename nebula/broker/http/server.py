@@ -206,6 +206,8 @@ class QuietSite(Site):
 
     def allows_origin(self, request: Request) -> bool:
         """Whether a page of an allowed origin requests records or schemas. The console never serves other origins."""
+        if not self.origins:
+            return False
         origin = (request.getHeader(b"origin") or b"").decode("latin-1")
         return origin in self.origins and request.path[1:].partition(b"/")[0] in PATHS
 
@@ -223,12 +225,11 @@ class QuietSite(Site):
         """
         if request.path in PUBLIC_PATHS:
             return
-        authorization, host = credentials_of(request)
         page = [*(request.prepath or ()), *(request.postpath or ()), b""][0]
         is_cluster_wide = page in CLUSTER_WIDE_PATHS
         is_local = is_loopback(getattr(request.getHost(), "host", ""))
-        if not is_local or is_cluster_wide or (page == b"metrics" and authorization):
-            self.check(authorization, host, is_cluster_wide)
+        if not is_local or is_cluster_wide or (page == b"metrics" and credentials_of(request)[0]):
+            self.check(*credentials_of(request), is_cluster_wide)
 
     def getResourceFor(self, request: Request) -> Any:
         """Return the resource, or a refusal if the Host header is foreign or a remote client must authenticate."""
@@ -286,7 +287,7 @@ def has_own_host_name(request: Request) -> bool:
         return True
     header = (host_of(request) or "localhost").lower()
     name = header[1:].partition("]")[0] if header.startswith("[") else header.partition(":")[0]
-    return name == "localhost" or name.endswith(".localhost") or name == gethostname().lower() or is_address(name)
+    return is_address(name) or name == "localhost" or name.endswith(".localhost") or name == gethostname().lower()
 
 
 class HttpServer(NodeService):

@@ -77,7 +77,7 @@ class HttpSchedules:
         due_ms, rule = _times(call, now_ms)
         reading = partial(_posted_schedules, call, due_ms, rule, now_ms)
         posted, ids, partition = await self._in_thread(reading) if is_slow_to_read(call) else reading()
-        checked_partition(partition, await self._records.topic(target, self._records.may_create(target, caller)))
+        checked_partition(partition, await self._records.topic_to_write(target, caller))
         topic = await self._records.topic(schedule_topic(target), create=True)
         due = {"due_ms": due_ms} if rule is None else {}  # a rule that is declared again keeps its due time
         return await self._records.write(
