@@ -63,6 +63,7 @@ SHAPES = {
         Load("retention", 16, 20_000, configs={"retention.bytes": "20000000"}),
         Load("retention-1m", 16, 20_000, configs={"retention.bytes": "20000000", "segment.bytes": "1048576"}),
         Load("retention-100", 100, 20_000, configs={"retention.bytes": "2000000", "segment.bytes": "1048576"}),
+        Load("segments-100", 100, 20_000, configs={"segment.bytes": "1048576"}),
         *(Load(name, meanwhile=name) for name in ("new-topic", "backup", "catch-up", "monitored")),
         Load("monitored-1000", 1000, meanwhile="monitored"),
         Load("first-writes", 1500, plan={"warm_up_s": 0}),
