@@ -14,7 +14,7 @@ CPU and links, and one for each slow follower (`slow_followers.py`). Rules 1 to 
    at most `LIGHT_BYTES` uncommitted, including this request.
 3. Waiting connections get equal shares of bytes (self-clocked fair queueing), so small requests overtake large ones.
    After a round without an accepted request, the first one is accepted even if it does not fit.
-   A request above `max_request_bytes` queues batch by batch.
+   A request above `max_request_bytes` queues in pieces of whole batches.
 4. If a round is overdue, its bytes are *stalled*, as in a partition that commits nothing. They do not count any more.
    Their own connections wait until these bytes are committed or have failed, or for `MAX_BEHIND_STALLED_S`.
 5. Produce requests count and wait, and so do the writers of `internal_producer.py`. Offset commits, transaction markers
@@ -417,6 +417,10 @@ class CommitBudget:
 
     def max_request_bytes(self, account: BudgetAccount) -> int:
         return self.queues[account.follower].max_request_bytes
+
+    def piece_bytes(self, account: BudgetAccount) -> int:
+        """The size of the pieces of a request above `max_request_bytes`."""
+        return min(self.queues[account.follower].limit // GRANTS_PER_LIMIT, MAX_TURN_BYTES)
 
     def admits(self, account: BudgetAccount, size: int) -> bool:
         return self.queues[account.follower].admits(account, size)

@@ -118,6 +118,20 @@ class BacklogTests(SynchronousTestCase):
         self.assertEqual(rows, [[(0, 0), (0, 1), (0, 2)], [(errors.UNKNOWN_TOPIC_OR_PARTITION, -1)]])
         self.assertEqual(self.stored(), [0, 1, 2, 3])
 
+    def test_a_fast_node_takes_larger_pieces(self) -> None:
+        """If this failed, a turn would accept a request of any size, or each small batch would queue by itself."""
+        self.budget.own.limit = 16 << 20
+        rows = [{"index": 0, "records": bytes(batch(b"%06d" % number + bytes(500_000)))} for number in range(20)]
+        body = {"acks": -1, "timeout_ms": 9000, "topic_data": [{"name": "t", "partition_data": rows}]}
+        self.other.frame_received(
+            memoryview(bytearray(b"".join(wire.encode_request(Api.Produce, 7, 1, "c", body))[4:]))
+        )
+        self.assertEqual((self.leader.replica.end.offset, self.budget.waiting), (12, 1))
+        for _ in range(20):
+            self.clock.advance(0)
+            self.leader.acknowledge()
+        self.assertEqual((self.stored(), len(self.other.answers)), (list(range(20)), 1))
+
     def test_a_large_request_without_a_response(self) -> None:
         """If this failed, a producer with acks=0 would lose batches, or get a response that it cannot match."""
         self.other.frame_received(self.large_request(acks=0))

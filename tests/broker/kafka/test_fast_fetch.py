@@ -229,6 +229,14 @@ class FastFetchTests(SocketCase):
             self.assertLessEqual(max(offsets.values()) - min(offsets.values()), 2)
         self.assertEqual(offsets, dict.fromkeys(WIDE, 3))
 
+    def test_a_backlog_is_pythons(self) -> None:
+        """If this failed, producers would not wait for a consumer that falls behind in the active segment."""
+        consumer = self.attached({self.tp: 0})
+        for _ in range(4):
+            self.append(self.tp, 70_000)
+        fetches = [consumer.fetch({self.tp: offset}, limit=80_000)[1] for offset in range(5)]
+        self.assertEqual(fetches, [True, False, False, False, True])
+
     def test_python_takes_over_a_waiting_fetch(self) -> None:
         """If this failed, a fetch would be lost, overtaken or applied twice when its connection returns to Python."""
         for offset, disturb in enumerate(

@@ -11,7 +11,7 @@ the two cannot be confused. Offsets missing from the backup because of retention
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -179,7 +179,7 @@ class ProduceApi:
     async def _produce_each(
         self, body: bodies.ProduceRequest, version: int, caller: Caller
     ) -> bodies.ProduceResponse | None:
-        """Handle each batch as a request of its own, when the commit budget admits it.
+        """Handle each piece of the batches as a request of its own, when the commit budget admits it.
         The batches of one reactor turn share `MAX_INSPECTED_RECORDS`."""
         response: bodies.ProduceResponse = {"responses": [], "throttle_time_ms": 0}
         account, outcomes = caller.connection.account, []
@@ -188,13 +188,12 @@ class ProduceApi:
             for data in body["topic_data"]:
                 rows: list[bodies.ProduceResponsePartitionResponses] = []
                 response["responses"].append(_topic_row(data, rows))
-                for part in data["partition_data"]:
-                    size = len(part["records"] or b"")
+                for parts, size in _pieces(data["partition_data"], self.budget.piece_bytes(account)):
                     while not self.budget.admits(account, size):
                         await self._wait_for_budget(caller, size)
                         looked_at = 0
-                    single: bodies.ProduceRequest = {**body, "topic_data": [{**data, "partition_data": [part]}]}
-                    call = _Produce(single, caller, version, looked_at)
+                    piece: bodies.ProduceRequest = {**body, "topic_data": [{**data, "partition_data": parts}]}
+                    call = _Produce(piece, caller, version, looked_at)
                     outcomes.append((rows, self._produce_all(call)))
                     looked_at = call.looked_at
         for rows, outcome in outcomes:
@@ -348,6 +347,23 @@ class ProduceApi:
         if header.is_transactional and call.version >= ADDS_SINCE:
             replica.producers.state.check_first(header)
         replica.append_then(batch, header, done)
+
+
+def _pieces(
+    parts: list[bodies.ProduceRequestPartitionData], max_bytes: int
+) -> Iterator[tuple[list[bodies.ProduceRequestPartitionData], int]]:
+    """Yield consecutive batches and their bytes. Only a single batch exceeds `max_bytes`."""
+    piece: list[bodies.ProduceRequestPartitionData] = []
+    total = 0
+    for part in parts:
+        size = len(part["records"] or b"")
+        if piece and total + size > max_bytes:
+            yield piece, total
+            piece, total = [], 0
+        piece.append(part)
+        total += size
+    if piece:
+        yield piece, total
 
 
 def _retry_done(
