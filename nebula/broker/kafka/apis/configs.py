@@ -63,7 +63,7 @@ from nebula.cluster.config_edits import (
     topic_defaults,
     validate_topic,
 )
-from nebula.cluster.configs import DEFINITIONS, DELETION_PROTECTION, BadConfig, Definition
+from nebula.cluster.configs import DEFINITIONS, BadConfig, Definition
 from nebula.cluster.group_configs import GROUPS, LETTERS_TO, cluster_name, in_effect, validate_defaults, validate_group
 from nebula.cluster.groups import GroupError
 from nebula.cluster.mirrors import MIRROR, PROMOTED
@@ -220,7 +220,7 @@ class ConfigApi:
 
     async def alter_configs(self, body: bodies.AlterConfigsRequest, version: int, caller: Caller) -> Any:
         """Handle the legacy AlterConfigs: configs that are not named are reset to their defaults.
-        A topic's deletion protection stays, because Kafka's tools do not know it."""
+        Nebula's own configs stay, because Kafka's tools do not know them, and many of them protect records."""
         return await self._alter(body, _replacement, caller)
 
     async def _alter(self, body: Any, plan: Callable[[Any, str, str], EditConfigs], caller: Caller) -> Any:
@@ -258,8 +258,9 @@ class ConfigApi:
         _check_names(resource["configs"])
         (kind, current, known), state = self._target(resource), self.cluster.state
         edit = plan(resource["configs"], kind, resource["resource_name"])
-        if edit.replace and DELETION_PROTECTION in current:
-            edit = replace(edit, edits=((DELETION_PROTECTION, "set", current[DELETION_PROTECTION]), *edit.edits))
+        if edit.replace:
+            kept = ((name, "set", value) for name, value in current.items() if name.startswith("nebula.") and value)
+            edit = replace(edit, edits=(*kept, *edit.edits))
         after = apply_edits({} if edit.replace else current, edit.edits, known)
         if kind == "topic":
             check_mirror_unchanged(current, after)

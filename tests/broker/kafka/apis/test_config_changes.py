@@ -52,6 +52,19 @@ class ConfigChangeTests(ApiTestCase):
         self.assert_ok(self.ask("AlterConfigs", resources=[resource({DELETION_PROTECTION: "false"})]))
         self.assertEqual(self.own(), {DELETION_PROTECTION: "false"})
 
+    def test_the_legacy_api_keeps_all_configs_of_nebula(self):
+        """If this failed, Kafka's tools would delete unread records or uploads, expose letters, lift a fence, or
+        resume a queue."""
+        configs = {"nebula.retention.group.bytes": "-1", "nebula.letters.topics": "a", "nebula.mirror.fenced": "true"}
+        for kind, name, kept, read in (
+            (RESOURCE_TOPIC, "t", configs, self.own),
+            (RESOURCE_GROUP, "g", {"nebula.paused": "true"}, lambda: self.state.group_configs["g"]),
+            (RESOURCE_BROKER, "", {"nebula.tier.grace.ms": "604800000"}, lambda: self.state.cluster_configs),
+        ):
+            self.assert_ok(self.alter(kept, kind, name))
+            self.assert_ok(self.ask("AlterConfigs", resources=[resource({}, kind, name)]))
+            self.assertEqual(read(), kept)
+
     def test_invalid_changes(self):
         """If this failed, an invalid or ambiguous change would be stored, or pass a dry run."""
         before, valid = self.state.encode(), resource({"retention.ms": "1"})
@@ -82,7 +95,9 @@ class ConfigChangeTests(ApiTestCase):
         for policy in ("compact", "delete,compact"):
             self.assert_errors(self.alter({"cleanup.policy": policy}, RESOURCE_TOPIC, "copy"), errors.INVALID_CONFIG)
         self.assert_errors(self.alter({"log.cleanup.policy": "compact"}, RESOURCE_BROKER, ""), errors.INVALID_REQUEST)
-        self.assert_errors(self.ask("AlterConfigs", resources=[resource({}, name="copy")]), errors.INVALID_CONFIG)
+        self.assert_errors(self.alter({MIRROR: None}, RESOURCE_TOPIC, "copy", DELETE), errors.INVALID_CONFIG)
+        self.assert_ok(self.ask("AlterConfigs", resources=[resource({}, name="copy")]))
+        self.assertIn(MIRROR, self.state.topics.topics["copy"].own)
         for name in ("copy", "table"):
             self.assert_ok(self.alter({"retention.ms": "-1"}, RESOURCE_TOPIC, name))
         self.assert_ok(self.alter({"cleanup.policy": "compact"}))
