@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from nebula.broker.control.securing import secret_path
+from nebula.broker.disk.offline import read_cluster_state
 from nebula.broker.network.listeners import parse_udp
 from nebula.broker.settings import NAME, NodeSettings
 from nebula.model import NodeName, StartRefused
@@ -99,10 +100,22 @@ def in_cluster(settings: NodeSettings, number: int) -> bool:
         return False
 
 
-def unstarted(machine: NodeSettings) -> list[NodeName]:
-    """The worker nodes that have data, but whose number is above the machine's `--workers`."""
-    return [
-        worker_name(machine.node, number)
-        for number in range(machine.workers + 1, MAX_WORKERS + 1)
-        if in_cluster(machine, number)
-    ]
+def require_drained(machine: NodeSettings) -> None:
+    """Check that the cluster can do without the worker nodes that have data here, but are above `--workers`.
+
+    Their own data may be older than their drain, so the first worker node's copy of the cluster's state decides.
+
+    :raises StartRefused: one of them is in service, or still has replicas.
+    """
+    numbers = [number for number in range(machine.workers + 1, MAX_WORKERS + 1) if in_cluster(machine, number)]
+    if machine.worker or not numbers or not (state := read_cluster_state(NodeLayout(machine.data_dir).partitions)):
+        return
+    partitions = (partition for topic in state.topics.topics.values() for partition in topic.partitions)
+    needed = {*state.active_nodes, *(host for partition in partitions for host in partition.hosts)}
+    if missing := [number for number in numbers if worker_name(machine.node, number) in needed]:
+        names = ", ".join(worker_name(machine.node, number) for number in missing)
+        raise StartRefused(
+            f"NEB-1206 --workers: {machine.workers} would leave out worker nodes that are not drained: {names}. "
+            f"Start with --workers {missing[-1]}, and run `nebula members drain` for each of them first. "
+            "If one cannot start, start each of the others separately (--worker)"
+        )

@@ -26,7 +26,7 @@ from nebula.broker.process.signals import stop_reactor
 from nebula.broker.process.supervisor import Supervisor
 from nebula.broker.settings import NodeSettings
 from nebula.ports import Ports
-from nebula.supervisor.derived_settings import in_cluster, unstarted, worker_settings
+from nebula.supervisor.derived_settings import in_cluster, worker_settings
 from nebula.supervisor.worker_process import WorkerProcess, WorkerStage
 
 REFUSED = 1
@@ -57,13 +57,6 @@ class Machine(Service):
         self._restarts: dict[str, int] = {}
         """For each worker node that has exited: its failed restarts since it was last ready."""
         self._restart: Deferred[None] | None = None
-        for name in unstarted(settings):
-            text = (
-                "{name} has data on this machine but is not started, because there are only {count} worker nodes. "
-                "Run it until `nebula members drain {name}` has finished, then remove it with "
-                "`nebula members remove {name}`"
-            )
-            self.log.warn(text, name=name, count=settings.workers)
 
     def startService(self) -> None:
         super().startService()

@@ -5,14 +5,17 @@ from __future__ import annotations
 import json
 import os
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.settings import NodeSettings, load_settings
+from nebula.cluster.state import ClusterState
 from nebula.model import StartRefused
 from nebula.storage.layout import NodeLayout
-from nebula.supervisor.derived_settings import in_cluster, unstarted, worker_settings
+from nebula.supervisor import derived_settings
+from nebula.supervisor.derived_settings import in_cluster, require_drained, worker_settings
 from nebula.supervisor.names import is_one_machine, machine_of, worker_name, worker_of
 
 TIER = "quick"
@@ -118,11 +121,22 @@ class WorkerSettingsTests(SynchronousTestCase):
         self.assertEqual([(s.join, s.secret_file) for s in (first, second)], [("token", ""), ("", secret)])
 
     def test_fewer_workers(self) -> None:
-        """If this failed, nobody would learn that replicas are missing since a machine has fewer workers."""
-        machine = self.machine(workers="2")
-        for number in (1, 2, 3):
+        """If this failed, a machine would start without voters or replicas, or refuse to after a drain."""
+        state, names = ClusterState(), ["n1", "n1.w2", "n1.w3"]
+        self.patch(derived_settings, "read_cluster_state", lambda _directory: state)
+        for number, name in enumerate(names, 1):
             self.join_cluster(number)
-        self.assertEqual(unstarted(machine), ["n1.w3"])
+            state.nodes[name] = SimpleNamespace(node_id=number)
+        with self.assertRaisesRegex(StartRefused, "not drained: n1.w2, n1.w3. Start with --workers 3"):
+            require_drained(self.machine(workers="1"))
+        require_drained(self.machine(workers="1", worker="1"))
+        state.drained.add("n1.w3")
+        require_drained(self.machine(workers="2"))
+        state.topics.topics["t"] = SimpleNamespace(partitions=[SimpleNamespace(hosts=("n1.w3",))])
+        self.assertRaises(StartRefused, require_drained, self.machine(workers="2"))
+        del state.topics.topics["t"], state.nodes["n1.w3"]
+        state.drained.clear()
+        require_drained(self.machine(workers="2"))
 
     def test_data_without_a_cluster(self) -> None:
         """If this failed, worker nodes would start before the first one has founded the cluster."""

@@ -241,13 +241,9 @@ class WorkerTests(RunbookCase):
         self.assert_doctor(single)
         self.assertEqual(sorted(Counter(nodes[0] for nodes in self.replicas()).values()), [2, 3, 3])
 
-        self.terminal.close()  # the mistake that the page warns of
-        self.terminal.serve(fewer.text)
-        log = self.terminal.folder / "servers.log"
-        eventually(
-            "the log names the voters",
-            lambda: "voters missing: n1.w2 (unreachable), n1.w3 (unreachable)" in log.read_text(),
-        )
+        self.terminal.close()  # without a drain, the start is refused
+        output = self.terminal.run(["bash", "-c", f"exec 2>&1; {fewer.text.strip()}; echo status $?"])
+        self.assertRegex(output, r"not drained: n1.w2, n1.w3. Start with --workers 3.*\nstatus 1")
         self.start(more, 3)
 
         self.terminal.play(drain)
