@@ -30,7 +30,7 @@ from nebula.backup.rescue_target import (
     surplus_keys,
 )
 from nebula.backup.restore_notes import omitted_schemas
-from nebula.backup.schema_ids import ID_PROTECTION, is_reservation, reserve_schema_ids
+from nebula.backup.schema_ids import ID_PROTECTION, is_reservation, protect_ids_without_registry, reserve_schema_ids
 from nebula.backup.state_writer import StateWriter
 from nebula.backup.survivor import Survivor, catalog_of_state
 from nebula.broker.disk.offline import (
@@ -449,9 +449,8 @@ class Rescue:
         translations = {
             tp: self._publish(cluster, tp, files, progress) for tp, files in self.partitions if tp not in self._refused
         }
-        if SCHEMAS_TOPIC in self._topics:  # the survivor may lack the last schemas
-            with writer.unless_refused(ID_PROTECTION):
-                reserve_schema_ids(cluster.client)
+        with writer.unless_refused(ID_PROTECTION):
+            self._protect_schema_ids(cluster, map(self.into, translations))
         state = self._survivor.state
         if self.is_full_rescue and state is not None:
             writer.configs(catalog_of_state(state))
@@ -461,6 +460,14 @@ class Rescue:
         send_concurrently(
             lambda name: writer.open_topic(name, self._topics[name].configs, _temporary_configs(name)), self._created
         )
+
+    def _protect_schema_ids(self, cluster: ClusterAccess, published: Iterable[TopicPartition]) -> None:
+        """Keep other schemas from getting the IDs that the published partitions may name."""
+        state, client = self._survivor.state, cluster.client
+        if SCHEMAS_TOPIC in self._topics:  # the survivor may lack the last schemas
+            reserve_schema_ids(client)
+        elif state is None or (SCHEMAS_TOPIC in state.topics.topics and state.cluster_id != client.cluster_id()):
+            self.missing |= dict.fromkeys(protect_ids_without_registry(cluster, published, self._survivor.schemas))
 
     def _prepare_topic(self, cluster: ClusterAccess, writer: StateWriter, name: str) -> None:
         count, configs, _limits = self._topics[name]

@@ -30,7 +30,15 @@ from nebula.backup.restore_requests import group_into_requests
 from nebula.backup.restored_groups import RestoredGroups
 from nebula.backup.restored_mirrors import RestoredMirrors
 from nebula.backup.schedule_reconciliation import reconcile
-from nebula.backup.schema_ids import ID_PROTECTION, is_reservation, read_registry, reservations, reserve_schema_ids
+from nebula.backup.schema_ids import (
+    ID_PROTECTION,
+    ids_in_newest_records,
+    is_reservation,
+    protect_ids_without_registry,
+    read_registry,
+    reservations,
+    reserve_schema_ids,
+)
 from nebula.backup.state_writer import StateWriter
 from nebula.backup.tier_references import (
     ObjectRange,
@@ -52,7 +60,6 @@ from nebula.cluster.equality import (
     have_same_batches,
     missing_partitions,
     missing_schemas,
-    named_schemas,
     records_between,
 )
 from nebula.errors.client import ClientError, InvalidConfig, OutOfOrderSequence
@@ -583,11 +590,12 @@ class Restorer:
         """
         self.check_cluster()
         filled = [topic for topic in topics if topic.into not in self._opened | self._refused]
-        named: set[int | str] = set()
-        for topic in (topic for topic in filled if topic.name in self._extended):
-            for number, (first, end) in enumerate(self._catalog.topics[topic.name].partitions):
-                tp = TopicPartition(topic.into, number)
-                named |= named_schemas(self._cluster.committed_records(tp, max(first, end - COMPARED_OFFSETS), end))
+        may_omit = self._catalog.selection or SCHEMAS_TOPIC in self._catalog.topics
+        if may_omit and self._cluster_id != self._catalog.cluster and all(t.into != SCHEMAS_TOPIC for t in topics):
+            with self._writer.unless_refused(ID_PROTECTION):
+                taken = protect_ids_without_registry(self._cluster, self._partitions(filled), self._saved_schemas)
+                self.missing |= dict.fromkeys(taken)
+        named = ids_in_newest_records(self._cluster, self._partitions(t for t in filled if t.name in self._extended))
         is_filled = any(topic.into == SCHEMAS_TOPIC for topic in filled)
         if not (is_filled or named) or (with_mirrors and self._mirrors.may_adopt(SCHEMAS_TOPIC)):
             return
@@ -604,6 +612,18 @@ class Restorer:
                 why = "No other schema gets those; register them again in the registry's IMPORT mode"
                 ids = f"records from the tier seem to name the IDs {join_abridged(unknown, ', ')}"
                 self.missing[f"the schemas that no backup has ({ids}. {why})"] = None
+
+    def _partitions(self, topics: Iterable[TopicToRestore]) -> list[TopicPartition]:
+        """The partitions that these topics have in the cluster."""
+        saved = self._catalog.topics
+        return [TopicPartition(into, number) for name, into in topics for number in range(len(saved[name].partitions))]
+
+    def _saved_schemas(self) -> Iterator[Record]:
+        """The records of the backup's registry, if it has one."""
+        if (saved := self._catalog.topics.get(SCHEMAS_TOPIC)) is not None:
+            span = saved.partitions[0]
+            batches = self._batches(saved.id, TopicPartition(SCHEMAS_TOPIC, 0), *span)
+            yield from records_between((row[0] for row in batches), *span)
 
     def open(self, topics: list[TopicToRestore]) -> None:
         """Set the topics' own configs, so that they accept records."""

@@ -25,6 +25,8 @@ from nebula.cluster.shares import records as share_records
 from nebula.cluster.state import ClusterState
 from nebula.cluster.topics import INTERNAL
 from nebula.model import DecodeError, TopicPartition
+from nebula.records.record import Record
+from nebula.schemas.store import SCHEMAS_TOPIC
 
 
 def _topic_partition(files: PartitionFiles) -> TopicPartition | None:
@@ -98,6 +100,11 @@ class Survivor:
                     tp = TopicPartition(topic, share_key.partition)
                     positions.setdefault(tp, {})[share_key.group] = ShareProgress(state.start, state.spans)
         return positions
+
+    def schemas(self) -> Iterator[Record]:
+        """The committed records of the registry, if the node has a replica of it."""
+        for files in (files for tp, files in self.partitions if tp.topic == SCHEMAS_TOPIC):
+            yield from (record for record, state in classified_records(files, files.start.log_start) if not state)
 
     def _topic_name(self, topic_id: str) -> str | None:
         topic = self.state.topics.by_id.get(topic_id) if self.state is not None else None

@@ -205,6 +205,17 @@ class RecordTests(RescueCase):
         self.new.publish_later("_schemas", *schema("b", 1, '"long"')[2:4])
         self.assertEqual(self.rescue("_schemas", missing=["differs from the source's in ID 1"]).published, 0)
 
+    def test_records_without_their_schemas(self):
+        """If this failed, records that were rescued with -t would be decoded with another schema, now or later."""
+        self.write("_schemas", *schema("a", 1)[2:4])
+        self.write("u", b"key", b"\0\0\0\0\1value")
+        self.rescue("u", notes=["without -t _schemas"])
+        self.assertEqual(list(map(is_reservation, self.new.consume("_schemas"))), [True])
+        self.new.known.clear()
+        self.new.create_topic("_schemas", configs=COMPACTED)
+        self.new.publish_later("_schemas", *schema("b", 1, '"long"')[2:4])
+        self.rescue("u", notes=["without -t _schemas"], missing=["schemas with the IDs 1 "])
+
     def test_schedules(self):
         """If this failed, a rescue would repeat a delivery or a cancelled schedule, or lose one silently."""
         for name in (b"in target", b"lacking", b"pending", b"cancelled"):

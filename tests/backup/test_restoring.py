@@ -10,6 +10,7 @@ from nebula.backup.cluster_access import StoredOffset
 from nebula.backup.making import TIERED
 from nebula.backup.restore_notes import restore_notes
 from nebula.backup.restoring import CONFIGS_WHILE_FILLING, Restorer, TopicToRestore
+from nebula.backup.schema_ids import is_reservation
 from nebula.client import Node
 from nebula.client.core.administration.acls import Acl
 from nebula.cluster.config_edits import GRACE_PERIOD
@@ -24,6 +25,7 @@ from nebula.errors.client import (
 from nebula.model import TopicPartition
 from nebula.records.record import build_batch
 from tests.backup.memory_cluster import COMPACTED, NOW_MS, T0, T1, MemoryCase, MemoryCluster, before
+from tests.backup.test_registry_merge import schema
 
 TIER = "quick"
 
@@ -363,3 +365,50 @@ class NoteTests(MemoryCase):
             ((selected, (), "old", 1), "no other topics$"),
         ):
             self.assert_texts(restore_notes(*arguments), *notes)
+
+
+class OmittedSchemaTests(MemoryCase):
+    """The last record of "u" names the schema with the ID 1, and the restore leaves out the registry."""
+
+    def setUp(self):
+        super().setUp()
+        self.register(self.old, '"int"')
+        self.old.create_topic("u")
+        self.old.publish_later("u", None, b"\0\0\0\0\1value")
+
+    def register(self, cluster, text):
+        cluster.create_topic("_schemas", configs=COMPACTED)
+        cluster.publish_later("_schemas", *schema("a", 1, text)[2:4])
+
+    def reservations(self):
+        return list(map(is_reservation, self.new.consume("_schemas")))
+
+    def test_unknown_ids_are_reserved(self):
+        """If this failed, the next schema would get the ID 1, or plain records would make a registry."""
+        self.back_up()
+        self.restore("t", notes=None)
+        self.assertEqual(self.new.topics(), ["t"])
+        self.restore("u", notes=None)
+        self.assertEqual(self.reservations(), [True])
+
+    def test_a_backup_of_some_topics(self):
+        """If this failed, a backup that was created with -t would let the IDs begin again."""
+        self.back_up(["u"])
+        self.restore(notes=None)
+        self.assertEqual(self.reservations(), [True])
+
+    def test_the_cluster_has_the_id(self):
+        """If this failed, a restore whose records decode wrongly would succeed, or one with equal schemas fail."""
+        self.back_up()
+        for text, missing in ('"int"', []), ('"long"', ["schemas with the IDs 1 "]):
+            self.new = MemoryCluster("new")
+            self.register(self.new, text)
+            self.restore("u", notes=None, missing=missing)
+            self.assertEqual(self.reservations(), [False])
+
+    def test_a_registry_that_is_being_restored(self):
+        """If this failed, the restore would wait to write to a closed topic."""
+        self.back_up()
+        self.new.create_topic("_schemas", configs={RESTORING: "true"})
+        self.restore("u", notes=None)
+        self.assertEqual(self.reservations(), [])
