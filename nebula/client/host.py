@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 from nebula.client.core.client import Core
 from nebula.client.core.consuming.consumer import Consumer
 from nebula.client.core.jobs.policy import is_transient
+from nebula.client.core.jobs.tracebacks import traceback_parts
 from nebula.client.core.loop import Promise
 from nebula.client.core.producing.batches import Outgoing, Published, Target
 from nebula.client.core.producing.outputs import CollectedOutputs, LostOutputs, Output, error_of, unread_failures
@@ -49,9 +50,9 @@ def printable_traceback(text: str, error: BaseException | None) -> str:
 def _escape_traceback(record: logging.LogRecord) -> bool:
     """Make a logged traceback printable.
     Formatters use `exc_text` if it is set, and error trackers still get the exception."""
-    if record.exc_info and not record.exc_text:
-        text = logging.Formatter().formatException(record.exc_info)
-        if (escaped := printable_traceback(text, record.exc_info[1])) != text.expandtabs():
+    if record.exc_info and not record.exc_text and (error := record.exc_info[1]) is not None:
+        text = "".join(traceback_parts(error)).removesuffix("\n")
+        if (escaped := printable_traceback(text, error)) != text.expandtabs():
             record.exc_text = escaped
     return True
 
@@ -68,7 +69,8 @@ def nothing(_result: Any) -> None:
 class FutureTarget(Target, Protocol):
     """Receives the outcome of one record, and settles a future or Deferred."""
 
-    future: Any
+    @property
+    def future(self) -> Any: ...
 
     @property
     def output(self) -> Output: ...

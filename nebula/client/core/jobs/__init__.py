@@ -32,4 +32,5 @@ Rules:
 - `group_source`: the source for a consumer group, which commits its `progress`.
 - `queue`: the source for a share group.
 - `dead_letters`: the form of a dead letter; `resending` sends them back.
+- `tracebacks`: the text of a failure, for its dead letter and for the log.
 """

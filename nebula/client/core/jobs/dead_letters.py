@@ -5,9 +5,9 @@
 
 from __future__ import annotations
 
-from traceback import format_exception
 from typing import Any, NamedTuple
 
+from nebula.client.core.jobs.tracebacks import traceback_parts
 from nebula.client.core.records.building import Message
 from nebula.errors.words import printable
 from nebula.records.letters import CLIENT_PREFIX, COPY_ERROR, MAX_COPY_ERROR_LENGTH
@@ -90,7 +90,7 @@ def without_copy(letter: dict[str, Any], reason: str) -> dict[str, Any]:
 def _traceback(error: Exception) -> str:
     """The end of an error's traceback, with its causes.
     Long messages are shortened first, so that the frames remain."""
-    return "".join(part[:MAX_ERROR_LENGTH] for part in format_exception(error))[-MAX_TRACEBACK_LENGTH:]
+    return "".join(part[:MAX_ERROR_LENGTH] for part in traceback_parts(error))[-MAX_TRACEBACK_LENGTH:]
 
 
 class HandlerVerdict(Exception):
