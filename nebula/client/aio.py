@@ -14,7 +14,7 @@ from nebula.client.base import BaseClient
 from nebula.client.base_records import AwaitedRecords, ClosedByAsyncWith
 from nebula.client.checked_calls import Awaits, adapted, awaited, immediate, implemented_by, without_traceback
 from nebula.client.core.producing.batches import Published
-from nebula.client.core.producing.outputs import NotifyingOutput, Output
+from nebula.client.core.producing.outputs import NotifyingOutput
 from nebula.client.host import ClientHost, CoreCall
 from nebula.client.options import cluster, tls_context
 from nebula.client.session import ClientSession
@@ -30,8 +30,6 @@ if TYPE_CHECKING:
     from nebula.client.options import SettingArguments
 
 T = TypeVar("T")
-FutureOutcome = tuple[asyncio.Future[Any], Callable[[Any], None], Any]
-"""The arguments of `_settle`."""
 
 
 def _call_in_event_loop(future: asyncio.Future[Any], call: Callable[..., object], *args: Any) -> None:
@@ -46,28 +44,31 @@ def _settle(future: asyncio.Future[Any], settle: Callable[[Any], None], outcome:
         settle(outcome)
 
 
-def _settle_all(outcomes: list[FutureOutcome]) -> None:
-    for each in outcomes:
-        _settle(*each)
+class AsyncioFuture(NotifyingOutput, asyncio.Future[Published]):
+    """The future of one record, which is also its `FutureTarget` and its `Output`.
 
-
-class AsyncioRecord(NotifyingOutput):
-    """The `FutureTarget` and the `Output` of one record. Cancelling its future withdraws the record if it was not sent
-    yet."""
+    Cancelling it withdraws the record if it was not sent yet. A callback that did so would cost each record a call
+    from the event loop.
+    """
 
     _was_read = False
+    _waiters: list[Callable[[], object]]
 
     def __init__(self, session: AsyncioSession, topic: str) -> None:
-        self._session, self._topic = session, topic
-        self.future: asyncio.Future[Published] = asyncio.get_running_loop().create_future()
-        self.future.add_done_callback(self._done)
+        asyncio.Future.__init__(self, loop=asyncio.get_running_loop())
+        self._session, self._topic, self._waiters = session, topic, []
 
     @property
-    def output(self) -> Output:
+    def future(self) -> Any:
         return self
 
+    output = future
+
+    def _waiter_list(self) -> list[Callable[[], object]]:
+        return self._waiters  # a future of asyncio does not expose its `__dict__`
+
     def stored(self, _index: int, partition: int, offset: int) -> None:
-        self._session.settle_soon(self.future, self.future.set_result, {"partition": partition, "offset": offset})
+        self._session.settle_soon(self, {"partition": partition, "offset": offset})
         self.is_pending = False
         if self._waiters:
             self.end()
@@ -75,13 +76,14 @@ class AsyncioRecord(NotifyingOutput):
     def failed(self, _index: int, error: ClientError) -> None:
         self.error = without_traceback(error)
         self._session.note_failure(self)
-        self._session.settle_soon(self.future, self._fail, self.error)
+        self._session.settle_soon(self, None)
         self.end()
 
-    def _fail(self, error: BaseException) -> None:
-        self.future.set_exception(error)
+    def fail_future(self) -> None:
+        assert self.error is not None
+        self.set_exception(self.error)
         if self._was_read:
-            self.future.exception()
+            self.exception()
 
     def refused(self, error: ClientError) -> None:
         raise error
@@ -89,17 +91,32 @@ class AsyncioRecord(NotifyingOutput):
     @property
     def is_read(self) -> bool:
         # This is the flag behind asyncio's "exception was never retrieved".
-        return self._was_read or (self.future.done() and not self.future._log_traceback)
+        return self._was_read or (self.done() and not self._log_traceback)
 
     def mark_read(self) -> None:
         self._was_read = True
-        if self.future.done() and not self.future.cancelled():
-            self.future.exception()
+        if self.done() and not self.cancelled():
+            self.exception()
 
-    def _done(self, future: asyncio.Future[Published]) -> None:
-        if future.cancelled():
+    def cancel(self, msg: Any = None) -> bool:
+        if was_pending := super().cancel(msg):
             self._session.thread.submit(self._session.core.publisher.withdraw, self._topic, self)
             self.end()
+        return was_pending
+
+
+RecordOutcomes = list[tuple[AsyncioFuture, Published | None]]
+"""Records of one event loop, each with its result; None if it has failed."""
+
+
+def _settle_records(outcomes: RecordOutcomes) -> None:
+    for record, result in outcomes:
+        if record.done():
+            continue
+        if result is None:
+            record.fail_future()
+        else:
+            record.set_result(result)
 
 
 class AsyncioSession(ClientSession):
@@ -135,23 +152,23 @@ class AsyncioSession(ClientSession):
             raise without_traceback(promises[0].error)
         return promises[0].value()
 
-    def target(self, topic: str) -> AsyncioRecord:
-        return AsyncioRecord(self, topic)
+    def target(self, topic: str) -> AsyncioFuture:
+        return AsyncioFuture(self, topic)
 
     @cached_property
-    def _pending_outcomes(self) -> dict[asyncio.AbstractEventLoop, list[FutureOutcome]]:
+    def _pending_outcomes(self) -> dict[asyncio.AbstractEventLoop, RecordOutcomes]:
         return {}
 
-    def settle_soon(self, future: asyncio.Future[Any], settle: Callable[[Any], None], outcome: Any) -> None:
+    def settle_soon(self, record: AsyncioFuture, result: Published | None) -> None:
         """Settle a record's future from the core. Its event loop is woken once for all records of a response."""
         if not self._pending_outcomes:
             self.core.loop.soon(self._send_outcomes)
-        self._pending_outcomes.setdefault(future.get_loop(), []).append((future, settle, outcome))
+        self._pending_outcomes.setdefault(record.get_loop(), []).append((record, result))
 
     def _send_outcomes(self) -> None:
         while self._pending_outcomes:
             outcomes = self._pending_outcomes.popitem()[1]
-            _call_in_event_loop(outcomes[0][0], _settle_all, outcomes)
+            _call_in_event_loop(outcomes[0][0], _settle_records, outcomes)
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)

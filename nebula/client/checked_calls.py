@@ -293,7 +293,7 @@ def checked_call(method: F, run: Callable[[Any], Any] | None = None) -> F:
         if run is at_once:
             refuse_await(self, method.__name__, sys._getframe(1))
         try:
-            result = method(self, *(args if arguments is None else arguments(args, kwargs)), **kwargs)
+            result = method(self, *(arguments(args, kwargs) if arguments and (args or kwargs) else args), **kwargs)
             return result if run is None else run(result)
         except (ClientError, KeyboardInterrupt) as error:
             raise raised_by(self, error)  # noqa: B904  # it is the same error

@@ -61,9 +61,13 @@ class NotifyingOutput:
     _waiters: list[Callable[[], object]] | None = None
 
     def notify(self, wake: Callable[[], object]) -> None:
-        self.__dict__.setdefault("_waiters", []).append(wake)
+        self._waiter_list().append(wake)
         if not self.is_pending:
             self.end()
+
+    def _waiter_list(self) -> list[Callable[[], object]]:
+        """Create `_waiters` at its first use, atomically."""
+        return self.__dict__.setdefault("_waiters", [])  # type: ignore[no-any-return]
 
     def end(self) -> None:
         self.is_pending = False
