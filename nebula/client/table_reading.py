@@ -13,10 +13,10 @@ import pyarrow as pa
 from nebula.client.checked_calls import at_once
 from nebula.client.core.consuming.offsets import COMMITTED, Fetched, fetch_batches, offsets_at, unblock_ends
 from nebula.client.core.consuming.starts import Start, is_time, scan_end, starts_by_partition, time_range
-from nebula.client.core.records.building import AbortedBatches
 from nebula.errors.client import ClientError, CorruptRecords, InvalidArgument, NotAuthorised, OffsetOutOfRange
 from nebula.errors.words import format_count
 from nebula.model import Offset, TopicPartition
+from nebula.records.aborted import AbortedBatches
 from nebula.tables.batches import raw_rows, within_times
 from nebula.tables.shapes import Shape
 

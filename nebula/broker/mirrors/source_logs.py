@@ -22,10 +22,10 @@ from nebula.client.core.connections.apis import (
     by_topic,
 )
 from nebula.client.core.consuming.offsets import EARLIEST, LATEST, fetch_batches
-from nebula.client.core.records.building import AbortedBatches
 from nebula.client.core.records.committed_batches import without_producer
 from nebula.errors.client import ClientError
 from nebula.model import InvalidBatch, Offset, Position, TopicPartition
+from nebula.records.aborted import AbortedBatches
 from nebula.records.batch import HEADER_SIZE, MAGIC_AT, Header, crc_ok, read_header
 from nebula.records.legacy import convert_message, message_size
 from nebula.wire import bodies

@@ -11,9 +11,9 @@ from typing import Any
 from nebula.broker.admin.decoders import with_decoded_parts
 from nebula.broker.http.rest.registry import SchemaRegistry
 from nebula.broker.kafka.connection import Caller
-from nebula.client.core.records.building import AbortedBatches
 from nebula.cluster.topics import Topic
 from nebula.model import Offset
+from nebula.records.aborted import AbortedBatches
 from nebula.records.batch import Header, read_header, walk
 from nebula.records.batch_memory import PROCESSED, BatchExceedsMemory
 from nebula.records.columns import batch_records, decompress_batch

@@ -10,22 +10,23 @@ from __future__ import annotations
 import base64
 import math
 import os
+import sys
 from collections.abc import Iterable, Iterator
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
-from nebula.client.core.records.building import AbortedBatches
 from nebula.errors.client import InvalidArgument, RecordSchemaMismatch, TablesMissing
 from nebula.model import NebulaError, TopicPartition
+from nebula.records.aborted import AbortedBatches
 from nebula.schemas import ParsedSchema, RegistryRefusal, SchemaText, parsed
 from nebula.schemas.__main__ import serve
 from nebula.tables import need
-from nebula.wire import bodies
 
 if TYPE_CHECKING:
     from pyarrow import RecordBatch
 
     from nebula.tables.writing import TableWriter
+    from nebula.wire import bodies
 
 MAX_KEPT_BYTES = 16 << 20
 """The bytes of records that are kept in memory, so that they need not be read twice."""
@@ -172,6 +173,7 @@ class TableResponse:
 
 
 if __name__ == "__main__":
-    # Other memory pools, and further threads, reserve more memory than the limit allows.
-    os.environ |= {"ARROW_DEFAULT_MEMORY_POOL": "system", "OPENBLAS_NUM_THREADS": "1"}
+    os.environ["ARROW_DEFAULT_MEMORY_POOL"] = "system"  # other pools reserve more memory than the limit allows
+    # pyarrow imports these if they are installed, which would double the time of a small response.
+    sys.modules |= dict.fromkeys(("numpy", "pandas"))  # type: ignore[arg-type]
     serve(TableTasks().do, memory=2 << 30, task_s=60.0, idle_s=None)

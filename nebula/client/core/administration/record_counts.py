@@ -9,10 +9,10 @@ from typing import NamedTuple
 from nebula.client.core.connections.cluster import Cluster
 from nebula.client.core.consuming.offsets import COMMITTED, EARLIEST, LATEST, fetch_batches, list_offsets
 from nebula.client.core.consuming.positions import measure_whole_batches
-from nebula.client.core.records.building import AbortedBatches
 from nebula.errors.client import CancelledByCaller, ClientClosed, ClientError
 from nebula.errors.words import format_count
 from nebula.model import InvalidBatch, Offset, TopicPartition
+from nebula.records.aborted import AbortedBatches
 from nebula.records.batch import walk
 from nebula.records.group_resets import MAX_OFFSET, RecordOffsets
 from nebula.records.record import Record, read_records

@@ -13,9 +13,9 @@ from typing import Any
 from nebula.client.core.consuming.positions import measure_whole_batches
 from nebula.client.core.consuming.start_offsets import OffsetLookup, resolve_starts
 from nebula.client.core.consuming.starts import Start
-from nebula.client.core.records.building import ABORT
 from nebula.errors.client import BlockedByTransaction
 from nebula.model import Offset, TopicPartition
+from nebula.records.aborted import ABORT
 from nebula.records.batch import walk
 from nebula.records.record import read_records
 

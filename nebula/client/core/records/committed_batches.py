@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 
 from crc32c import crc32c
 
-from nebula.client.core.records.building import AbortedBatches
 from nebula.model import Buffer, Offset
+from nebula.records.aborted import AbortedBatches
 from nebula.records.batch import CRC_FROM, TRANSACTIONAL, Header, walk
 
 if TYPE_CHECKING:
