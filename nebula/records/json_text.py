@@ -57,12 +57,12 @@ def parse_bytes(data: bytes, keeps_digits: bool) -> Any:
 
     :param keeps_digits: return a `JsonNumber` in place of each float.
     """
-    decoder: Any = _EXACT_DECODER if keeps_digits else _PLAIN_DECODER
+    decoder = _EXACT_DECODER if keeps_digits else _PLAIN_DECODER
     try:
-        value, end = decoder.scan_once(text := data.decode(), 0)
+        value, end = decoder.raw_decode(text := data.decode())
         if end == len(text) or not text[end:].strip(WHITESPACE):
             return value
-    except (ValueError, StopIteration):
+    except ValueError:
         pass  # it has another encoding, leading whitespace or an error
     return decoder.decode(data.decode(json.detect_encoding(data), "surrogatepass"))
 

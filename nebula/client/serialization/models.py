@@ -7,7 +7,7 @@ A pydantic model is dumped by pydantic, and is recognized by its methods.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import fields, is_dataclass
 from enum import Enum
 from functools import lru_cache, partial
@@ -109,10 +109,10 @@ def json_bytes(value: Any, by_alias: bool = False) -> bytes:
     """
     is_model = _is_dumped_by_pydantic(value.__class__)
     try:
-        text = "".join(ENCODERS[by_alias](json_default(value, by_alias) if is_model else value, 0))
+        text = ENCODERS[by_alias].encode(json_default(value, by_alias) if is_model else value)
     except TypeError:  # `default` is not called for keys
-        encode = _encoder(lambda each: _with_text_keys(json_default(each, by_alias)))
-        text = "".join(encode(_with_text_keys(value), 0))
+        encoder = _encoder(default=lambda each: _with_text_keys(json_default(each, by_alias)))
+        text = encoder.encode(_with_text_keys(value))
     if not is_model:  # a model's dump has only text as names, and `check_dump` has compared them
         check_names(text)
     return text.encode()
@@ -159,17 +159,9 @@ def json_default(value: Any, by_alias: bool = False) -> Any:
     raise TypeError(f"Object of type {type(value).__name__} is not JSON serializable")
 
 
-def _encoder(default: Callable[[Any], Any]) -> Callable[[Any, int], list[str]]:
-    """The C encoder of `json`, for compact text without NaN. It takes a value and its depth, and returns pieces.
-
-    `JSONEncoder.encode` creates one for each value, which is a quarter of the time for a small record. A circular value
-    raises RecursionError.
-    """
-    make: Callable[..., Callable[[Any, int], list[str]]] = vars(json.encoder)["c_make_encoder"]
-    return make(None, default, json.encoder.encode_basestring, None, ":", ",", False, False, False)
-
-
-ENCODERS = {False: _encoder(json_default), True: _encoder(partial(json_default, by_alias=True))}
+_encoder = partial(json.JSONEncoder, ensure_ascii=False, allow_nan=False, check_circular=False, separators=(",", ":"))
+"""A circular value raises RecursionError."""
+ENCODERS = {False: _encoder(default=json_default), True: _encoder(default=partial(json_default, by_alias=True))}
 
 
 @lru_cache(maxsize=CACHED_CLASSES)
