@@ -159,7 +159,8 @@ class TopicTests(Live):
         told = (await self.good("explain", "orders")).out.splitlines()
         self.assertEqual(len(told), 2, "healthy partitions are described one by one")
         self.assertTrue(
-            told[0].startswith("orders is healthy") and told[1].startswith("It holds 1 record in 2 partitions"), told
+            told[0].startswith("orders is healthy") and told[1].startswith("It holds at most 1 record in 2 partitions"),
+            told,
         )
         self.assertIn("orders-0 is stored on n1;", (await self.good("explain", "orders-0")).out)
         self.assertEqual([row["group"] for row in await self.rows("group", "lag")], [])

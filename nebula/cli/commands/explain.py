@@ -118,7 +118,7 @@ def _explain_topic(client: NebulaClient, topic: str, number: int | None, cluster
     if not unhealthy and all(min(each.low, each.high) >= 0 for each in partitions):
         record_count = sum(each.high - each.low for each in partitions)
         yield (
-            f"It holds {format_count(record_count, 'record')} in {format_count(healthy_count, 'partition')}. "
+            f"It holds at most {format_count(record_count, 'record')} in {format_count(healthy_count, 'partition')}. "
             f"For the details of one partition, run `nebula explain {topic}-0`."
         )
     lagging = {frozenset(out_of_sync(each)) for each in unhealthy}
@@ -177,7 +177,7 @@ def _explain_partition(
     yield f"Its leader is {leader}, in term {partition.term} (each election begins a new term)."
     low, high = partition.low, partition.high
     if 0 <= low < high:
-        yield f"It holds {format_count(high - low, 'record')}, offsets {low} to {high - 1}."
+        yield f"It holds at most {format_count(high - low, 'record')}, offsets {low} to {high - 1}."
     elif low >= 0:
         yield f"It holds no records; the next one gets offset {high}."
     yield from _describe_open_transactions(client, TopicPartition(topic, number))
