@@ -78,7 +78,7 @@ def _check_for(cls: type) -> Callable[[Any, Any, str], None] | None:
 def _check_collection(value: Any, dumped: Any, path: str) -> None:
     if isinstance(dumped, ARRAYS):
         for at, (item, each) in enumerate(zip(value, dumped)):  # noqa: B905  # a keyword takes longer than the loop
-            if each.__class__ not in NUMBERS and (check := _check_for(item.__class__)):
+            if type(each) not in NUMBERS and (check := _check_for(item.__class__)):
                 check(item, each, f"{path}[{at}]")
     elif isinstance(dumped, dict) and isinstance(value, Mapping):
         _check_entries(value, dumped, path)

@@ -138,10 +138,11 @@ def json_default(value: Any, by_alias: bool = False) -> Any:
     :param by_alias: write a model's aliases even if it can also be read by its field names.
     """
     if hasattr(value, "model_dump") and not isinstance(value, type):
-        aliased = by_alias or _requires_aliases(value.__class__)
+        cls = value.__class__
+        aliased = by_alias or _requires_aliases(cls)
         dumped = value.model_dump(mode="json", by_alias=True) if aliased else value.model_dump(mode="json")
         check_dump(value, dumped)
-        if (root := _ambiguous_root(value.__class__)) is not None:
+        if (root := _ambiguous_root(cls)) is not None:
             root.check_written(dumped, aliased or value.model_config.get("serialize_by_alias", False))
         return dumped
     if (members := fields_of(value)) is not None:
