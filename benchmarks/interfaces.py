@@ -5,7 +5,7 @@
 The worst ratio comes first. The two sides of a row take turns, and each figure is the best of its rounds, in µs. A name
 with "(node)" counts the node and its child processes; all others count this process. Commands run in this process, so
 that their start is left out. Large inputs have a tenth of the records, and rows that wait for each record a
-twenty-fifth. It needs Linux.
+fiftieth. It needs Linux.
 """
 
 from __future__ import annotations

@@ -57,7 +57,7 @@ class Scene:
         self.folder = Path(stack.enter_context(TemporaryDirectory()))
         self.values = list(map(INPUTS[name], range(max(1, records // 10) if name.startswith("large") else records)))
         self.rows = [(b"k%d" % each["id"], compact(each)) for each in self.values]
-        self.count, self.few = len(self.rows), self.rows[: max(1, records // 25)]
+        self.count, self.few = len(self.rows), self.rows[: max(1, records // 50)]
         self.names = (f"{name.replace('-', '_')}_{number}" for number in count())
         self.source, self.sink = self.topic(self.rows), self.topic()
         self.producer = confluent_kafka.Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True})
