@@ -20,6 +20,8 @@ _SHORT_VALUE = r'("([^"\\\x00-\x1f]{0,40}+)"|(?:[1-9][0-9]*+|0)(?![.eE])|null|\[
 _match_first_member = re.compile(rf"\{{{_PLAIN_NAME}(?:{_SHORT_VALUE}|(?![ \t\r\n]))").match
 _match_next_member = re.compile(rf",{_PLAIN_NAME}(?:{_SHORT_VALUE}|(?![ \t\r\n]))").match
 """These two match a member's name as programs write it, and its value if that is not worth a call of the scanner."""
+_ENDS = {closing: (closing + "\n", closing) for closing in "}]"}
+"""The usual ends of a text, after its last member."""
 _scan_value: Callable[[str, int], tuple[Any, int]] = vars(json.JSONDecoder(parse_float=len, parse_int=len))["scan_once"]
 """Validates a value and finds its end. Numbers are not converted, so they may have any length."""
 JsonMember = tuple[str, str | None]
@@ -115,6 +117,8 @@ def members(text: str) -> Iterator[tuple[str, JsonMember]]:
             source, content, at = text[at:end], value if value.__class__ is str else None, end
         yield name, (source, content)
         if not (plain := _match_next_member(text, at) if is_object else None):
+            if text[at : at + 3] in _ENDS[closing]:
+                return
             if has_more := text.startswith(",", at := _after_space(text, at)):
                 at = _after_space(text, at + 1)
     if text[at:].rstrip(WHITESPACE) != closing:

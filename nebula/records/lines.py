@@ -18,7 +18,7 @@ from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
-from functools import partial
+from functools import lru_cache, partial
 from itertools import islice
 from json.encoder import encode_basestring_ascii as _quote
 from typing import Any, NamedTuple
@@ -81,7 +81,10 @@ def from_text(text: str) -> bytes:
     if text.startswith(BASE64):
         with suppress(ValueError):
             return base64.b64decode(text[len(BASE64) :].replace("\r", "").replace("\n", ""), validate=True)
-    return _utf8(text)
+    try:
+        return text.encode()
+    except UnicodeEncodeError as error:
+        raise _unpaired_surrogate(error) from None
 
 
 def format_line(
@@ -210,11 +213,8 @@ def _field_bytes(member: JsonMember) -> bytes | None:
     return None if source == "null" else source.encode()
 
 
-def _utf8(text: str) -> bytes:
-    try:
-        return text.encode()
-    except UnicodeEncodeError as error:
-        raise ValueError(f"it has the unpaired surrogate {text[error.start]!a}, which UTF-8 cannot store") from None
+def _unpaired_surrogate(error: UnicodeEncodeError) -> ValueError:
+    return ValueError(f"it has the unpaired surrogate {error.object[error.start]!a}, which UTF-8 cannot store")
 
 
 def _parse_headers(source: str) -> Iterator[tuple[str, bytes | None]]:
@@ -227,7 +227,11 @@ def _parse_headers(source: str) -> Iterator[tuple[str, bytes | None]]:
     for name, value in members(source):
         if source.startswith("["):
             name, value = _header_pair(value[0])
-        if len(_utf8(name)) > MAX_HEADER_NAME_BYTES:
+        try:
+            size = len(name.encode())
+        except UnicodeEncodeError as error:
+            raise _unpaired_surrogate(error) from None
+        if size > MAX_HEADER_NAME_BYTES:
             raise ValueError(f"a header name is longer than {MAX_HEADER_NAME_BYTES:,} bytes")
         yield name, _field_bytes(value)
 
@@ -249,6 +253,7 @@ def _parse_number(member: JsonMember) -> Decimal | int | None:
     return Decimal(text) if NUMBER.fullmatch(text) else None
 
 
+@lru_cache(maxsize=1024)
 def _parse_partition(member: JsonMember) -> int | None:
     if (source := member[0]) == "null":
         return None
@@ -267,8 +272,7 @@ def _parse_timestamp(member: JsonMember, is_copy: bool) -> int | None:
     source, text = member
     if source == "null":
         return None
-    date = None if text is None else _date_ms(text)
-    if date is not None:
+    if text is not None and (date := _date_ms(text)) is not None:
         if date < 0:
             raise ValueError(f"its timestamp is {source[:40]}, before 1970")
         return date

@@ -343,6 +343,8 @@ def outgoing_rows(records: Iterable[Any], partition: Any, now_ms: int) -> list[O
 
 def _record_fields(record: Any) -> tuple[Any, ...]:
     """Key, value, headers, time and partition of a row that a caller gives, or of a record that was read."""
+    if type(record) is tuple and len(record) == len(FIELD_DEFAULTS):
+        return record
     if isinstance(record, Message):
         when = record.timestamp
         if when.__class__ is int and when < MIN_UNAMBIGUOUS_MS:
