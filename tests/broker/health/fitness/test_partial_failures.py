@@ -10,12 +10,12 @@ TIER = "full"
 
 
 class PartialFailureTests(SynchronousTestCase):
-    """One seed for each fault, and a second one with other nodes."""
+    """One seed for each fault, and two more with other nodes."""
 
     def test_clients_continue_and_the_fault_is_named(self) -> None:
         """If this failed, a half-alive node would stall clients,
         or `doctor` would report health that it has not observed."""
-        worlds = [PartialFailureWorld(seed) for seed in range(2 * len(FAULTS))]
+        worlds = [PartialFailureWorld(seed) for seed in range(3 * len(FAULTS))]
         for world in worlds:
             world.run()
         self.assertGreater(sum(world.network.late_requests for world in worlds), 3)
