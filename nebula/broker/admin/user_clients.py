@@ -67,14 +67,18 @@ class UserClients:
             client_id="console", user=user, mechanism=EXTERNAL, timeout=TIMEOUT_S, stall_timeout=5.0, topic_wait=0
         )
         host = ConsoleHost(self._relay, self._clock, self._wall_ms, caller, settings, next(self._seeds))
-        self._running.append(host)
         try:
-            return await host.run(call(host.core, host.core.deadline(None)))
+            coroutine = call(host.core, host.core.deadline(None))
+            self._running.append(host)
+            return await host.run(coroutine).addBoth(self._end_call, host)
         except ClientError as error:
             raise refusal_of(error) from error
-        finally:
-            self._running.remove(host)
-            host.stop()
+
+    def _end_call(self, outcome: T, host: ConsoleHost) -> T:
+        """Not in a `finally`: the garbage collector runs that too, and stopping the core would resume its caller."""
+        self._running.remove(host)
+        host.stop()
+        return outcome
 
     def stop(self) -> None:
         """Fail the calls in progress."""

@@ -13,6 +13,8 @@ from collections import deque
 from collections.abc import Callable, Coroutine, Hashable, Iterable
 from typing import Any, TypeVar, cast
 
+from twisted.python.failure import Failure
+
 from nebula.broker.admin.in_process import InProcessHost
 from nebula.broker.admin.relay import KafkaRelay
 from nebula.broker.admin.source import RecordRequestRefused
@@ -116,15 +118,16 @@ class CorePool:
             host = self._lent[key] = self._idle.pop() if self._idle else self._create(caller)
             host.caller, host.topic = caller, topic
         host.borrowers += 1
-        try:
-            return await host.run(call(host))
-        except Exception:
-            host.has_failed = True
-            raise
-        finally:
-            host.borrowers -= 1
-            if not host.borrowers:
-                self._take_back(self._lent.pop(key))
+        # Not `finally`: the garbage collector runs that too, and stopping the core would resume this coroutine.
+        return await host.run(call(host)).addBoth(self._end_call, key)
+
+    def _end_call(self, outcome: T, key: Hashable) -> T:
+        host = self._lent[key]
+        host.has_failed |= isinstance(outcome, Failure)
+        host.borrowers -= 1
+        if not host.borrowers:
+            self._take_back(self._lent.pop(key))
+        return outcome
 
     def _create(self, caller: Caller) -> PooledCore:
         host = PooledCore(self._relay, self._clock, self._clock.wall_ms, caller, SETTINGS, next(self._seeds))
