@@ -144,6 +144,7 @@ class GroupTests(FakeClusterCase):
             ({"connected": False}, True),
             ({"heard_s": 30, "joining": True}, False),
         ):
+            self.responses["list_jobs"] = SimpleNamespace(counts={"retrying": 0, "dead": 0})
             self.responses["group_portrait"] = {"members": [alive | change], "waits_s": None, "rebalances": []}
             for command in ("group describe billing", "explain billing"):
                 ran = self.expect(0, command, "Stable")

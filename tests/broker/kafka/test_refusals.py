@@ -34,7 +34,7 @@ NEVER_ANSWERED = {
     "TierRefused",
     # The console's: answered over HTTP.
     "BadRequest", "LeaderMoving", "CredentialsRequired", "NotHere", "RecordRequestRefused", "ForeignRequest",
-    "IncompleteDownload", "TopicRecreated", "TransientRefusal",
+    "IncompleteDownload", "TopicRecreated",
     # Reading the files of a stopped node.
     "NotALog",
     # A node that joins with a token, before it starts.
