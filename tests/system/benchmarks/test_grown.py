@@ -25,7 +25,7 @@ class GrownTests(SynchronousTestCase):
         results = Path(self.mktemp()).resolve()
         with_caches = ["env", "-u", "XDG_CACHE_HOME", "-u", "XDG_CONFIG_HOME"]
         options = ["--nodes", "3", "--scale", "0.01", "--seconds", "7", "--slowdown", "1", "--json", str(results)]
-        run([*with_caches, sys.executable, SCRIPT, *options], seconds=600)
+        run([*with_caches, sys.executable, SCRIPT, "--control", *options], seconds=600)
         [result] = json.loads(results.read_text())
         phases = ["alone", "topics", "joining", "steady", "changes", "deletion", "restart"]
         self.assertEqual((list(result["timeline_ms"]), result["missing"]), (phases, 0))

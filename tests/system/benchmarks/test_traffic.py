@@ -48,12 +48,28 @@ class TrafficTests(SynchronousTestCase):
         ]
         with_caches = ["env", "-u", "XDG_CACHE_HOME", "-u", "XDG_CONFIG_HOME"]
         script = str(BENCHMARKS / "traffic.py")
-        run([*with_caches, sys.executable, script, *options, "--json", str(results)], seconds=600)
+        run([*with_caches, sys.executable, script, *options, "--control", "--json", str(results)], seconds=600)
         rows = json.loads(results.read_text())
         self.assertEqual([row["system"] for row in rows], ["nebula", "limit", "nebula", "nebula", "nebula"])
         self.assertTrue(all(0 < row["ack_p50_ms"] <= row["ack_p99_ms"] for row in rows), rows)
         for row in rows:
             self.assertTrue(row["end_to_end_p99_ms"] <= row["end_to_end_p999_ms"] <= row["end_to_end_max_ms"], row)
+            self.assertTrue(row["control_p99_ms"] > 0 and 0 <= row["behind_ms"] <= row["end_to_end_p50_ms"], row)
+
+    def test_a_rate_with_a_growing_lag_does_not_count(self) -> None:
+        """If this failed, the highest rate could be one that no consumer can follow."""
+        program = """
+from peers.traffic.generators import Plan, _result_of
+from traffic import row
+plan = Plan("", "", 0, 1024, producers=4, groups=2, members=2, warm_up_s=0, seconds=10)
+for consumed in 2000, 1500:
+    report = {"sent": 1, "failed": 0, "ack_us": [1000], "end_to_end_us": [901_000] * 2}
+    report |= {"acked_in_time": 1000, "consumed_in_time": consumed}
+    cells = row("load", "system", _result_of(report, plan, [(0,) * 6, (1,) * 6], 0)).split()
+    print(cells[2], *cells[7:9])
+"""
+        printed = subprocess.check_output([sys.executable, "-c", program], cwd=BENCHMARKS, text=True)
+        self.assertEqual(printed.splitlines(), ["100 900.0 0.0", "(100) 900.0 2,500.0"])
 
     def test_bad_options_are_refused_before_measuring(self) -> None:
         """If this failed, a mistyped option would give an empty table, or a traceback after half an hour."""
