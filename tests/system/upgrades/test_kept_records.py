@@ -81,7 +81,7 @@ class KeptRecordTests(UpgradeCase):
         return [(each.offset, each.key, each.value) for each in self.admin.consume(topic, until_end=True)]
 
     def contents(self) -> dict[str, object]:
-        """What is left after the node's background jobs have run."""
+        """The cluster's data that is left after the node's background jobs have run."""
         self.wait_for_cleaning()
         return {
             **{topic: self.records(topic) for topic in COUNTS},

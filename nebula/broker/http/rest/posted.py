@@ -61,7 +61,7 @@ class PostedBatch:
     """Records of a request that fit into one batch."""
 
     numbers: list[int] = field(default_factory=list)
-    """Their indexes in the request."""
+    """The indexes of the records in the request."""
     rows: list[PlainRecord] = field(default_factory=list)
     size: int = HEADER_SIZE
     """An upper bound of the batch's bytes."""

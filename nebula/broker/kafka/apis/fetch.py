@@ -95,7 +95,7 @@ class FetchAttempts:
         self._read_bytes = 0
         """The size of the records in the response that is being built."""
         self._recent_bytes = 0
-        """The part of it that is recent."""
+        """The size of the recent records in that response."""
         self._max_bytes = int(min(MAX_RESPONSE_BYTES, api.quotas.fetch_bytes(caller)))
 
     def start(self) -> bodies.FetchResponse | Deferred[bodies.FetchResponse]:

@@ -29,7 +29,7 @@ _stacks: dict[tuple[Any, ...], FormattedStack] = {}
 
 
 def traceback_parts(error: BaseException) -> list[str]:
-    """The same as `traceback.format_exception`."""
+    """The parts of an error's traceback, as `traceback.format_exception` returns them."""
     whole = TracebackException.from_exception(error, limit=0, compact=True)
     pending: list[tuple[TracebackException | None, Any]] = [(whole, error)]
     while pending:

@@ -10,7 +10,7 @@ TIER = "full"
 
 
 class PartialFailureTests(SynchronousTestCase):
-    """One seed for each fault, and two more with other nodes."""
+    """Simulated clusters with each partial failure, on three seeds that choose different nodes."""
 
     def test_clients_continue_and_the_fault_is_named(self) -> None:
         """If this failed, a half-alive node would stall clients,
