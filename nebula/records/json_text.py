@@ -55,17 +55,11 @@ loads: Callable[[str], Any] = _EXACT_DECODER.decode
 
 
 def parse_bytes(data: bytes, keeps_digits: bool) -> Any:
-    """Like `json.loads`, which spends a third of a small record's time on finding its encoding and its start.
+    """Like `json.loads`, which would make a decoder for each call that keeps digits.
 
     :param keeps_digits: return a `JsonNumber` in place of each float.
     """
     decoder = _EXACT_DECODER if keeps_digits else _PLAIN_DECODER
-    try:
-        value, end = decoder.raw_decode(text := data.decode())
-        if end == len(text) or not text[end:].strip(WHITESPACE):
-            return value
-    except ValueError:
-        pass  # it has another encoding, leading whitespace or an error
     return decoder.decode(data.decode(json.detect_encoding(data), "surrogatepass"))
 
 

@@ -81,10 +81,7 @@ def from_text(text: str) -> bytes:
     if text.startswith(BASE64):
         with suppress(ValueError):
             return base64.b64decode(text[len(BASE64) :].replace("\r", "").replace("\n", ""), validate=True)
-    try:
-        return text.encode()
-    except UnicodeEncodeError as error:
-        raise _unpaired_surrogate(error) from None
+    return _utf8(text)
 
 
 def format_line(
@@ -213,8 +210,11 @@ def _field_bytes(member: JsonMember) -> bytes | None:
     return None if source == "null" else source.encode()
 
 
-def _unpaired_surrogate(error: UnicodeEncodeError) -> ValueError:
-    return ValueError(f"it has the unpaired surrogate {error.object[error.start]!a}, which UTF-8 cannot store")
+def _utf8(text: str) -> bytes:
+    try:
+        return text.encode()
+    except UnicodeEncodeError as error:
+        raise ValueError(f"it has the unpaired surrogate {text[error.start]!a}, which UTF-8 cannot store") from None
 
 
 def _parse_headers(source: str) -> Iterator[tuple[str, bytes | None]]:
@@ -227,11 +227,7 @@ def _parse_headers(source: str) -> Iterator[tuple[str, bytes | None]]:
     for name, value in members(source):
         if source.startswith("["):
             name, value = _header_pair(value[0])
-        try:
-            size = len(name.encode())
-        except UnicodeEncodeError as error:
-            raise _unpaired_surrogate(error) from None
-        if size > MAX_HEADER_NAME_BYTES:
+        if len(_utf8(name)) > MAX_HEADER_NAME_BYTES:
             raise ValueError(f"a header name is longer than {MAX_HEADER_NAME_BYTES:,} bytes")
         yield name, _field_bytes(value)
 
