@@ -16,6 +16,7 @@ from nebula.cluster.configs import FENCED, UNFINISHED, UNRECONCILED
 from nebula.cluster.mirrors import SOURCE_HAS_NO_FENCE, SOURCE_IS_SILENT
 from nebula.errors.client import ClientError
 from nebula.errors.words import format_count, join_names, printable
+from nebula.model import TopicPartition
 from nebula.operations import mirrors
 from nebula.operations.errors import OperationFailed
 from nebula.operations.feedback import Feedback
@@ -85,6 +86,7 @@ def promote_mirror(
     for line in _promotion_report(client, name) or ([] if now else mirror.get("report", [])):
         feedback.note(printable(line))
     feedback.note(outcome)
+    _protect_foreign_schema_ids(client, mirror["partitions"], feedback)
     if now:
         _note_lagging_topics(mirror, feedback)
     _note_paused_schedules(client, mirror, feedback)
@@ -172,9 +174,29 @@ def _reserve_schema_ids(
     from nebula.backup.schema_ids import reserve_schema_ids
     from nebula.schemas.store import SCHEMAS_TOPIC
 
-    try:
-        if any(row["topic"] == SCHEMAS_TOPIC for row in partitions):
+    if any(row["topic"] == SCHEMAS_TOPIC for row in partitions):
+        with _warning_of_reused_ids(feedback):
             reserve_schema_ids(client)
+
+
+def _protect_foreign_schema_ids(
+    client: NebulaClient, partitions: Sequence[MirroredPartitionStatus], feedback: Feedback
+) -> None:
+    """If the registry is not among these partitions, skip the source's IDs if their records name unknown schemas."""
+    from nebula.backup.cluster_access import ClusterAccess
+    from nebula.backup.schema_ids import protect_ids_without_registry
+    from nebula.schemas.store import SCHEMAS_TOPIC
+
+    if all(row["topic"] != SCHEMAS_TOPIC for row in partitions):
+        copied = [TopicPartition(row["topic"], row["partition"]) for row in partitions if row["end"] is not None]
+        with _warning_of_reused_ids(feedback):
+            protect_ids_without_registry(ClusterAccess(client), copied, tuple)
+
+
+@contextmanager
+def _warning_of_reused_ids(feedback: Feedback) -> Iterator[None]:
+    try:
+        yield
     except ClientError as failed:
         feedback.note(f"warning: the IDs of schemas that were not copied may be given out again: {failed}")
 

@@ -41,6 +41,7 @@ class MirrorCase(FakeClusterCase):
         self.steps = []
         self.responses["order"] = self._order
         self.patch(schema_ids, "reserve_schema_ids", lambda _client: self._step("reserve IDs"))
+        self.patch(schema_ids, "ids_in_newest_records", lambda _cluster, _partitions: set())
         self.patch(schedule_reconciliation, "hold_mirror", lambda _client, topic: self._step(f"hold {topic}"))
         self.patch(schedule_reconciliation, "reconcile", self._reconcile)
 

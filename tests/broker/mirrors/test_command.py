@@ -279,6 +279,17 @@ class FollowingTests(SynchronousTestCase):
         eventually("the source is examined", lambda: pair.new.status("old")["report"])
         self.assertRegex(pair.new.mirror("status", "old"), r"would wait: no topic .* matches 'odrers' \[topics\]")
 
+    def test_schema_ids_of_an_omitted_registry_stay_unused(self) -> None:
+        """If this failed, the promoted cluster would decode the copied records with a schema that came later."""
+        pair = self.enterContext(Pair()).start()
+        taken = registry(pair.old.broker, SUBJECT, {"schema": '"long"'})["id"]
+        pair.old.client.create_topic("orders", 1)
+        pair.old.client.publish("orders", None, b"\0" + taken.to_bytes(4) + b"\2")
+        pair.new.mirror("create", "old", "--topics", "orders")
+        pair.wait_for_copy("orders")
+        pair.new.mirror("promote", "old")
+        self.assertGreater(registry(pair.new.broker, SUBJECT, {"schema": '"string"'})["id"], taken)
+
     def test_a_failover_names_what_was_left_out(self) -> None:
         """If this failed, `promote --now` would report no loss and no lag,
         although a matching topic was never copied."""
