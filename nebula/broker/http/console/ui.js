@@ -198,6 +198,16 @@ export function useOnce() {
   return /** @type {[boolean, (request: () => Promise<any>) => void]} */ ([busy, once]);
 }
 
+/** A request in progress. After two seconds it gets a moving bar and its duration. @param {{text: string}} props */
+function Waiting({ text }) {
+  const [seconds, setSeconds] = useState(0);
+  useEffect(() => {
+    const timer = setInterval(() => setSeconds((old) => old + 1), 1000);
+    return () => clearInterval(timer);
+  }, []);
+  return html`<p class="soft"><span aria-live="polite">${text}</span>${seconds > 1 && html` <progress aria-label=${text} /> ${seconds} s`}</p>`;
+}
+
 /**
  * Ask before something is changed: what it would do comes from the node, and the command that does the same.
  * `body` is null while something is missing. With `stays` the window shows the result instead of closing.
@@ -236,7 +246,7 @@ export function Ask({ title, name, body, press, grave, stays, eager, close, done
   return html`<${Window} title=${title} close=${close}><form onSubmit=${go}>
     ${children}
     ${error ? html`<${Wrong} error=${error} />` : outdated && html`<${Wrong} error=${outdated} />`}
-    ${(busy || (body && !seen && !error)) && html`<p class="soft" aria-live="polite">${busy ? "Working…" : "Checking…"}</p>`}
+    ${(busy || (body && !seen && !error)) && html`<${Waiting} key=${busy} text=${busy ? "Working…" : "Checking…"} />`}
     ${seen && !error && html`${seen.warning && html`<p class="note warn" role="alert"><${Sign} is="warn" word="" /> ${seen.warning}</p>`}<p aria-live="polite">${seen.text}</p>
       ${seen.changes?.length > 0 && html`<div class="wrap" style="max-height:230px;overflow:auto" tabindex="0"><table><thead><tr><th>Name</th><th class="num">Current</th><th class="num">New</th></tr></thead>
         <tbody>${seen.changes.map((row) => html`<tr><td>${row.what}</td><td class="num">${row.from ?? "–"}</td><td class="num">${row.to ?? "–"}</td></tr>`)}</tbody></table></div>`}
