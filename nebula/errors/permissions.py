@@ -24,8 +24,8 @@ CLUSTER_OPERATION_PHRASES = {
     "CLUSTER_ACTION": "act as a node",
 }  # fmt: skip
 """The wording of each operation on the cluster resource."""
-TO_ALLOW = "To allow it, an administrator can run:"
-"""The words before a command that grants a permission. The user who was refused usually may not run it."""
+TO_ALLOW = "Unless an ACL denies it, an administrator can allow it with:"
+"""A client's words before a command that grants a permission. Kafka's responses do not say why they refuse."""
 
 
 def user_name(principal: str) -> str:
@@ -57,12 +57,13 @@ def command(principal: str, operation: str, resource: str, name: str) -> str:
     )
 
 
-def denial_message(principal: str, operation: str, resource: str, name: str, denying_acl: str = "") -> str:
+def denial_message(principal: str, operation: str, resource: str, name: str, denying_acl: str | None = None) -> str:
     """The message for a denied operation, with the command that grants it.
 
-    :param denying_acl: the ACL that denies it, in words. No further ACL would help then.
+    :param denying_acl: the ACL that denies it, in words; empty if none does, and None if that is unknown.
     """
     denial = f"{user_name(principal)} is not authorized to {describe_operation(operation, resource, name)}."
     if denying_acl:
         return f"{denial} An administrator can remove this ACL: {denying_acl}."
-    return f"{denial} {TO_ALLOW} {command(principal, operation, resource, name)}"
+    advice = TO_ALLOW if denying_acl is None else "To allow it, an administrator can run:"
+    return f"{denial} {advice} {command(principal, operation, resource, name)}"

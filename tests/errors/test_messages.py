@@ -19,7 +19,8 @@ class AdviceTests(SynchronousTestCase):
             (("bob", "ALTER_CONFIGS", "CLUSTER", "c"), "alter the cluster's configs", "bob alter-configs cluster"),
             (("bob", "DESCRIBE", "CLUSTER", "c"), "describe the cluster", "bob describe cluster"),
         ):
-            expected = f"{phrase}. To allow it, an administrator can run: nebula acl add {arguments}"
+            advice = "Unless an ACL denies it, an administrator can allow it with"
+            expected = f"{phrase}. {advice}: nebula acl add {arguments}"
             self.assertEqual(denial_message(*denied).partition(" is not authorized to ")[2], expected)
 
     def test_partition_is_given_up_only_without_any_replica(self):

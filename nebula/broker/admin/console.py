@@ -165,7 +165,7 @@ class Console(NodeService):
         permissions = AclHandlers(self._snapshot, authorizer, self._clock, lambda node: calls.ask(node, list_used_acls))
         group_details = GroupDetails(cluster, settings, calls, wall_ms)
         tiers = TierHandlers(self._snapshot, tier_url, lambda node, topic: calls.ask(node, get_tier_status, topic))
-        self.clients = UserClients(relay, self._clock, wall_ms)
+        self.clients = UserClients(relay, authorizer, self._clock, wall_ms)
         leader_calls = LeaderCalls(cluster, self._clock, kafka)
         self._path_handlers = PathHandlers(
             snapshot=self._snapshot,

@@ -10,11 +10,13 @@ from nebula import wire
 from nebula.broker.admin.in_process import FETCH, InProcessHost
 from nebula.broker.admin.relay import KafkaRelay, api_of
 from nebula.broker.admin.tables import BadRequest
+from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import ANONYMOUS, Caller
 from nebula.broker.process.clock import Clock
 from nebula.client.core.client import Core
 from nebula.client.core.connections.connection import EXTERNAL
 from nebula.client.core.settings import Settings
+from nebula.cluster.access.acls import Operation, Resource
 from nebula.errors.client import (
     ClientClosed,
     ClientError,
@@ -52,8 +54,8 @@ def refusal_of(error: ClientError) -> BadRequest:
 class UserClients:
     """Creates a core for each call, and closes it afterwards."""
 
-    def __init__(self, relay: KafkaRelay, clock: Clock, wall_ms: Callable[[], int]) -> None:
-        self._relay, self._clock, self._wall_ms = relay, clock, wall_ms
+    def __init__(self, relay: KafkaRelay, authorizer: Authorizer, clock: Clock, wall_ms: Callable[[], int]) -> None:
+        self._relay, self._authorizer, self._clock, self._wall_ms = relay, authorizer, clock, wall_ms
         self._seeds = itertools.count()
         self._running: list[ConsoleHost] = []
 
@@ -67,6 +69,9 @@ class UserClients:
             client_id="console", user=user, mechanism=EXTERNAL, timeout=TIMEOUT_S, stall_timeout=5.0, topic_wait=0
         )
         host = ConsoleHost(self._relay, self._clock, self._wall_ms, caller, settings, next(self._seeds))
+        host.core.cluster.explain_denial = lambda _user, operation, resource, name: self._authorizer.explain(
+            caller, Operation[operation], Resource[resource], name
+        )
         try:
             coroutine = call(host.core, host.core.deadline(None))
             self._running.append(host)

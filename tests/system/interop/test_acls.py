@@ -215,8 +215,8 @@ class ManualTests(SynchronousTestCase):
             for command, deed in (("produce", "write"), ("consume", "read")):
                 result = nebula("topic", command, name, *(["-e"] if command == "consume" else []), text="x\n")
                 hint = (
-                    f"carol is not authorized to {deed} topic {name}. To allow it, an administrator can run: "
-                    f"nebula acl add carol {deed} topic {name}"
+                    f"carol is not authorized to {deed} topic {name}. Unless an ACL denies it, an administrator can "
+                    f"allow it with: nebula acl add carol {deed} topic {name}"
                 )
                 self.assertIn(hint, result.err)
                 self.assertEqual(nebula("acl", "add", "carol", deed, "topic", name).code, 1)

@@ -145,6 +145,10 @@ class Authorizer:
     def denied(self, caller: Caller, operation: Operation, resource: Resource, name: str) -> str:
         """Write a denial to the audit log, and return the error message for the client."""
         self.audit.denied(caller, operation.name, f"{resource.name}:{name}")
+        return self.explain(caller, operation, resource, name)
+
+    def explain(self, caller: Caller, operation: Operation, resource: Resource, name: str) -> str:
+        """The error message for a denial. It names the ACL to remove or to add."""
         rule, name = self.verdict(requester(caller), operation, resource, name).rule, self._acl_name(resource, name)
         if operation is Operation.READ and resource is Resource.TOPIC and (topic := self.cluster.topic(name)):
             decide = partial(decide_access, self.cluster.state.access.acls, self.super_users, requester(caller))

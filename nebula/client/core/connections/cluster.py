@@ -108,6 +108,8 @@ class Cluster:
         """Whether any node has ever responded."""
         self._sasl_versions: SaslVersions | None = None
         """The SASL versions of the latest connection attempt. After a failed one, the next asks for them again."""
+        self.explain_denial: Callable[[str, str, str, str], str] = denial_message
+        """Takes a user, an operation, a resource type and a name. A core inside a node can name the denying ACL."""
         self.may_create: Callable[[str], object] = lambda _topic: True
         """Whether publishing to a missing topic of this name may have the broker create it."""
         self.not_found: dict[str, ClientError] = {}
@@ -392,7 +394,7 @@ class Cluster:
         is_denied = user and code in AUTHORIZATION_ERRORS
         if resource == "TOPIC":
             name = target_of(name) or name  # a schedule topic has the ACLs of its target
-        return from_kafka(code, denial_message(user, operation, resource, name) if is_denied else what)
+        return from_kafka(code, self.explain_denial(user, operation, resource, name) if is_denied else what)
 
     async def missing_topics(self, names: list[str], deadline: float) -> list[str]:
         """Return the topics among `names` that do not exist now. No topic is created."""
