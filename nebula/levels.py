@@ -51,6 +51,8 @@ FAIR_QUEUES: Level = TENTH
 """The group configs that let keys take turns and limit their running jobs, and the peer call for that limit."""
 SCHEDULE_LOOKUP: Level = TENTH
 """The peer call that finds a pending schedule by its ID."""
+RETENTION_PREVIEW: Level = TENTH
+"""The peer calls that find out what other retention limits would delete."""
 JOB_KEYS: Level = TENTH
 """Jobs are counted and selected by their keys, and those that wait in a queue's partitions can be discarded."""
 

@@ -20,16 +20,18 @@ def deletion_warning(
     Both have `RETENTION_MS` and `GROUP_BYTES` only if somebody has set them.
 
     :param keeps_unread: whether the cluster's default retention keeps unread records. Kafka's does not.
-    :param expiring: the records that are older than the new retention.ms, in words.
+    :param expiring: the records that a retention check would delete now, in words.
     :param keyless: the records without a key, in words.
     """
-    names = lowered_limits(before, after)
-    expiring = expiring and f": {expiring} so far. {_when_expired_records_go(after)}"
+    names, condition = lowered_limits(before, after), ""
     if keeps_unread and _is_on(after, "nebula.retention.groups") and not {RETENTION_MS, GROUP_BYTES} & after.keys():
-        expiring = " once every group of the topic has finished them"
+        condition = " once every group of the topic has finished them"
         names = [name for name in names if name != RETENTION_MS or not is_letter_topic(topic, after)]
-    sentences = [_describe(name, effective_config(after, name), expiring) for name in names]
+    sentences = [_describe(name, effective_config(after, name), condition) for name in names]
     sentences += _other_deletions(before, after, keyless)
+    if sentences and expiring:
+        sentences.append(f"Right now, retention would delete {expiring}.")
+        sentences += [_when_expired_records_go(after)] if RETENTION_MS in names and not condition else []
     outlook = "Deleted records cannot be recovered"
     if _is_on(before, "remote.storage.enable"):
         outlook += ", except from the bucket during its grace period, with `nebula backup restore --with-deleted`"
@@ -52,10 +54,10 @@ def _limit(configs: Configs, name: str) -> float:
     return value if applies and value >= lowest else math.inf
 
 
-def _describe(name: str, value: str, expiring: str) -> str:
+def _describe(name: str, value: str, condition: str) -> str:
     match name:
         case "retention.ms":
-            return f"This deletes records older than {in_words(name, value) or f'{value} ms'}{expiring}."
+            return f"This deletes records older than {in_words(name, value) or f'{value} ms'}{condition}."
         case "retention.bytes":
             size = in_words(name, value) or f"{value} bytes"
             return f"This deletes the oldest records of each partition that exceeds {size}."
@@ -70,20 +72,34 @@ def _describe(name: str, value: str, expiring: str) -> str:
 
 def _when_expired_records_go(configs: Configs) -> str:
     held = ", unless an active group holds it back" if _protected_bytes(configs) else ""
-    return f"A record is deleted once all records of its segment have been stored for that long{held}"
+    return f"A record is deleted once all records of its segment have been stored for that long{held}."
 
 
 def starts_compaction(before: Configs, after: Configs) -> bool:
     return _limit(after, "min.compaction.lag.ms") < _limit(before, "min.compaction.lag.ms") == math.inf
 
 
-def _other_deletions(before: Configs, after: Configs, keyless: str) -> Iterator[str]:
+def tightens_retention(before: Configs, after: Configs) -> bool:
+    """Whether retention, as opposed to compaction, deletes more records after a change."""
+    is_lowered = any(DEFINITIONS[name].deletes == "delete" for name in lowered_limits(before, after))
+    return is_lowered or _holds_back_less(before, after) or _starts_deleting_consumed(before, after)
+
+
+def _holds_back_less(before: Configs, after: Configs) -> bool:
     old_idle, new_idle = (int(effective_config(each, "nebula.retention.group.idle.ms")) for each in (before, after))
-    if _protected_bytes(after) < _protected_bytes(before) or new_idle < old_idle:
+    return _protected_bytes(after) < _protected_bytes(before) or new_idle < old_idle
+
+
+def _starts_deleting_consumed(before: Configs, after: Configs) -> bool:
+    return _is_on(after, "nebula.retention.consumed") and not _is_on(before, "nebula.retention.consumed")
+
+
+def _other_deletions(before: Configs, after: Configs, keyless: str) -> Iterator[str]:
+    if _holds_back_less(before, after):
         yield "This deletes expired records that are kept only because a group has not consumed them."
     if starts_compaction(before, after):
         yield f"It also deletes all records without a key{keyless and f': {keyless}'}."
-    if _is_on(after, "nebula.retention.consumed") and not _is_on(before, "nebula.retention.consumed"):
+    if _starts_deleting_consumed(before, after):
         yield "This deletes records as soon as all consumer groups of the topic have consumed them."
     if _is_on(before, "remote.storage.enable") and not _is_on(after, "remote.storage.enable"):
         yield "This deletes the records that are only in the bucket."

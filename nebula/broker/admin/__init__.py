@@ -13,6 +13,7 @@ A caller reaches one node only, which takes the cluster's state from `nebula.bro
 - `failures`: the dead letters and waiting retries of groups. `jobs`: lists and steers single jobs.
 - `actions`, `record_actions`, `acl_actions`, `node_actions`, `transaction_actions`: state-changing actions.
 - `plans`, `node_plans`: the previews that the actions share with the CLI.
+- `retention_preview`: asks the leaders what other retention limits would delete.
 - `group_resets`: resets a group. `user_clients`: runs the client's core as a user, for all actions.
 - `in_process`, `relay`: the transport of such a core, also for the HTTP API.
 - `leader_calls`: reads from coordinators and leaders.

@@ -12,7 +12,7 @@ from nebula.broker.admin.tables import BadRequest
 from nebula.broker.calls.declaration import CALL_NUMBER, LEADER_TERM, READ_ONLY, ReceiverChecks, peer_call
 from nebula.broker.tiers.partition import PartitionTierStatus
 from nebula.cluster.access.acls import Rule
-from nebula.levels import JOB_KEYS, RELAYED_REQUESTS
+from nebula.levels import JOB_KEYS, RELAYED_REQUESTS, RETENTION_PREVIEW
 from nebula.model import NotLeading, Offset
 from nebula.records.job_selection import JobSelection, ListedState, UnkeyedSelection, WaitingState
 from nebula.storage import CorruptLog, NotLocal
@@ -164,6 +164,19 @@ def count_job_keys(query: JobQuery, part: JobPart, start: int, seconds: float, /
 @peer_call("discard_jobs", LEADER_TERM, NotHere, NotLeading, since=JOB_KEYS)
 def discard_jobs(request: PartitionDiscard, execute: bool, /) -> DiscardStep:
     """Count or discard the first selected jobs that wait in a queue's partition, which the receiver leads."""
+
+
+PartitionOffsets = list[tuple[int, Offset]]
+
+
+@peer_call("retention_arrivals", READ_ONLY, since=RETENTION_PREVIEW, timeout_s=1.0)
+def find_arrivals(topic: str, configs: dict[str, str], /) -> PartitionOffsets:
+    """The offsets before which the receiver's replicas have had the records for longer than the configs allow."""
+
+
+@peer_call("retention_starts", READ_ONLY, since=RETENTION_PREVIEW, timeout_s=2.0)
+def find_starts(topic: str, configs: dict[str, str], arrivals: PartitionOffsets, /) -> PartitionOffsets:
+    """The log starts that a retention check with these configs would give the partitions that the receiver leads."""
 
 
 @peer_call("relay", ReceiverChecks("the producer's epoch and sequence number"), timeout_s=5.0)

@@ -10,14 +10,16 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple, Protocol, TypeVar
+from urllib.parse import urlencode
 
 from nebula.client.core.administration.authorized_operations import require_on_group, require_on_topic
 from nebula.client.core.administration.groups import GroupReset
 from nebula.client.core.administration.record_counts import RecordCount, count_older, count_records
 from nebula.client.core.client import Core
 from nebula.client.core.consuming.starts import Start
-from nebula.cluster.config_deletions import Configs, deletion_warning, lowered_limits, starts_compaction
-from nebula.cluster.configs import DELETION_PROTECTION, RETENTION_MS, effective_config
+from nebula.cluster.cleaning import RetentionConfig
+from nebula.cluster.config_deletions import Configs, deletion_warning, starts_compaction, tightens_retention
+from nebula.cluster.configs import DELETION_PROTECTION, effective_config
 from nebula.errors.client import ClientError, InvalidGroup, InvalidRequest, TopicProtected
 from nebula.errors.words import format_count
 from nebula.model import Offset, TopicPartition
@@ -30,6 +32,8 @@ Apply = Callable[[float], Coroutine[Any, Any, object]]
 SCHEMAS_WARNING = "This deletes all schemas of the registry. Records that use them can then no longer be decoded."
 RETRY_COUNT_S = 3.0
 """The time for counting the retries of a topic's jobs. A coordinator that is down must not prevent a deletion."""
+RETENTION_PREVIEW_S = 4.0
+"""The time for asking the leaders what a retention check would delete."""
 
 
 class Applicable(Protocol):
@@ -152,12 +156,25 @@ async def warn_of_config_change(
 ) -> str | None:
     """The `deletion_warning` for a topic, with the numbers of the records that it concerns."""
     cluster, expiring, keyless = core.cluster, "", ""
-    if RETENTION_MS in lowered_limits(before, after):
-        until_ms = cluster.environment.wall_ms() - int(effective_config(after, RETENTION_MS))
-        expiring = (await count_older(cluster, topic, until_ms, deadline)).describe()
+    if tightens_retention(before, after):
+        expiring = (await _count_expiring(topic, after, core, deadline)).describe()
     if starts_compaction(before, after):
         keyless = (await count_records(cluster, topic, deadline, is_counted=lambda each: each.key is None)).describe()
     return deletion_warning(before, after, topic, keeps_unread, expiring, keyless)
+
+
+async def _count_expiring(topic: str, configs: Configs, core: Core, deadline: float) -> RecordCount:
+    """Count the records that a retention check with these configs would delete now, as the leaders decide it.
+    If they do not say, the result is an upper bound."""
+    cluster, starts, policy = core.cluster, None, RetentionConfig.of(configs)
+    with suppress(ClientError):
+        path = f"retention/{topic}/{urlencode(configs)}"
+        starts = await core.admin.report(path, min(deadline, core.loop.now + RETENTION_PREVIEW_S), topic=topic)
+    if isinstance(starts, list):
+        return await count_records(cluster, topic, deadline, dict(starts))
+    if policy.bytes >= 0 or policy.segments > 0 or policy.consumed or policy.ms < 0:
+        return RecordCount((await count_records(cluster, topic, deadline)).number)
+    return RecordCount((await count_older(cluster, topic, cluster.environment.wall_ms() - policy.ms, deadline)).number)
 
 
 def warn_of_more_partitions(configs: Configs) -> str:

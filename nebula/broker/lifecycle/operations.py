@@ -28,7 +28,8 @@ class ReportAcl(Enum):
     DESCRIBE_CLUSTER = Operation.DESCRIBE, Resource.CLUSTER
     ALTER_CLUSTER = Operation.ALTER, Resource.CLUSTER
     DESCRIBE_TOPIC = Operation.DESCRIBE, Resource.TOPIC
-    """The permission on the topic whose name begins the argument."""
+    ALTER_TOPIC_CONFIGS = Operation.ALTER_CONFIGS, Resource.TOPIC
+    """These two are permissions on the topic whose name begins the argument."""
     BY_CONTENT = "The report has only what its reader may see."
 
 

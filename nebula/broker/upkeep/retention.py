@@ -7,7 +7,7 @@ found in their latest check.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from itertools import islice
 from typing import NamedTuple, Protocol
 
@@ -29,6 +29,7 @@ from nebula.cluster.cleaning import (
     NeededOffsets,
     RetentionConfig,
     SegmentSummaries,
+    SegmentSummary,
     count_arrived,
     count_expired,
     new_start,
@@ -127,14 +128,9 @@ class RetentionRounds:
 
     async def _round(self) -> None:
         topics = TimedPace(Turns(self._clock)).through(self._state().topics.topics.values(), 10)
-        policies = {topic.name: RetentionConfig.of(topic.configs) async for topic in topics}
+        policies = {topic.name: policy_of(topic, topic.configs) async for topic in topics}
         by_id = self._state().topics.by_id
         local = {by_id[each].name: local_retention(by_id[each].configs) for each in self._state().tiered & by_id.keys()}
-        for name in COORDINATED & policies.keys():  # the coordinators decide what expires in these topics
-            policies[name] = policies[name]._replace(delete=False)
-        for name, topic in self._state().topics.topics.items():
-            if MIRROR in topic.own and name in policies:  # its log start follows the source's
-                policies[name] = policies[name]._replace(delete=False)
         consumed, found = await self._consumed(self._question(policies)), RoundResult()
         async for replica in visit_slowly(self._replicas.by_name.values(), self._clock, CHECK_US):
             if (tp := replica.tp) is not None and (policy := policies.get(tp.topic)) and self._replicas.has(replica):
@@ -159,45 +155,108 @@ class RetentionRounds:
         found: RoundResult,
     ) -> None:
         """Apply retention to one replica. `local` is the topic's local retention, if it uses tiered storage."""
-        log, now_ms, high = replica.log, self._clock.wall_ms() - self._clock.doubt_ms(), replica.high_watermark
-        slow_ms = max(0, self._clock.wall_ms() - int(self._clock.wall_s() * 1000))
-        pieces = _roll_if_due(replica, local or policy, now_ms, slow_ms)
-        count = count_expired(pieces, now_ms, policy)
-        count = count_arrived(count, log.ages.arrival_ms, now_ms - policy.ms - slow_ms)
-        arrived = min(high, pieces[count].base)
-        if count:
-            found.arrivals.append(Arrival(replica.group, policy.ms, arrived))
-        cold = replica.tier.summaries() if replica.tier is not None else None
-        cold = cold if replica.has_cold_records else []
-        if replica.serving and cold is not None:
-            segments = SegmentSummaries.of([*cold, *pieces] if cold else pieces)
-            arrived = max(arrived, groups.arrived(replica.group, policy.ms))
-            self._trim(replica, segments, policy, groups, now_ms, arrived, found)
-        if replica.serving and replica.tier is not None and local is not None:
-            # A timestamp in the future must not keep a file on the disk.
-            aged = [
-                piece._replace(newest_ms=log.ages.modified_ms(number) + slow_ms) if piece.newest_ms > now_ms else piece
-                for number, piece in enumerate(pieces)
-            ]
-            replica.tier.release_local(new_start(aged, high, now_ms, local, NeededOffsets(True)))
-        self._cleaner.move(replica)
-
-    def _trim(
-        self,
-        replica: Replica,
-        segments: SegmentSummaries,
-        policy: RetentionConfig,
-        groups: GroupNeeds,
-        now_ms: int,
-        arrived: Offset,
-        found: RoundResult,
-    ) -> None:
-        """Move a leader's log start, and note the expired records that stay."""
-        tp, high = replica.tp, replica.high_watermark
+        tp = replica.tp
         if tp is None or (topic := self._state().topics.topics.get(tp.topic)) is None:
             return
+        check = ReplicaCheck(replica, tp, topic, policy, self._clock)
+        if check.is_roll_due(local or policy) and replica.roll():
+            check = ReplicaCheck(replica, tp, topic, policy, self._clock)
+        if (arrived := check.arrived()) > check.pieces[0].base:
+            found.arrivals.append(Arrival(replica.group, policy.ms, arrived))
+        if replica.serving and (plan := check.plan(groups, max(arrived, groups.arrived(replica.group, policy.ms)))):
+            if plan.start > replica.log_start:
+                self.deleted_jobs.add(tp, replica.log_start, plan.start, groups.queues(tp))
+                replica.follow_start(plan.start)
+            self._note_hold(check, plan, groups, found)
+        if replica.serving and replica.tier is not None and local is not None:
+            replica.tier.release_local(check.local_start(local))
+        self._cleaner.move(replica)
+
+    def _note_hold(self, check: ReplicaCheck, plan: RetentionPlan, groups: GroupNeeds, found: RoundResult) -> None:
+        """Note the expired records that stay."""
+        replica, tp, policy, segments, needs = check.replica, check.tp, check.policy, plan.segments, plan.needs
+        if plan.start >= (expired_end := segments[plan.expired].base):
+            return
+        if not needs.known:
+            if replica.group in self._latest.holds:
+                found.holds[replica.group] = self._latest.holds[replica.group]
+            return
+        is_live = needs.live is not None and _next_record(replica, needs.live, expired_end) < expired_end
+        reason: HoldReason = "active_group" if is_live or not policy.by_default else "idle_group"
+        if reason == "idle_group" and (plan.keeps_letters or needs.every is None):
+            reason = "dead_letters" if plan.keeps_letters else "no_group"
+        hold = RetentionHold(
+            reason=reason,
+            group=groups.slowest(policy.idle_ms, tp, reason == "active_group") if reason in GROUP_REASONS else "",
+            age_ms=policy.ms,
+            bytes=sum(segments.sizes[segments.count_before(plan.start) : plan.expired]),
+            bytes_per_day=sum(segments.sizes[plan.expired :]) * TIME_UNITS_MS["d"] // max(1, policy.ms),
+        )
+        found.holds[replica.group] = tp.topic, hold
+
+
+def policy_of(topic: Topic, configs: Mapping[str, str]) -> RetentionConfig:
+    """The retention of a topic that has these configs."""
+    policy = RetentionConfig.of(configs)
+    # The coordinators decide what expires in their topics, and a mirror's log start follows its source's.
+    return policy._replace(delete=False) if topic.name in COORDINATED or MIRROR in topic.own else policy
+
+
+class RetentionPlan(NamedTuple):
+    """The decision of a partition's leader."""
+
+    start: Offset
+    segments: SegmentSummaries
+    """The segments of the partition, including those that are only in the bucket."""
+    expired: int
+    """How many of them are beyond the age limit."""
+    needs: NeededOffsets
+    keeps_letters: bool
+
+
+class ReplicaCheck:
+    """Applies the rules to one replica as it is now. It changes nothing, so that previews can use it too."""
+
+    def __init__(
+        self, replica: Replica, tp: TopicPartition, topic: Topic, policy: RetentionConfig, clock: NodeClock
+    ) -> None:
+        self.replica, self.tp, self._topic, self.policy = replica, tp, topic, policy
+        self._now_ms = clock.wall_ms() - clock.doubt_ms()
+        self._slow_ms = max(0, clock.wall_ms() - int(clock.wall_s() * 1000))
+        self.pieces = pieces_of(replica, slow_ms=self._slow_ms)
+
+    def is_roll_due(self, policy: RetentionConfig) -> bool:
+        """Whether the active segment is too old."""
+        replica, pieces, now_ms = self.replica, self.pieces, self._now_ms
+        facts = pieces[-1], replica.log.ages.active_ms(), replica.log.log_start, replica.high_watermark, now_ms, policy
+        if not wants_roll(*facts):  # this needs no system call
+            return False
+        opened_ms = replica.log.ages.arrival_ms(len(pieces) - 2) + self._slow_ms if len(pieces) > 1 else 0
+        return opened_ms > now_ms + MAX_FUTURE_MS or wants_roll(*facts, min(now_ms, opened_ms))
+
+    def assume_roll(self) -> None:
+        """Continue as if the active segment had been rolled."""
+        end = self.pieces[-1].end
+        self.pieces = SegmentSummaries.of([*self.pieces, SegmentSummary(end, end, 0, -1)])
+
+    def arrived(self) -> Offset:
+        """The offset before which this replica has had the records for longer than the age limit."""
+        count = count_expired(self.pieces, self._now_ms, self.policy)
+        count = count_arrived(count, self.replica.log.ages.arrival_ms, self._now_ms - self.policy.ms - self._slow_ms)
+        return min(self.replica.high_watermark, self.pieces[count].base)
+
+    def plan(self, groups: GroupNeeds, arrived: Offset) -> RetentionPlan | None:
+        """Decide where a leader's log shall begin. None while the content of the bucket is unknown.
+
+        :param arrived: the largest result of `arrived` among the replicas.
+        """
+        replica, tp, topic, policy, high = self.replica, self.tp, self._topic, self.policy, self.replica.high_watermark
+        cold = replica.tier.summaries() if replica.tier is not None else None
+        if (cold := cold if replica.has_cold_records else []) is None:
+            return None
+        segments = SegmentSummaries.of([*cold, *self.pieces] if cold else self.pieces)
         needs = groups.needs(policy.idle_ms, tp)
-        expired = count_expired(segments, now_ms, policy, min(arrived, high))
+        expired = count_expired(segments, self._now_ms, policy, min(arrived, high))
         expired_end = segments[expired].base
         if topic.retries is not None and all(each.group != topic.retries.group for each in groups.queues(tp)):
             begins = topic.retries.start_of(tp.partition)  # earlier retries were discarded with their group
@@ -209,39 +268,18 @@ class RetentionRounds:
             keeps_letters = _has_letters(replica, topic, deleted_end)
             if needs.every is not None and not (keeps_letters and policy.consumed):
                 needs = needs._replace(every=0 if keeps_letters else finished)
-        start = new_start(segments, high, now_ms, policy, needs, arrived)
-        if start > replica.log_start:
-            self.deleted_jobs.add(tp, replica.log_start, start, groups.queues(tp))
-            replica.follow_start(start)
-        if (start := max(start, replica.log_start)) >= expired_end:
-            return
-        if not needs.known:
-            if replica.group in self._latest.holds:
-                found.holds[replica.group] = self._latest.holds[replica.group]
-            return
-        is_live = needs.live is not None and _next_record(replica, needs.live, expired_end) < expired_end
-        reason: HoldReason = "active_group" if is_live or not policy.by_default else "idle_group"
-        if reason == "idle_group" and (keeps_letters or needs.every is None):
-            reason = "dead_letters" if keeps_letters else "no_group"
-        hold = RetentionHold(
-            reason=reason,
-            group=groups.slowest(policy.idle_ms, tp, reason == "active_group") if reason in GROUP_REASONS else "",
-            age_ms=policy.ms,
-            bytes=sum(segments.sizes[segments.count_before(start) : expired]),
-            bytes_per_day=sum(segments.sizes[expired:]) * TIME_UNITS_MS["d"] // max(1, policy.ms),
-        )
-        found.holds[replica.group] = tp.topic, hold
+        start = max(replica.log_start, new_start(segments, high, self._now_ms, policy, needs, arrived))
+        return RetentionPlan(start, segments, expired, needs, keeps_letters)
 
-
-def _roll_if_due(replica: Replica, policy: RetentionConfig, now_ms: int, slow_ms: int) -> SegmentSummaries:
-    """Roll the active segment if it is too old, and return the log's segments."""
-    log, pieces = replica.log, pieces_of(replica, slow_ms=slow_ms)
-    facts = pieces[-1], log.ages.active_ms(), log.log_start, replica.high_watermark, now_ms, policy
-    if not wants_roll(*facts):  # this needs no system call
-        return pieces
-    opened_ms = log.ages.arrival_ms(len(pieces) - 2) + slow_ms if len(pieces) > 1 else 0
-    is_due = opened_ms > now_ms + MAX_FUTURE_MS or wants_roll(*facts, min(now_ms, opened_ms))
-    return pieces_of(replica, slow_ms=slow_ms) if is_due and replica.roll() else pieces
+    def local_start(self, local: RetentionConfig) -> Offset:
+        """The offset before which a tiered topic's files may be deleted, by its local retention."""
+        ages, now_ms = self.replica.log.ages, self._now_ms
+        # A timestamp in the future must not keep a file on the disk.
+        aged = [
+            piece._replace(newest_ms=ages.modified_ms(number) + self._slow_ms) if piece.newest_ms > now_ms else piece
+            for number, piece in enumerate(self.pieces)
+        ]
+        return new_start(aged, self.replica.high_watermark, now_ms, local, NeededOffsets(True))
 
 
 def _next_record(replica: Replica, offset: Offset, limit: Offset) -> Offset:

@@ -7,6 +7,7 @@ from unittest import mock
 
 from nebula.broker.admin.tables import BadRequest
 from nebula.client.core.administration import record_counts
+from nebula.client.core.administration.authorized_operations import require_on_topic
 from nebula.client.core.membership.commits import CommittedOffset
 from nebula.cluster.access.acls import AddRules, Operation, Pattern, Resource
 from nebula.errors import NotLeader, RecordRefused, RecordTooLarge, TopicProtected
@@ -14,7 +15,18 @@ from nebula.model import TopicPartition
 from nebula.records.committed_progress import metadata_of
 from nebula.records.schedules import schedule_topic
 from tests.broker.admin.test_console import ConsoleCase
-from tests.broker.http.nodes import ROOT, SECURED, InterceptedCalls, acl, append, end_transaction, finish, stored
+from tests.broker.http.nodes import (
+    ALICE,
+    ROOT,
+    SECURED,
+    InterceptedCalls,
+    acl,
+    allow_all_but,
+    append,
+    end_transaction,
+    finish,
+    stored,
+)
 
 TIER = "quick"
 TWO_DAYS_MS = 2 * 86_400_000
@@ -104,7 +116,7 @@ class EffectTests(ConsoleCase):
         self.node.step_on(2)
         self.assertIn("its 2 records would", self.act("topic-delete", topic="orders", preview=True)["text"])
         self.assertIn(
-            ": 1 record so far",
+            "would delete at most 1 record.",
             self.act("topic-configure", topic="orders", configs={"retention.ms": "1d"}, preview=True)["warning"],
         )
         for to, offset in ({"0": 0}, 2), (1, 2), (1 << 39, 4), ("earliest", 2):
@@ -200,11 +212,28 @@ class EffectTests(ConsoleCase):
         append(self.node, "orders", b"new", key=b"k", time_ms=TWO_DAYS_MS)
         for configs, expected in (
             ({"cleanup.policy": "compact"}, "all records without a key: 3 records."),
-            ({"retention.ms": "1d"}, "older than 1 day: 5 records so far. A record is deleted once all records of its"),
+            ({"retention.ms": "1d"}, "retention would delete at most 5 records. A record is deleted once all records"),
         ):
             self.assertIn(
                 expected, self.act("topic-configure", topic="orders", configs=configs, preview=True)["warning"]
             )
+
+    def test_a_refusal_names_the_acl_that_denies(self):
+        """If this failed, a user whom an ACL denies would be advised to get one that allows."""
+        self.me = ALICE
+        for action, body, permission in (
+            ("topic-delete", {"topic": "orders"}, "delete topic orders"),
+            ("group-reset", {"group": "g", "topic": "orders", "to": 0}, "read topic orders"),
+            ("group-delete", {"group": "g"}, "delete group g"),
+            ("publish", {"topic": "orders", "value": "v"}, "write topic orders"),
+        ):
+            allow_all_but(self.node, permission)
+            self.assertIn(f"remove this ACL: alice may not {permission}", str(self.refused(action, **body)))
+        allow_all_but(self.node, "read topic orders")
+        reading = self.console.clients.run(
+            ALICE, lambda core, end: require_on_topic(core.cluster, "READ", "orders", end)
+        )
+        self.assertIn("remove this ACL", str(self.assertRaises(BadRequest, finish, self.node, reading)))
 
     def test_a_refused_number_of_partitions_has_its_reason(self):
         """If this failed, a dialog would refer to a reason that it does not show."""
@@ -292,9 +321,9 @@ class EffectTests(ConsoleCase):
             unset = self.act("topic-configure", topic="orders", configs={"retention.ms": None}, preview=True)
             return unset["warning"] + self.act("topic-delete", topic="orders", preview=True)["text"]
 
-        self.assertRegex(previews(), "1 second: 4 records so far.* its 4 records")
+        self.assertRegex(previews(), "1 second.* at most 4 records.* its 4 records")
         self.patch(record_counts, "list_offsets", mock.AsyncMock(side_effect=NotLeader()))
-        self.assertRegex(previews(), "1 second: an unknown number.* and an unknown number of records")
+        self.assertRegex(previews(), "would delete an unknown number.* and an unknown number of records")
 
     def test_a_reset_moves_only_the_named_partitions(self):
         """If this failed, a group would skip or repeat the records of a partition that was not named."""

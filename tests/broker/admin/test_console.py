@@ -594,7 +594,7 @@ class ActionTests(ConsoleCase):
             configs_by_name = {name.replace("_", "."): value for name, value in configs.items()}
             return self.act("topic-configure", topic="orders", configs=configs_by_name, preview=True)["warning"] or ""
 
-        self.assertIn("deletes records older than 1 second: 1 record so far", warning(retention_ms="1s"))
+        self.assertIn("1 second. Right now, retention would delete at most 1 record", warning(retention_ms="1s"))
         self.assertIn("have consumed them", warning(nebula_retention_consumed="true"))
         self.assertIn("has not consumed them", warning(nebula_retention_groups="false"))
         self.assertIn("oldest segments", warning(nebula_retention_segments=2))

@@ -227,6 +227,34 @@ class PreviewTests(SynchronousTestCase):
             self.assertRegex(self.confirm("topic-delete", list, topic=topic), f"its {count} records?( and| would)")
             self.assertRaises(ClientError, self.client.describe_topic, topic)
 
+    def test_a_retention_preview_counts_what_the_next_check_deletes(self):
+        """If this failed, a preview would count expired records that share a segment with newer ones, that have just
+        arrived, or that a group holds back."""
+        broker = self.enterContext(ConsoleBroker(3, offsets_partitions=3))
+        self.broker, self.client, self.producer = broker, broker.client(), broker.client(transactional_id="writer")
+        cases = {"old": 1, "mixed": 0, "backfilled": 0, "held": 0, "half": None, "segments": None}
+        for seed, topic in enumerate(cases):
+            self.client.create_topic(topic, 1, configs={"segment.ms": 86_400_000} if cases[topic] is None else {})
+            if topic != "backfilled":
+                self.write(topic, random.Random(seed))
+        self.client.reset_group("reader", "held", 0)
+        broker.advance(timedelta(days=2))
+        for topic in "mixed", "half", "segments":
+            self.write(topic, random.Random(7))
+        self.client.publish("backfilled", None, "late", timestamp_ms=1_000_000_000_000)
+        before, counts = {topic: self.offsets(topic) for topic in cases}, {}
+        for topic, share in cases.items():
+            name, value = ("nebula.retention.segments", 1) if topic == "segments" else ("retention.ms", "1d")
+            warning = broker.act("topic-configure", topic=topic, configs={name: value}, preview=True)["warning"]
+            counts[topic] = int(re.search(r"retention would delete (\d+) record", warning)[1])
+            self.assertIn(warning, nebula("topic", "alter", topic, "-c", f"{name}={value}", "-b", broker.bootstrap).err)
+            expected = range(1, len(before[topic])) if share is None else [share * len(before[topic])]
+            self.assertIn(counts[topic], expected, topic)
+            broker.act("topic-configure", topic=topic, configs={name: value})
+        broker.advance(timedelta(minutes=6))
+        kept = {topic: before[topic][counts[topic] :] for topic in cases}
+        eventually("the deletions", lambda: {topic: self.offsets(topic) for topic in cases} == kept)
+
     def command(self, line):
         """The number of records in a dry run's message. The command with --yes must print the same number."""
         texts = [nebula(*f"{line}{yes}".split(), "-b", self.broker.bootstrap).err for yes in ("", " --yes")]

@@ -39,7 +39,7 @@ from nebula.broker.kafka.apis.config_tunnel import (
     JOBS_PATH,
     OPERATION_PREFIX,
     REPORT_PREFIX,
-    TOPIC_REPORT_PREFIX,
+    TOPIC_REPORT_PREFIXES,
     execute_operation,
     report_rows,
 )
@@ -127,7 +127,7 @@ class ConfigApi:
                 if not body.get("include_documentation"):
                     config["documentation"] = None
             if kind in (RESOURCE_BROKER, RESOURCE_TOPIC):
-                prefix = REPORT_PREFIX if kind == RESOURCE_BROKER else TOPIC_REPORT_PREFIX
+                prefix = REPORT_PREFIX if kind == RESOURCE_BROKER else TOPIC_REPORT_PREFIXES
                 configs += await report_rows(self.operations, [key for key in keys if key.startswith(prefix)], caller)
             elif kind == RESOURCE_GROUP:
                 configs += await report_rows(

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
+from nebula.broker.admin.retention_preview import RetentionPreview
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.calls import find_consumed_offsets
 from nebula.broker.coordinators.consumed_offsets import ConsumedRounds
@@ -11,6 +12,7 @@ from nebula.broker.disk.data_directory import DataDirectory
 from nebula.broker.health.problems import HealthProblem
 from nebula.broker.kafka.host import ServiceHost
 from nebula.broker.lifecycle.components.environment import NodeEnvironment
+from nebula.broker.lifecycle.operations import AdminOperation, AdminReport, ReportAcl
 from nebula.broker.lifecycle.service import NodeService
 from nebula.broker.network.peers import Peers
 from nebula.broker.process.counters import Sample
@@ -45,9 +47,14 @@ class UpkeepService(NodeService):
             queued_files=lambda: data.background.queued,
             memory=broker.memory,
         )
+        self._preview = RetentionPreview(view, host.replicas, self._calls, env.clock, self._consumed.ask)
 
     def serve_peers(self) -> None:
         find_consumed_offsets.serve(self._calls, self._consumed.here)
+        self._preview.serve_peers()
+
+    def operations(self) -> Iterator[AdminOperation]:
+        yield AdminReport("retention/", ReportAcl.ALTER_TOPIC_CONFIGS, self._preview.report)
 
     def tick(self) -> None:
         if self._view.caught_up:

@@ -157,7 +157,7 @@ class RestrictionTests(BrowserTestCase):
         tab.page.get_by_role("link", name="Configs").click()
         tab.press("retention.ms")
         tab.page.get_by_label("Value").fill("1d")
-        tab.wait_for("0 records so far")
+        tab.wait_for("retention would delete 0 records")
         tab.check_view("prefix-config")
         tab.press("Change")
         tab.wait_for("override")
