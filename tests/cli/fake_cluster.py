@@ -108,6 +108,9 @@ class FakeTopicCalls(FakeCluster):
 
     add_partitions = alter_configs
 
+    async def report(self, _path, _deadline, topic):
+        return None
+
 
 class FakeGroupCalls(FakeCluster):
     """The calls of `core.groups` that plans make."""
@@ -141,6 +144,7 @@ class FakeClient:
     def __init__(self, responses):
         self.responses, self.changes = responses, []
         self._core = SimpleNamespace(admin=FakeTopicCalls(self), groups=FakeGroupCalls(self), cluster=FakeCluster(self))
+        self._core.loop = SimpleNamespace(now=0.0)
 
     def _call(self, begin, _timeout):
         return at_once(begin(0.0))

@@ -7,7 +7,7 @@ import sys
 from nebula.cli import context_files
 from nebula.cli.advice import verbatim
 from nebula.errors.client import InvalidRequest
-from nebula.errors.permissions import denial_message
+from nebula.errors.permissions import TO_ALLOW, denial_message
 from tests.cli.fake_cluster import ADDRESS, FakeClusterCase, partition
 from tests.cli.running import nebula
 from tests.support import ROOT
@@ -62,9 +62,7 @@ class AdviceTests(FakeClusterCase):
         self.add_contexts("prod", "oncall")
         text = denial_message("oncall", "READ", "GROUP", "g")
         self.assertEqual(self.advised(text, "-b", "oncall"), text)
-        self.assertIn(
-            f"an administrator can run: nebula acl add -b {ADDRESS} oncall", self.advised(text, "-b", ADDRESS)
-        )
+        self.assertIn(f"{TO_ALLOW} nebula acl add -b {ADDRESS} oncall", self.advised(text, "-b", ADDRESS))
 
     def test_a_users_text_stays_as_it_is(self):
         """If this failed, the text of a handler's exception would be changed."""

@@ -57,9 +57,10 @@ class AlterTests(NodeCase):
         self.client.alter_topic_configs("capped-dead", {"nebula.retention.group.bytes": 1 << 30})
         self.expect(0, "topic alter orders-dead --unset retention.ms", without=["warning"])
         self.expect(1, "topic alter orders --unset retention.ms", "7 days once every group of the topic has finished")
-        self.expect(1, "topic alter capped-dead --unset retention.ms", "older than 7 days: 0 records so far.", REFUSED)
+        warning = "older than 7 days. Right now, retention would delete"
+        self.expect(1, "topic alter capped-dead --unset retention.ms", warning, REFUSED)
         self.patch(ClusterAccess, "level", lambda _access: 0)
-        self.expect(1, "topic alter kafka-dead --unset retention.ms", "older than 7 days: 0 records so far.", REFUSED)
+        self.expect(1, "topic alter kafka-dead --unset retention.ms", warning, REFUSED)
 
     def test_more_partitions_for_keys(self):
         """If this failed, tombstones would miss their keys' values, or a key's records lose their order, unasked."""

@@ -75,4 +75,4 @@ class ResendTests(ResendCase):
         self.world.topic("retry.g")
         self.append(b"job", topic="dead", headers=[("dead.topic", b"stars"), ("dead.group", b"g")])
         self.always(apis.PRODUCE, produced(errors.TOPIC_AUTHORIZATION_FAILED, "retry.g"))
-        self.fails(NotAuthorised, self.resend(group="g"), "an administrator can run: nebula acl add bob read group g.")
+        self.fails(NotAuthorised, self.resend(group="g"), "can allow it with: nebula acl add bob read group g.")
