@@ -114,6 +114,21 @@ class DialogTests(BrowserTestCase):
         self.assertEqual((self.page.evaluate("document.activeElement.textContent"), len(held)), ("Change", 1))
         self.tab.check_view("compaction")
 
+    def test_a_long_action(self):
+        """If this failed, a dialog would seem to hang while its action runs."""
+        self.tab.go("#/topics?create=1")
+        self.page.get_by_label("Name", exact=True).fill("slow")
+        self.tab.wait_for("slow would be created")
+        held = []
+        self.page.route("**/api/actions/*", lambda route: held.append(route))
+        self.keys.press("Enter")
+        self.page.get_by_role("progressbar", name="Working…").wait_for()
+        self.assertRegex(self.page.locator("dialog").inner_text(), r"Working…\s+\d+ s")
+        self.tab.check_view("long-action")
+        held[0].continue_()
+        self.wait_until_closed()
+        self.assertIn("slow", self.client.topics())
+
     def test_a_selection_that_ends_outside(self):
         """If this failed, selecting a field's text with the mouse could close the dialog, and lose the text."""
         self.tab.go("#/topics?create=1")
