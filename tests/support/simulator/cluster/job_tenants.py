@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from nebula.broker.coordinators.calls import allocate_tenant_tickets
+from nebula.client.core.shares.session import WORK_S
 from nebula.wire.queue_restrictions import FAIR_KEYS, MAX_RUNNING_PER_KEY
 from tests.support.simulator.cluster.faults import heal
 from tests.support.simulator.cluster.job_limits import most_running
@@ -63,10 +64,12 @@ class TenantCluster(JobCluster):
         """Publish a flood of ten seconds or more, and quiet tenants' jobs behind it."""
         self.tenants = ("flood",)
         self.send(QUEUE, ["healthy"] * 200 * sum(each.concurrency for each in self.workers), 0.05)
+        # A loop runs the rest of its fetch, and then the next fetch in the order of the offsets.
+        turn_s = 2 * WORK_S if any(isinstance(each, LoopWorker) for each in self.workers) else TURN_S
         for number in range(4):
             self.tenants = (f"quiet{number}",)
             self.send(QUEUE, ["short"])
-            self.run_for(TURN_S)
+            self.run_for(turn_s)
             if not self.runs_of(job := list(self.jobs)[-1]):
                 self.fail(f"{job} waits behind another tenant's jobs")
 
