@@ -1,7 +1,7 @@
 // @ts-check
 /** The parts that all pages are made of. */
 
-import { html, useEffect, useRef, useState } from "./vendor/preact.js";
+import { html, render, useEffect, useLayoutEffect, useRef, useState } from "./vendor/preact.js";
 import { ask, api, useRoute } from "./route.js";
 import { act, useWatch } from "./store.js";
 import { count, plural, quoted } from "./format.js";
@@ -172,8 +172,19 @@ export const TopicTabs = ({ at }) => html`<${Tabs} label="Views of topics" at=${
 /** A checkbox. @param {{on: boolean, change: (on: boolean) => void, children?: any}} props */
 export const Choice = ({ on, change, children }) => html`<label class="row" style="flex-wrap:nowrap"><input type="checkbox" style="min-height:0" checked=${on} onChange=${(e) => change(e.target.checked)} />${children}</label>`;
 
-/** A window over the page. Esc closes it. @param {{title: any, close: () => void, children?: any}} props */
-export function Window({ title, close, children }) {
+/**
+ * A window over the page. Esc closes it. It is rendered outside the page, whose updates move elements: a moved dialog is no longer modal.
+ * @param {{title: any, close: () => void, children?: any}} props
+ */
+export function Window(props) {
+  const [root] = useState(() => document.body.appendChild(document.createElement("div")));
+  useLayoutEffect(() => () => (render(null, root), root.remove()), []);
+  useLayoutEffect(() => render(html`<${Dialog} ...${props} />`, root));
+  return null;
+}
+
+/** @param {{title: any, close: () => void, children?: any}} props */
+function Dialog({ title, close, children }) {
   const box = useRef(null);
   const pressed = useRef(null); // a selection of text that ends outside is a click on the backdrop too
   useEffect(() => {
@@ -253,7 +264,7 @@ export function Ask({ title, name, body, press, grave, stays, eager, close, done
       ${seen.command && html`<${Command} text=${seen.command} />`}`}
     <div class="row"><button ref=${button} class=${grave || seen?.warning ? "grave" : "main"} disabled=${busy || !body || !!error} aria-disabled=${!(seen || eager)}>${press}</button>
       ${error && html`<button type="button" onClick=${() => again(null)}>Check again</button>`}
-      <button type="button" onClick=${close}>Cancel</button></div>
+      <button type="button" onClick=${close}>${busy ? "Close and let it finish" : "Cancel"}</button></div>
   </form></${Window}>`;
 }
 

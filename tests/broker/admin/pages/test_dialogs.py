@@ -124,10 +124,27 @@ class DialogTests(BrowserTestCase):
         self.keys.press("Enter")
         self.page.get_by_role("progressbar", name="Working…").wait_for()
         self.assertRegex(self.page.locator("dialog").inner_text(), r"Working…\s+\d+ s")
+        self.page.get_by_role("button", name="Close and let it finish").wait_for()
         self.tab.check_view("long-action")
         held[0].continue_()
         self.wait_until_closed()
         self.assertIn("slow", self.client.topics())
+
+    def test_a_page_that_changes_behind_a_dialog(self):
+        """If this failed, an open dialog would leave the screen when a warning on its page disappears."""
+        self.client.create_topic("chores", 1)
+        self.client.publish_many("chores", [(None, "v")] * 3)
+        with self.client.consume("chores", group="helpers", protocol="share") as jobs:
+            jobs.release(next(jobs))
+        self.tab.go("#/groups/helpers/jobs?state=ready")
+        self.tab.wait_for("no worker is running")
+        self.page.get_by_role("button", name="Discard").last.click()
+        self.tab.wait_for("would be discarded")
+        with self.client.consume("chores", group="helpers", protocol="share") as jobs:
+            job = next(jobs)
+            self.page.get_by_text("waiting, and no worker is running").wait_for(state="detached")
+            self.assertEqual(self.page.locator("dialog:modal").count(), 1)
+            jobs.release(job)
 
     def test_a_selection_that_ends_outside(self):
         """If this failed, selecting a field's text with the mouse could close the dialog, and lose the text."""
