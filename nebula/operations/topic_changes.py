@@ -56,7 +56,8 @@ def plan_config_change(
             after |= {key: defaults[key] for key in known if key in defaults}
     gets_default_age = RETENTION_MS not in after and RETENTION_MS in lowered_limits(before, after)
     warn = partial(warn_of_config_change, topic, before, after, keeps_unread=gets_default_age and _keeps_unread(client))
-    return ConfigChange(before, after, run_with_core(client, warn))
+    warning, _deleted = run_with_core(client, warn)
+    return ConfigChange(before, after, warning)
 
 
 def _keeps_unread(client: NebulaClient) -> bool:

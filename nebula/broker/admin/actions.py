@@ -9,6 +9,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from functools import partial
+from typing import cast
 
 from attrs import define
 
@@ -122,7 +123,7 @@ class Actions:
                 raise BadRequest(f"{name} has no parameter {unknown!r}.", remedy)
         execute = not body.get("preview")
         if execute and planned_offsets(body) is not None:
-            if (await self._by_name[name](body, reader, False)).plan() != body["plan"]:
+            if not (await self._by_name[name](body, reader, False)).matches(cast(ActionBody, body["plan"])):
                 problem = "Nothing was changed, because the state is no longer that of the preview."
                 raise BadRequest(problem, "Check the new preview, and confirm it.", 412, "NEB-2406")
         outcome = await self._by_name[name](body, reader, execute)
@@ -180,10 +181,11 @@ class Actions:
         set_before, set_after = {**inherited, **topic.own}, {**inherited, **_edited(topic.own, configs)}
         before, after = built_in | set_before, built_in | set_after
         _check_names(configs, before)
-        warning = await self._clients.run(reader, partial(warn_of_config_change, name, set_before, set_after))
+        warning, deleted = await self._clients.run(reader, partial(warn_of_config_change, name, set_before, set_after))
         if execute:
             await self._alter_configs(TOPIC, name, configs, reader, execute)
-        return _config_outcome("topic", name, configs, before, after, execute)._replace(warning=warning)
+        outcome = _config_outcome("topic", name, configs, before, after, execute)
+        return outcome._replace(warning=warning, deleted=deleted)
 
     async def _alter_configs(
         self, kind: int, name: str, configs: Mapping[str, str | None], reader: Caller, execute: bool
@@ -208,6 +210,7 @@ class Actions:
             shlex.join(["nebula", "topic", "delete", name]),
             warning=plan.warning,
             identity=topic.topic_id,
+            deleted=plan.records.number,
         )
 
     # ── groups ──────────────────────────────────────────────────────────────────────────────────────────────────────

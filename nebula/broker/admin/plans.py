@@ -153,14 +153,17 @@ async def plan_trim(tp: TopicPartition, before: Offset, configs: Configs, core: 
 
 async def warn_of_config_change(
     topic: str, before: Configs, after: Configs, core: Core, deadline: float, keeps_unread: bool = True
-) -> str | None:
-    """The `deletion_warning` for a topic, with the numbers of the records that it concerns."""
-    cluster, expiring, keyless = core.cluster, "", ""
+) -> tuple[str | None, int | None]:
+    """The `deletion_warning` for a topic, with the numbers of the records that it concerns, and their sum if known."""
+    counts = dict[str, RecordCount]()
     if tightens_retention(before, after):
-        expiring = (await _count_expiring(topic, after, core, deadline)).describe()
+        counts["expiring"] = await _count_expiring(topic, after, core, deadline)
     if starts_compaction(before, after):
-        keyless = (await count_records(cluster, topic, deadline, is_counted=lambda each: each.key is None)).describe()
-    return deletion_warning(before, after, topic, keeps_unread, expiring, keyless)
+        counts["keyless"] = await count_records(core.cluster, topic, deadline, is_counted=lambda each: each.key is None)
+    described = {name: count.describe() for name, count in counts.items()}
+    warning = deletion_warning(before, after, topic, keeps_unread, **described)
+    numbers = [count.number for count in counts.values() if warning]
+    return warning, None if None in numbers else sum(filter(None, numbers))
 
 
 async def _count_expiring(topic: str, configs: Configs, core: Core, deadline: float) -> RecordCount:

@@ -21,6 +21,8 @@ MAX_DIGITS = 100
 """The maximum number of digits in a number. Python refuses to parse one with thousands."""
 MAX_COMPARED_NAMES = 40
 """The number of neighboring names that are compared with a misspelt one. Each comparison takes up to 0.1 ms."""
+DELETION_GROWTH = 1.1
+"""The factor by which a deletion may exceed its preview. With none, that of a busy topic could never be confirmed."""
 ActionBody = Mapping[str, object]
 """The parameters of an action, not yet validated. Read them with `text` and `body_integer`."""
 AnyRow = TypeVar("AnyRow")
@@ -173,10 +175,18 @@ class ActionOutcome(NamedTuple):
     """The offsets to which a preview has applied. Its confirmation gets them from `planned_offsets`."""
     identity: object = None
     """A JSON value that, like `changes`, must be the same at the confirmation."""
+    deleted: int | None = 0
+    """The records that an action deletes if it cannot be limited to `offsets`; None if the number is unknown."""
 
     def plan(self) -> ActionPlan:
         digest = sha256(json.dumps([self.changes, self.identity]).encode()).hexdigest()[:16]
-        return {"digest": digest, "offsets": dict(self.offsets)}
+        return {"digest": digest, "offsets": dict(self.offsets), "deleted": self.deleted}
+
+    def matches(self, confirmed: ActionBody) -> bool:
+        """Whether this dry run does what a confirmed plan has shown."""
+        shown = body_integer(confirmed, "deleted", -1)
+        deletes_more = shown >= 0 and (self.deleted is None or self.deleted > DELETION_GROWTH * shown)
+        return not deletes_more and {**self.plan(), "deleted": confirmed.get("deleted")} == confirmed
 
 
 def planned_offsets(body: ActionBody) -> dict[str, int] | None:

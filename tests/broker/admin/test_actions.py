@@ -175,6 +175,18 @@ class EffectTests(ConsoleCase):
         for plan in "", {}, {"offsets": {"orders-0": -1}}, {"offsets": {"orders-0": "1"}}:
             self.assertEqual(self.refused("group-reset", **reset, plan=plan).status, 400)
 
+    def test_a_confirmation_does_not_delete_many_more_records_than_it_has_shown(self):
+        """If this failed, "would delete 0 records" could be confirmed when it has become all of them,
+        or a topic that gets records could not be changed."""
+        for action, more in ("topic-configure", {"configs": {"cleanup.policy": "compact"}}), ("topic-delete", {}):
+            body = {"topic": "orders", **more}
+            plan = self.act(action, **body, preview=True)["plan"]
+            append(self.node, "orders", *[b"unseen"] * 20)
+            self.assertEqual(self.refused(action, **body, plan=plan).status, 412)
+            plan = self.act(action, **body, preview=True)["plan"]
+            append(self.node, "orders", b"one more")
+            self.assertTrue(self.act(action, **body, plan=plan)["done"])
+
     def test_skipping_one_record(self):
         """If this failed, "Skip one record" would skip a marker, and the consumer would crash again."""
         for producer, is_committed in (1, False), (2, True):

@@ -22,6 +22,7 @@ class ActionPlan(TypedDict):
 
     digest: Annotated[str, "stands for the state that must not change"]
     offsets: Annotated[dict[str, int], "the offsets up to which the action applies"]
+    deleted: Annotated[int | None, "the records that a topic's deletion or config deletes, if known; may grow a tenth"]
 
 
 class ActionResponse(TypedDict):
