@@ -30,8 +30,8 @@ COMMAND = re.compile(
 """A command in backticks, whose quoted arguments may have backticks too, or the first words of one without them."""
 OTHER_CLUSTER = ("login", "log")
 """The commands whose -b is not the cluster that has given the advice, or not a context."""
-GRANT = "acl add"
-"""The command in a refusal. An administrator runs it, so it must not name the context of the user who was refused."""
+FOR_ADMINISTRATORS = ("nebula acl add", "`nebula acl check USER")
+"""The commands in a refusal. An administrator runs them, so they must not name the context of the refused user."""
 NAMES_CLUSTER = re.compile(r" (-b|--brokers|--help)\b")
 DRY_RUN = "add --yes"
 """The words with which every dry run ends."""
@@ -151,7 +151,7 @@ def with_cluster(text: str) -> str:
     kept = [range(*found.span()) for each in current.verbatim for found in re.finditer(re.escape(each), text)]
 
     def add_flag(found: re.Match[str]) -> str:
-        if any(found.start() in each for each in kept) or (found["words"] == GRANT and is_context):
+        if any(found.start() in each for each in kept) or (is_context and found[0].startswith(FOR_ADMINISTRATORS)):
             return found[0]
         words = (found["quoted"] or found["words"]).split(" ")
         count = 0 if NAMES_CLUSTER.search(found[0] + (found["rest"] or "")) else current.command_words(words)

@@ -321,7 +321,7 @@ NEB-3102 InvalidRequest kafka 42 21 114 115 44 57 64 91 92 93 95 102 105 121 124
   do: Correct the cause that the message names, and try again. If it names nothing that you can change, report it.
 NEB-3103 NotAuthorised kafka 29 30 31 53 65
   what: The user is not authorized to perform this operation on the topic, group or cluster.
-  do: Ask an administrator for access, or authenticate as another user. `nebula acl check` shows which ACL applies. If that one denies the operation, it must be removed: adding another does not help.
+  do: Authenticate as another user, or ask an administrator, who can see which ACL applies with `nebula acl check USER OPERATION KIND NAME`. If that one denies the operation, it must be removed: adding another does not help.
 NEB-3104 AuthenticationFailed kafka 33 58
   what: The broker rejected the credentials.
   do: Check the user name and the password, or the token, and the SASL mechanism.

@@ -6,7 +6,7 @@ import sys
 
 from nebula.cli import context_files
 from nebula.cli.advice import verbatim
-from nebula.errors.client import InvalidRequest
+from nebula.errors.client import InvalidRequest, NotAuthorised
 from nebula.errors.permissions import TO_ALLOW, denial_message
 from tests.cli.fake_cluster import ADDRESS, FakeClusterCase, partition
 from tests.cli.running import nebula
@@ -61,7 +61,8 @@ class AdviceTests(FakeClusterCase):
         """If this failed, the advised command would run as the user who was refused, and be refused too."""
         self.add_contexts("prod", "oncall")
         text = denial_message("oncall", "READ", "GROUP", "g")
-        self.assertEqual(self.advised(text, "-b", "oncall"), text)
+        for advice in text, NotAuthorised().remedy:
+            self.assertEqual(self.advised(advice, "-b", "oncall"), advice)
         self.assertIn(f"{TO_ALLOW} nebula acl add -b {ADDRESS} oncall", self.advised(text, "-b", ADDRESS))
 
     def test_a_users_text_stays_as_it_is(self):

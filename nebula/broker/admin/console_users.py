@@ -190,9 +190,8 @@ class ConsoleUsers:
                 "This node cannot fetch the identity provider's keys.", "Retry, or run `nebula doctor`.", 503
             )
         if proved is None:
-            raise CredentialsRequired(
-                "Sign in as a user of this cluster.", "`nebula user` adds users and sets passwords.", 401
-            )
+            problem = f"{'These credentials are not valid. ' * bool(authorization)}Sign in as a user of this cluster."
+            raise CredentialsRequired(problem, "`nebula user` adds users and sets passwords.", 401)
         return http_caller(f"User:{proved.user}", host)
 
     # ── authorization ───────────────────────────────────────────────────────────────────────────────────────────────

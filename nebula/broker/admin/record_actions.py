@@ -96,7 +96,7 @@ class RecordActions:
         return ActionOutcome(
             f"The schedule {schedule_id} {'was' if execute else 'would be'} cancelled, if it is still pending.",
             shlex.join(["nebula", "schedule", "cancel", topic, schedule_id]),
-            warning="This discards its record, and ends its recurrence.",
+            warning="This discards its record. If it recurs, there are no further occurrences.",
         )
 
     async def resend(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:

@@ -68,7 +68,7 @@ class TopicPositions:
         return {tp.partition: found[tp] for tp in self._partitions}
 
     async def of_parameter(self, name: str, text: str) -> dict[int, Offset]:
-        """The offsets that the parameter `from` or `until` stands for."""
+        """The offsets that `from`, `until` or `Last-Event-ID` stands for."""
         if by_partition := offsets_by_partition(text):
             return await self._given_offsets(name, *by_partition)
         start = _parse(name, text, self._host.wall_ms())

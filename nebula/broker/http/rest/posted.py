@@ -110,7 +110,7 @@ def _whole_body_notices(body: bytes) -> list[str]:
 def whole_number(name: str, text: str) -> int:
     """A parameter as a non-negative integer. :raises RecordRequestRefused: it is not one."""
     if not re.fullmatch(r"[0-9]{1,18}", text):
-        raise RecordRequestRefused(400, f"{name} is {text[:50]!r}, which is not an integer.")
+        raise RecordRequestRefused(400, f"{name} is {text[:50]!r}, which is not a whole number of 0 or more.")
     return int(text)
 
 
