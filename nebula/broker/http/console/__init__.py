@@ -51,6 +51,8 @@ HEADERS = {
 FOR_READERS = re.compile(rb"^ */\*.*?\*/|/\*\* @type .*?\*/ |(?:^ *|(?<=;) )// [^\n]*|^ +", re.MULTILINE | re.DOTALL)
 """The comments and the indentation of scripts and styles, which browsers do not get.
 Line breaks stay, so that errors name the right lines."""
+STYLE_PADDING = re.compile(rb"(?<=[;:{},]) |;? (?=[{}])")
+"""The spaces around a style sheet's punctuation, and its optional semicolons, which browsers do not get either."""
 
 
 def names() -> list[str]:
@@ -72,6 +74,7 @@ def _sent(path: Path, _changed_ns: int) -> EncodedFile:
     body = path.read_bytes()
     if path.parent == FOLDER and path.suffix in (".js", ".css"):
         body = FOR_READERS.sub(lambda found: b"\n" * found[0].count(b"\n"), body)
+        body = STYLE_PADDING.sub(b"", body) if path.suffix == ".css" else body
     return EncodedFile(f'"{sha256(body).hexdigest()[:16]}"'.encode(), body, compress(body))
 
 
