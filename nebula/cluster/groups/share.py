@@ -299,7 +299,7 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
             topics, version = request.topics or frozenset(), self._host.topics_version()
             if version != self._complete_at:
                 topics, self._complete_at = topics | self.subscribed(), version
-            self._initialize(self._uninitialized_partitions(topics, request.from_start))
+            self._initialize(self._uninitialized_partitions(sorted(topics), request.from_start))
         if request.topics is not None and self._initializing:
             self._waiting.append(WaitingHeartbeat(request, reply))
         else:
