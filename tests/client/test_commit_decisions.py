@@ -239,6 +239,19 @@ class CompletenessTests(ScriptedCase):
             self.always(apis.OFFSET_FETCH, one_partition(errors.GROUP_AUTHORIZATION_FAILED))
             self.fails(raised.NotAuthorised, self.read(group="g", protocol=protocol))
 
+    def test_a_member_leaves_at_a_coordinator_that_has_moved(self):
+        """If this failed, a closed member would keep its partitions, and prevent resets, for its session timeout."""
+        for protocol, api in ("classic", apis.LEAVE_GROUP), ("consumer", apis.GROUP_HEARTBEAT):
+            self.begin()
+            AssigningCoordinator(self.world)
+            self.append(b"0")
+            records = self.result(self.client.consume("stars", group="g", protocol=protocol))
+            self.result(records.poll())
+            before = len(self.sent(api))
+            self.respond(api, {"error_code": errors.NOT_COORDINATOR}, {"error_code": errors.NOT_COORDINATOR})
+            self.result(records.close())
+            self.assertEqual(len(self.sent(api)) - before, 3, protocol)
+
     def test_start_over_with_the_consumer_protocol(self):
         """If this failed, the input of a transaction with an unknown outcome would be skipped."""
         AssigningCoordinator(self.world)

@@ -299,7 +299,7 @@ class GroupMembership:
             "members": [row],
         }
         self.forget()
-        await self._call(LEAVE_GROUP, body, min(3.0, self._cluster.settings.request_timeout), raises=False)
+        await self._coordinator.leave(lambda timeout: self._call(LEAVE_GROUP, body, timeout))
 
     def _identity(self) -> bodies.HeartbeatRequest:
         return {

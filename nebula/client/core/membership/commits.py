@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, NamedTuple, TypedDict
 
 from nebula.client.core.connections import apis
@@ -10,7 +10,7 @@ from nebula.client.core.connections.apis import ApiKey, RequestT, ResponseT
 from nebula.client.core.connections.cluster import Cluster
 from nebula.client.core.connections.connection import Connection
 from nebula.client.core.connections.network import Address
-from nebula.errors.client import ClientError, from_kafka
+from nebula.errors.client import ClientError, NotCoordinator, from_kafka
 from nebula.model import TopicPartition
 from nebula.wire.errors import POLICY_VIOLATION, TOPIC_AUTHORIZATION_FAILED
 
@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 
 NOBODY = -1, ""
 """Generation and member id in requests from outside the group."""
+LEAVING_S, LEAVING_PAUSE_S = 3.0, 0.1
+"""The maximum time for leaving a group, and the pause between its attempts."""
 
 
 class CommittedOffset(NamedTuple):
@@ -107,6 +109,20 @@ class Coordinator:
             if error.kafka_code is None and error.retriable:
                 self.forget()
             raise
+
+    async def leave(self, request: Callable[[float], Awaitable[object]]) -> None:
+        """Make a member's last request, which takes a timeout, and follow a coordinator that has moved.
+
+        Other errors are not retried, so that closing does not wait for a cluster that is down.
+        """
+        loop = self.cluster.loop
+        deadline = loop.now + min(LEAVING_S, self.cluster.settings.request_timeout)
+        while loop.now < deadline:
+            try:
+                await request(deadline - loop.now)
+                return
+            except NotCoordinator:
+                await loop.sleep(LEAVING_PAUSE_S)
 
     def refused(self, code: int, what: str = "", topic: str = "") -> None:
         """Raise the exception for an error code in a response. :raises ClientError: always.

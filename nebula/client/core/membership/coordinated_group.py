@@ -39,8 +39,6 @@ if TYPE_CHECKING:
 
 JOINS, LEAVES, PAUSES = 0, -1, -2
 """Epochs that a heartbeat names to join, to leave, and for a static member to leave for a while."""
-LEAVING_S = 3.0
-"""The maximum wait for a response when leaving."""
 WITH_PATTERNS = 1
 """The first version of the heartbeat that has regular expressions."""
 OTHER_KIND = " is not a "
@@ -144,7 +142,7 @@ class CoordinatedMembership:
             return
         body = self._identity(LEAVES if self.instance is None else PAUSES)
         self.forget()
-        await self._call(body, min(LEAVING_S, self._cluster.settings.request_timeout))
+        await self.coordinator.leave(lambda timeout: self._call(body, timeout))
 
     def _identity(self, epoch: int) -> bodies.ConsumerGroupHeartbeatRequest:
         return {
