@@ -665,7 +665,7 @@ class Restorer:
         if self._cluster_id != self._catalog.cluster:
             self._groups.set_missing_configs(own)
         self._groups.set_positions(own, only_missing=True)
-        if groups := self._groups.readers_of({name for name, into in topics if name != into}):
+        if groups := sorted(self._groups.readers_of({name for name, into in topics if name != into})):
             self.notes.append(
                 f"a copy under a new name has no positions of {join_abridged(groups, ', ')}. See `nebula group reset`"
             )

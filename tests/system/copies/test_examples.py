@@ -279,7 +279,7 @@ class BackupTests(MachineCase):
         """If this failed, the name of a group could steer the terminal of a user who restores a backup."""
         self.live.client.reset_group("a\x1b[2J\nb", LOG, "latest")
         self.live.run("backup", "create", self.place)
-        self.assertIn(r" a\x1b[2J\nb. See", self.live.run("backup", "restore", self.place, "-t", f"{LOG}=copy").err)
+        self.assertIn(r"of a\x1b[2J\nb", self.live.run("backup", "restore", self.place, "-t", f"{LOG}=copy").err)
         with mock.patch.object(ClusterAccess, "stored_offsets", side_effect=TimedOut("no response")):
             self.assertIn(r"group a\x1b[2J\nb", self.live.run("backup", "create", self.place).err)
 
