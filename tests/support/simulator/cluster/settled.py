@@ -10,7 +10,7 @@ from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.cluster.state import ClusterState
 from nebula.model import GroupID, Voter
 from nebula.storage.layout import NodeLayout
-from tests.support.simulator.cluster.member import DATA
+from tests.support.simulator.cluster.member import DATA, Member
 from tests.support.simulator.invariants import batches_from
 from tests.support.simulator.partition.groups import disagreement
 
@@ -58,6 +58,19 @@ def _left_over(nodes: list[NebulaNode], state: ClusterState) -> str:
         if left:
             return f"{node.identity.node} still holds {left}, which are deleted or moved away"
     return ""
+
+
+def longer_corrupt_of_two(cluster: SimulatedCluster) -> Member | None:
+    """A node whose corrupt replica had more than the only other one, so that neither can be elected."""
+    nodes = {name: member.node for name, member in cluster.members.items() if member.node is not None}
+    for name, node in nodes.items():
+        for group, replica in node.replicas.groups.items():
+            had, others = replica.log.quarantine, [each.node for each in replica.members.voters if each.node != name]
+            if had is not None and replica.log.end() < had and len(others) == 1 and others[0] in nodes:
+                other = nodes[others[0]].replicas.groups.get(group)
+                if other and not other.leads and other.log.quarantine is None and other.log.end() < had:
+                    return cluster.members[name]
+    return None
 
 
 def outdated_hellos(cluster: SimulatedCluster) -> str:

@@ -19,7 +19,7 @@ from tests.support.simulator.cluster.faults import SCRUBBED_S, Faults
 from tests.support.simulator.cluster.files import SYNC_S
 from tests.support.simulator.cluster.operator import PATIENCE_S, Operator
 from tests.support.simulator.cluster.queue_users import Inspector, TaskWriter, Worker
-from tests.support.simulator.cluster.settled import awake, unsettled
+from tests.support.simulator.cluster.settled import awake, longer_corrupt_of_two, unsettled
 from tests.support.simulator.cluster.transactors import Auditor, Transactor, make_ledger
 from tests.support.simulator.cluster.users import GroupReader, PartitionReader, Writer
 from tests.support.simulator.journal import tiny_journal
@@ -137,6 +137,10 @@ class WholeWorld(SimulatedCluster):
         """A partition of two replicas needs both while it moves.
         If one of them has lost its disk, somebody has to decide."""
         self.run_for(MOVED_S)
+        if member := longer_corrupt_of_two(self):  # docs/recovery.md, "No replica can be elected"
+            self.note(f"the operator empties the disk of {member.name}")
+            member.wipe(quietly=False)
+            self.run_for(MOVED_S)
         last = Operator(self, "last operator")
         last.begin(last.give_up_moves())
         self.wait("moves are given up", lambda: not last.works)
