@@ -8,6 +8,8 @@ slow disk or link. It finds nothing where all followers are equally loaded, or w
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from itertools import chain
+from math import inf
 from typing import NamedTuple, Protocol
 
 from nebula.model import GroupID, NodeName, Voter
@@ -50,6 +52,11 @@ class _Delay(NamedTuple):
     sampled_at: float
     follower: NodeName | None
     """The follower that completed the latest commit; None if the quorum needs none."""
+
+    @property
+    def limit_s(self) -> float:
+        """The delay above which a quorum is slow, compared with this one."""
+        return SLOW_FACTOR * self.seconds + SLOW_MARGIN_S
 
 
 class SlowFollowers:
@@ -104,24 +111,24 @@ class SlowFollowers:
     def compare(self, uncommitted: Iterable[tuple[GroupID, float]], now: float) -> bool:
         """Add the slow quorums to `slow`, and return whether there is a new one.
 
-        :param uncommitted: the partitions of old batches, and when these were accepted. A very slow quorum is so found
-            before its first sample.
+        :param uncommitted: the partitions of old batches, and when these were accepted, oldest first. A very slow
+            quorum is so found before its first sample.
         """
-        if not self._delays:
-            return False
-        fastest = min(self._delays, key=lambda quorum: self._delays[quorum].seconds)
-        max_s, count = SLOW_FACTOR * self._delays[fastest].seconds + SLOW_MARGIN_S, len(self.slow)
-        found = {quorum: each.follower for quorum, each in self._delays.items() if each.seconds > max_s}
+        pending: dict[CommitQuorum, _Delay] = {}
         for group, accepted_at in uncommitted:
-            if now - accepted_at > max_s and (partition := self._led(group)) is not None:
-                quorum = CommitQuorum.of(partition)
-                if quorum not in self._delays or self._delays[quorum].sampled_at < accepted_at:
-                    found.setdefault(quorum, _last_needed(partition))
-        if fastest in found:  # its samples are outdated, as when this node's own disk has become slow
-            return False
-        for quorum, follower in found.items():
-            if follower is not None:
-                self.slow[quorum] = self.slow[quorum][0] if quorum in self.slow else follower, now + HOLD_S
+            if (partition := self._led(group)) is not None and (quorum := CommitQuorum.of(partition)) not in pending:
+                since = max(accepted_at, self._delays[quorum].sampled_at) if quorum in self._delays else accepted_at
+                pending[quorum] = _Delay(now - since, now, _last_needed(partition))
+        # A quorum's samples are outdated if its batch is overdue by them. All are if this node's disk has become slow.
+        limits = [
+            each.limit_s
+            for quorum, each in self._delays.items()
+            if quorum not in pending or pending[quorum].seconds <= each.limit_s
+        ]
+        max_s, count = min(limits, default=inf), len(self.slow)
+        for quorum, each in chain(self._delays.items(), pending.items()):
+            if each.seconds > max_s and each.follower is not None:
+                self.slow[quorum] = self.slow[quorum][0] if quorum in self.slow else each.follower, now + HOLD_S
         return len(self.slow) > count
 
 

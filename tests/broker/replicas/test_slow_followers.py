@@ -93,8 +93,30 @@ class SlowFollowersTests(SynchronousTestCase):
         self.start(ON_N2, interval_s=0.1)
         self.run_for(1)
         self.start(ON_N3, 10)
-        self.run_for(2)
+        self.assertGreater(self.run_for(2)[ON_N2], 0.9 * SIZE / 0.1)
         self.assertLess(self.longest_s[ON_N2], 0.3)
+
+    def test_the_fastest_follower_becomes_slow(self):
+        """If this failed, the earlier samples of a follower would hide that it has become slow."""
+        self.rates["n3"] = 40e6
+        self.start(ON_N2, interval_s=0.1)
+        self.run_for(1)
+        self.start(ON_N3, interval_s=10)
+        self.run_for(0.05)
+        self.rates["n3"] = 1000
+        self.start(ON_N3, 10)
+        self.assertGreater(self.run_for(2)[ON_N2], 0.9 * SIZE / 0.1)
+        self.assertLess(self.longest_s[ON_N2], 0.3)
+
+    def test_all_followers_become_slow(self):
+        """If this failed, a slow disk of the leader would be attributed to its followers."""
+        self.rates["n3"] = 40e6
+        for group in ON_N2, ON_N3:
+            self.start(group, interval_s=0.1)
+        self.run_for(1)
+        self.rates.update(n2=1e6, n3=1e6)
+        self.run_for(5)
+        self.assertEqual(list(self.budget.queues), [None])
 
     def test_each_slow_follower_has_its_own_queue(self):
         """If this failed, the slowest follower would set the rate of all slow partitions."""
