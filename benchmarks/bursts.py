@@ -210,7 +210,7 @@ class Bursts:
                 ),
             )
         connections = await asyncio.gather(*(self._connect(n, delay_s=n / 200) for n in range(len(groups))))
-        await self._measure("groups that join", map(join, connections, groups))
+        await self._measure("groups that join", map(join, connections, groups, strict=False))
 
 
 def main() -> int:

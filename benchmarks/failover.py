@@ -207,7 +207,7 @@ class Raw:
                 try:
                     ids = {"producer_id": producer, "producer_epoch": 0, "base_sequence": number}
                     row = self._clients[leader].produce(topic, 0, [(None, b"%d" % number)], **ids)
-                except (OSError, KeyError):
+                except OSError, KeyError:
                     self._clients.pop(leader, None)
                 if row is None or row["error_code"]:
                     row, leader = None, self._ask(topic, leader)

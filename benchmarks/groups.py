@@ -69,7 +69,7 @@ class Member:
                 if not found["error_code"]:
                     self.link = await Link.open((found["host"], found["port"]))
                     return
-            except (TimeoutError, OSError, asyncio.IncompleteReadError):
+            except TimeoutError, OSError, asyncio.IncompleteReadError:
                 if link is not None:
                     link.close()
             await asyncio.sleep(0.01)
@@ -88,7 +88,7 @@ class Member:
                 )
                 if code not in (14, 15, 16):
                     return {**answer, "code": code}
-            except (TimeoutError, OSError, asyncio.IncompleteReadError):
+            except TimeoutError, OSError, asyncio.IncompleteReadError:
                 pass
             if self.link is not None:
                 self.link.close()
@@ -142,9 +142,9 @@ class Member:
         return self
 
     async def stop(self) -> None:
-        while self.task is not None and not self.task.done():
-            self.task.cancel()  # once is not always enough: `wait_for` of Python 3.11 may swallow it
-            await asyncio.sleep(0.01)
+        if self.task is not None:
+            self.task.cancel()
+            await asyncio.wait([self.task])
         if self.link is not None:
             self.link.close()
 

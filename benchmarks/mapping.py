@@ -23,10 +23,9 @@ from decimal import Decimal
 from enum import Enum
 from importlib import import_module
 from pathlib import Path
-from typing import Any
+from typing import Any, TypedDict
 
 import pydantic
-from typing_extensions import TypedDict
 
 CALLS, REPEATS = 10, 20
 """Short runs, so that one of them is not disturbed by other processes."""

@@ -15,7 +15,7 @@ import time
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from peers.grown.servers import GrownServers, start_servers
 from peers.loads import cpu_s
@@ -27,7 +27,6 @@ from nebula.records.retries import RetryState, retry_id, retry_topic
 from nebula.records.schedules import Schedule, schedule_topic
 from nebula.testing.processes import eventually
 
-T = TypeVar("T")
 TOPIC, GROUP, VALUE, HOUR_MS = "mails", "mailers", b"x" * 100, 3_600_000
 COMMON, RARE = "ConnectionError: request {} was refused", "LookupError: there is no user {}"
 RARE_EVERY, AT_ONCE = 100, 5000
@@ -55,7 +54,7 @@ def fill(client: NebulaClient, count: int) -> None:
 
 
 def measure(servers: GrownServers, client: NebulaClient, count: int) -> None:
-    def timed(name: str, call: Callable[[], T]) -> T:
+    def timed[T](name: str, call: Callable[[], T]) -> T:
         began, used_s = time.monotonic(), cpu_s(servers.pids)
         result, seconds = call(), time.monotonic() - began
         used_s = cpu_s(servers.pids) - used_s

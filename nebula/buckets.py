@@ -234,7 +234,7 @@ def _check_options(keys: BucketKeys, source: str) -> None:
         raise InvalidBucket(f"AWS_VIRTUAL_HOSTED_STYLE_REQUEST in {source} needs an endpoint with a host name")
     try:
         _ = keys.has_expired
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise InvalidBucket(
             f"AWS_CREDENTIAL_EXPIRATION in {source} is invalid. Use a time such as 2027-01-31T12:00:00+00:00"
         ) from None

@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import TypeVar
 
-T = TypeVar("T")
-R = TypeVar("R")
 MAX_THREADS = 16
 
 
-def map_concurrently(request: Callable[[T], R], items: Iterable[T], max_threads: int = MAX_THREADS) -> list[R]:
+def map_concurrently[T, R](request: Callable[[T], R], items: Iterable[T], max_threads: int = MAX_THREADS) -> list[R]:
     """Call `request` for all items concurrently, and return the results in the order of the items."""
     from concurrent.futures import ThreadPoolExecutor  # imported on use, because it slows the start of every command
 
@@ -18,7 +15,7 @@ def map_concurrently(request: Callable[[T], R], items: Iterable[T], max_threads:
         return list(pool.map(request, items))
 
 
-def first_result(request: Callable[[T], R | None], items: Iterable[T]) -> R | None:
+def first_result[T, R](request: Callable[[T], R | None], items: Iterable[T]) -> R | None:
     """Call `request` for all items concurrently, and return the first result that is not None.
 
     The remaining calls are not awaited.

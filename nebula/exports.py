@@ -9,15 +9,12 @@ from __future__ import annotations
 import re
 import sys
 from collections.abc import Callable
-from typing import TypeVar
-
-C = TypeVar("C", bound=type)
 
 DEFINING_MODULES: dict[type, str] = {}
 """The module that has the source of each exported class."""
 
 
-def exported_from(package: str) -> Callable[[C], C]:
+def exported_from[C: type](package: str) -> Callable[[C], C]:
     """Return a class decorator that adds the class to `package`, and sets its `__module__` accordingly."""
 
     def export(cls: C) -> C:

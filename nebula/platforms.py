@@ -118,7 +118,7 @@ def _is_resident(fd: int, offset: int) -> bool:
         with mmap.mmap(fd, 1, access=mmap.ACCESS_COPY, offset=offset - offset % mmap.PAGESIZE) as page:
             address, flags = ctypes.c_void_p(ctypes.addressof(ctypes.c_char.from_buffer(page))), ctypes.c_ubyte()
             return bool(_libc().mincore(address, ctypes.c_size_t(1), ctypes.byref(flags)) or flags.value & 1)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return True
 
 
@@ -291,7 +291,7 @@ def send_progress(sock: socket.socket) -> SendProgress | None:
         acknowledged, unsent, min_rtt_us = _TCP_INFO.unpack(
             sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
         )
-    except (OSError, ValueError, struct.error):
+    except OSError, ValueError, struct.error:
         return None
     return SendProgress(acknowledged, max(0, queued - unsent), unsent, min_rtt_us / 1e6)
 

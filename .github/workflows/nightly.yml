@@ -15,7 +15,7 @@ jobs:
     timeout-minutes: 90
     # The tests install Debian's packages, and create network namespaces and mounts.
     container:
-      image: python:3.11-bookworm
+      image: python:3.14-bookworm
       options: --privileged --init
     strategy:
       fail-fast: false

@@ -16,7 +16,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.11", "3.12", "3.13", "3.14"]
+        python: ["3.14", "3.15"]
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-python@v6
@@ -32,7 +32,7 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version: "3.14"
       - run: pip install uv
       - run: python tests/platforms/lowest.py
 
@@ -42,7 +42,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.11", "3.12", "3.13", "3.14"]
+        python: ["3.14", "3.15"]
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-python@v6
@@ -58,7 +58,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.11", "3.12", "3.13", "3.14"]
+        python: ["3.14", "3.15"]
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-python@v6
@@ -68,11 +68,11 @@ jobs:
         with:
           distribution: Ubuntu-24.04
           wsl-version: 2
-          additional-packages: python3-venv gcc
+          additional-packages: pipx
       - name: Install the client on Windows
         run: pip install .
       - name: Install the broker in WSL
-        run: wsl bash -c 'cp -r . /opt/source && python3 -m venv /opt/nebula && /opt/nebula/bin/pip install /opt/source'
+        run: wsl bash -c 'cp -r . /opt/source && pipx run uv venv --seed -p 3.14 /opt/nebula && /opt/nebula/bin/pip install /opt/source'
       - name: Run the tour against that broker
         run: |
           Start-Process wsl -ArgumentList /opt/nebula/bin/nebula, dev

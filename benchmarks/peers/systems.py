@@ -25,7 +25,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from nebula.broker.security.trust.authority import Authority
 from nebula.broker.security.trust.secret import read_secrets
-from nebula.native.builder import compiler_commands
+from nebula.native.builder import STANDARD, compiler_commands
 from nebula.ports import HostPort
 from nebula.testing.processes import ClusterFailed, eventually, free_base
 from nebula.testing.watched import NodeEnded, WatchedCluster
@@ -52,7 +52,9 @@ def compiled(name: str, folder: Path, *flags: str) -> str:
         raise MissingProgram("there is no C compiler (apt-get install gcc, or pip install ziglang)")
     target = folder / name.replace("/", "-")
     if not target.exists():
-        subprocess.run([*compiler, "-O2", *flags, "-o", target, Path(__file__).parent / f"{name}.c"], check=True)
+        subprocess.run(
+            [*compiler, STANDARD, "-O2", *flags, "-o", target, Path(__file__).parent / f"{name}.c"], check=True
+        )
     return str(target)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import replace
-from typing import Any, NotRequired, TypedDict, TypeVar
+from typing import Any, NotRequired, TypedDict
 
 from nebula.backup.catalog import WHOLE_CLUSTER, Catalog, CatalogOffset
 from nebula.backup.cluster_access import (
@@ -29,7 +29,6 @@ from nebula.errors.client import (
 )
 from nebula.model import TopicPartition
 
-T = TypeVar("T")
 SHARE = "share"
 """The kind of groups that commit no offsets."""
 
@@ -128,7 +127,7 @@ class CatalogState:
     def _read_group(self, group: GroupRow, topics: Collection[str] | None) -> bool:
         """Add a group's positions to the catalog. Return False if its coordinator does not respond."""
 
-        def selected(positions: Mapping[TopicPartition, T]) -> list[tuple[TopicPartition, T]]:
+        def selected[T](positions: Mapping[TopicPartition, T]) -> list[tuple[TopicPartition, T]]:
             return [(tp, positions[tp]) for tp in sorted(positions) if topics is None or tp.topic in topics]
 
         try:

@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from nebula.backup.catalog import ID_DIGITS, BackupFailed
 from nebula.backup.chunk_files import ChunkName, chunks, mark_sealed, offset_ok
@@ -24,7 +24,6 @@ from nebula.backup.tier_references import (
 from nebula.model import Buffer, DecodeError, InvalidBatch, Offset
 from nebula.records.batch import Header, crc_ok, walk
 
-R = TypeVar("R", bound=ChunkRange)
 BackupChunk = ChunkName | TierChunk
 ChunkContent = Iterator[tuple[Header, Buffer]]
 DOWNLOADS = 16
@@ -124,7 +123,7 @@ def intact_batches(
         on_gap(Gap(intact_end, chunk.end, fault))
 
 
-def merged(copied: Iterable[ChunkName], objects: Iterable[R]) -> list[ChunkName | R]:
+def merged[R: ChunkRange](copied: Iterable[ChunkName], objects: Iterable[R]) -> list[ChunkName | R]:
     """The chunks and objects of one partition, sorted by their first offsets."""
     both: list[ChunkName | R] = [*copied, *objects]
     return sorted(both, key=lambda chunk: chunk.first)

@@ -82,7 +82,7 @@ def after_unsealed(store: Place, candidates: Iterable[ChunkName]) -> Offset:
     def is_sealed(chunk: ChunkName) -> bool:
         try:
             return _reaches(store.read(chunk.name), chunk.end)
-        except (InvalidBatch, OSError):  # `check` reports these in any case
+        except InvalidBatch, OSError:  # `check` reports these in any case
             return True
 
     return max((chunk.end for chunk in candidates if not is_sealed(chunk)), default=0)

@@ -79,7 +79,7 @@ class ClosedTopics:
         def is_still_closed(topic: str) -> bool:
             try:
                 return self.is_closed(topic)
-            except (NoSuchTopic, NotAuthorised):
+            except NoSuchTopic, NotAuthorised:
                 return False
 
         others = sorted(set(self._cluster.client.topics(internal=True)).difference(restored))

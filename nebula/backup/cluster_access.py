@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator,
 from contextlib import suppress
 from functools import partial
 from itertools import dropwhile, islice
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 from uuid import uuid4
 
 from nebula.backup.catalog import BackupFailed
@@ -45,8 +45,6 @@ from nebula.records.record import Record
 from nebula.wire import bodies
 from nebula.wire.errors import CLUSTER_AUTHORIZATION_FAILED, NONE, TOPIC_AUTHORIZATION_FAILED
 
-S = TypeVar("S")
-T = TypeVar("T")
 MAX_CONCURRENT_REQUESTS = 32
 """The number of concurrent small requests. One sync or election then serves many."""
 ROWS_PER_REQUEST, PARTITIONS_PER_REQUEST = 100, 1000
@@ -131,7 +129,7 @@ def configs_set_at(configs: Mapping[str, Config], source: int) -> dict[str, str]
     return {each.name: each.value for each in configs.values() if each.source == source and each.value is not None}
 
 
-def send_concurrently(request: Callable[[S], T], items: Iterable[S]) -> list[T]:
+def send_concurrently[S, T](request: Callable[[S], T], items: Iterable[S]) -> list[T]:
     """Send a small request for each item, and return the results in order. Sequential requests would mostly wait."""
     return map_concurrently(request, items, MAX_CONCURRENT_REQUESTS)
 
@@ -154,7 +152,7 @@ class ClusterAccess:
         self._core = client._core
         self.plan_fetches(())
 
-    def _run(self, begin: Callable[[float], Coroutine[Any, Any, T]], timeout: float | None = None) -> T:
+    def _run[T](self, begin: Callable[[float], Coroutine[Any, Any, T]], timeout: float | None = None) -> T:
         return self.client._call(begin, timeout)
 
     def forget_other_addresses(self) -> None:

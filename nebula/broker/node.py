@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable
 from contextlib import ExitStack, suppress
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from twisted.application.service import IService, MultiService, Service
 from twisted.internet.defer import Deferred, DeferredList, DeferredLock, fail, maybeDeferred
@@ -57,8 +57,6 @@ from nebula.model import NebulaError, StartRefused
 from nebula.ports import Ports
 from nebula.records.compression import import_codecs
 
-S = TypeVar("S", bound=NodeService)
-
 
 class _TreeBuilder:
     """Adds a node's own children, before those that were added from outside. `undo` stops and removes them."""
@@ -68,7 +66,7 @@ class _TreeBuilder:
         self._count = 0
         self._unopened: list[NodeService] = []
 
-    def add(self, name: str, service: S) -> S:
+    def add[S: NodeService](self, name: str, service: S) -> S:
         self.undo.callback(service.stopService)
         service.setName(name)
         service.setServiceParent(self._node)

@@ -72,7 +72,7 @@ def _replacement(task_id: bytes, schedule: Message | None) -> tuple[Any, ...]:
     try:
         envelope = json.loads(schedule.value)
         envelope["headers"].update(eta=None, expires=EXPIRED)
-    except (ValueError, TypeError, KeyError, AttributeError):  # it is not a message of the transport
+    except ValueError, TypeError, KeyError, AttributeError:  # it is not a message of the transport
         return task_id, None
     headers = [*(each for each in schedule.headers if each[0] != AT), (AT, b"%d" % (time.time() * 1000))]
     return task_id, json.dumps(envelope).encode(), headers

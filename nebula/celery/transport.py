@@ -19,7 +19,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial, wraps
-from typing import Any, NamedTuple, ParamSpec, TypeVar
+from typing import Any, NamedTuple
 
 from amqp.protocol import queue_declare_ok_t
 from kombu import Connection
@@ -60,11 +60,9 @@ GET_POLLS = 20
 """The number of polls for a fetched message between two checks of the queue's length."""
 EVENT_QUEUE_PREFIX = "celeryev."
 MessageSource = TaskReader | PrivateReader | PrivateQueue
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
-def reporting_outages(method: Callable[P, T]) -> Callable[P, T]:
+def reporting_outages[**P, T](method: Callable[P, T]) -> Callable[P, T]:
     """Raise an outage as a `ConnectionError`, which Celery retries. Other errors of the client pass unchanged."""
 
     @wraps(method)

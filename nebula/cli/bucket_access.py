@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
 if TYPE_CHECKING:
     from nebula.buckets import S3Bucket
 
-F = TypeVar("F", bound=Callable[..., Any])
 RETRIES = 25
 """About 14 s, and rarely under 6: enough for a restart of the store,
 while a wrong address still fails within half a minute."""
@@ -19,7 +18,7 @@ TIMEOUT_S = 120.0
 """See `nebula.buckets.TIMEOUT_S`. A command has nothing else to do meanwhile, so it waits longer than a node."""
 
 
-def bucket_options(command: F) -> F:
+def bucket_options[F: Callable[..., Any]](command: F) -> F:
     """Add the parameters `s3_keys_file` and `s3_role`."""
     role = click.option("--s3-role", is_flag=True, help="For s3:// URLs without keys: use this machine's cloud role.")
     keys = click.option(

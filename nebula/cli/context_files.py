@@ -120,7 +120,7 @@ def current_name() -> str | None:
     try:
         with open(os.path.join(folder(), CURRENT_CONTEXT_FILE)) as file:
             name = file.read().strip()
-    except (OSError, UnicodeDecodeError):
+    except OSError, UnicodeDecodeError:
         name = ""
     return name or (ADMIN if os.path.exists(os.path.join(folder(), f"{ADMIN}.toml")) else None)
 
@@ -219,7 +219,7 @@ def switch_to_next_password(path: str) -> bool:
         return False
     try:
         current, next_password = passwords(path)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     if next_password:
         write(path, f"{next_password}\n{current}\n")
@@ -240,7 +240,7 @@ def _load_known_clusters() -> dict[str, Any]:
         with open(_known_clusters_path()) as file:
             found = json.load(file)
         return found if isinstance(found, dict) else {}
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return {}
 
 

@@ -29,7 +29,7 @@ def _from_cluster(list_names: Callable[[NebulaClient], Iterable[str]]) -> Comple
                 context.params.get("brokers") or default_brokers(), timeout=SHORT_TIMEOUT_S, first_contact=0.0
             ) as client:
                 return [name for name in list_names(client) if name.startswith(prefix)]
-        except (ClientError, click.ClickException):
+        except ClientError, click.ClickException:
             return []
 
     return complete

@@ -7,7 +7,7 @@ import sys
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -16,13 +16,12 @@ from nebula.errors.words import printable as printable
 from nebula.platforms import restrict_to_owner
 from nebula.records.lines import as_text
 
-F = TypeVar("F", bound=Callable[..., Any])
 OutputRow = Mapping[str, Any]
 HEADINGS = {"in_step": "isr"}
 """The columns whose heading is not their JSON key."""
 
 
-def output_option(command: F) -> F:
+def output_option[F: Callable[..., Any]](command: F) -> F:
     """Add `-o table|json` as the parameter `output`."""
     return click.option(
         "-o",

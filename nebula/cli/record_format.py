@@ -32,7 +32,7 @@ def _size(data: bytes | None) -> int:
 def _local_time(timestamp_ms: int) -> str:
     try:
         return datetime.fromtimestamp(timestamp_ms / 1000).isoformat(" ", "milliseconds")
-    except (OverflowError, ValueError, OSError):  # beyond the year 9999, as when a producer has sent microseconds
+    except OverflowError, ValueError, OSError:  # beyond the year 9999, as when a producer has sent microseconds
         return str(timestamp_ms)
 
 

@@ -29,7 +29,7 @@ def size_of(file: BinaryIO) -> int:
     """Bytes of a regular file, 0 for everything else."""
     try:
         status = os.fstat(file.fileno())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0
     return status.st_size if stat.S_ISREG(status.st_mode) else 0
 
@@ -38,7 +38,7 @@ def would_wait(stream: BinaryIO) -> bool:
     """Whether a pipe or terminal has no more input ready."""
     try:
         return stream.isatty() or not input_is_ready(stream.fileno())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
 
 

@@ -44,7 +44,7 @@ def _run(command: click.Command, arguments: Sequence[str]) -> int:
             raise
         _drop_output()  # click has handled a broken pipe, and replaced stdout
         return 0
-    except (click.Abort, KeyboardInterrupt):
+    except click.Abort, KeyboardInterrupt:
         print(file=sys.stderr)
         return INTERRUPTED
     except click.exceptions.NoArgsIsHelpError as without_arguments:
@@ -97,7 +97,7 @@ def _drop_output() -> None:
     """Give up what could not be written, so that the interpreter does not complain again when it flushes."""
     try:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-    except (OSError, ValueError):  # stdout is not a file, as in tests
+    except OSError, ValueError:  # stdout is not a file, as in tests
         return
 
 

@@ -257,7 +257,9 @@ class TopicStream:
                 except click.ClickException as refusal:
                     self._refusal = refusal
                     raise
-            yield pa.record_batch(list(map(self._column, batch.columns, self._renamed)), schema=self._schema)
+            yield pa.record_batch(
+                list(map(self._column, batch.columns, self._renamed, strict=True)), schema=self._schema
+            )
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
         return pa.RecordBatchReader.from_batches(self._schema, self._converted()).__arrow_c_stream__(requested_schema)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from nebula.client.checked_calls import Duration, as_converted, call
 from nebula.client.core.administration.acls import Acl, AclFilter
@@ -38,7 +38,6 @@ if TYPE_CHECKING:
     from nebula.client.core.consuming.starts import Where
     from nebula.client.host import ClientHost
 
-T = TypeVar("T")
 OffsetOrEnd = int
 """-1 stands for the end."""
 EVERY_ACL = AclFilter()
@@ -54,7 +53,7 @@ class Administration:
         @property
         def _core(self) -> Core: ...
 
-        def _ask(self, begin: Callable[[float], Coroutine[Any, Any, T]], timeout: float | None) -> Awaitable[T]: ...
+        def _ask[T](self, begin: Callable[[float], Coroutine[Any, Any, T]], timeout: float | None) -> Awaitable[T]: ...
 
         def _publish(self, topic: str, timeout: float | None, *record: Any) -> Awaitable[Any]: ...
 
@@ -363,7 +362,7 @@ class Administration:
 
     # Groups.
 
-    def _ask_about(self, group: str, begin: Callable[[float], Awaitable[T]], timeout: float | None) -> Awaitable[T]:
+    def _ask_about[T](self, group: str, begin: Callable[[float], Awaitable[T]], timeout: float | None) -> Awaitable[T]:
         """Run a request about a group, after this client's finished loops over the group have committed and left."""
 
         async def after_loops_left(deadline: float) -> T:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Coroutine, Iterable
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, Unpack
 
 from nebula.client.base import BaseClient
 from nebula.client.base_records import AwaitedRecords, ClosedByAsyncWith
@@ -28,8 +28,6 @@ if TYPE_CHECKING:
     from nebula.client.core.loop import Promise
     from nebula.client.lent_socket import LentSocket
     from nebula.client.options import SettingArguments
-
-T = TypeVar("T")
 
 
 def _call_in_event_loop(future: asyncio.Future[Any], call: Callable[..., object], *args: Any) -> None:
@@ -127,7 +125,7 @@ class AsyncioSession(ClientSession):
     publish_one = ClientHost.publish_one  # type: ignore[assignment]
     published = ClientHost.published  # type: ignore[assignment]
 
-    async def ask(self, begin: Callable[[], Promise[T]], timeout_s: float, unwanted: Callable[[T], object]) -> T:
+    async def ask[T](self, begin: Callable[[], Promise[T]], timeout_s: float, unwanted: Callable[[T], object]) -> T:
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         promises: list[Promise[T]] = []
 
@@ -198,13 +196,13 @@ class AsyncioSession(ClientSession):
             timer.cancel()
             loop.remove_reader(lent.descriptor)
 
-    async def work(self, job: Callable[[], T]) -> T:
+    async def work[T](self, job: Callable[[], T]) -> T:
         return await asyncio.to_thread(job)
 
     def start(self, task: Coroutine[Any, Any, None]) -> Callable[[], object]:
         return asyncio.create_task(task, name="nebula-worker").cancel
 
-    async def result_of(self, future: Future[T]) -> T:
+    async def result_of[T](self, future: Future[T]) -> T:
         return await asyncio.wrap_future(future)
 
     async def shut(self, timeout: float | None) -> None:

@@ -10,7 +10,7 @@ from contextlib import AbstractContextManager
 from functools import update_wrapper
 from math import floor
 from os import getpid
-from typing import TYPE_CHECKING, Any, Self, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, Self, Unpack
 
 from nebula.client.base import BaseClient
 from nebula.client.base_records import BaseRecords
@@ -33,7 +33,6 @@ if TYPE_CHECKING:
     from nebula.client.core.records.building import Message
     from nebula.client.options import SettingArguments
 
-T = TypeVar("T")
 RECORD_OPTIONS = frozenset(("partition", "headers", "timestamp_ms"))
 
 
@@ -109,7 +108,7 @@ def _appending_to_inbox(general: Callable[..., Any]) -> Callable[..., Any]:
                 and inbox.free_bytes > 0
                 and (inbox.fork_marker[0] or inbox.process == getpid())
             )
-        except (AttributeError, LookupError, TypeError):  # no inbox, a new or an invalid topic, or no submitted call
+        except AttributeError, LookupError, TypeError:  # no inbox, a new or an invalid topic, or no submitted call
             is_open = False
         if not is_open or extra or value is REQUIRED or (more and not RECORD_OPTIONS.issuperset(more)):
             refuse_await(self, "publish_later", sys._getframe(1))
@@ -201,6 +200,6 @@ class NebulaClient(BaseClient[Records, Future[Published], AbstractContextManager
         await records._opened()
         return records
 
-    def _call(self, begin: CoreCall[T], timeout: float | None) -> T:
+    def _call[T](self, begin: CoreCall[T], timeout: float | None) -> T:
         """Run a coroutine of the core and return its result. For Nebula's own tools."""
         return at_once(self._ask(begin, timeout))

@@ -19,7 +19,7 @@ from importlib import import_module
 from itertools import chain, repeat
 from opcode import opmap, opname
 from types import FrameType, FunctionType
-from typing import TYPE_CHECKING, Any, Concatenate, Literal, ParamSpec, Protocol, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, Concatenate, Literal, Protocol, cast, overload
 
 from nebula.client.core.arguments import REQUIRED, suggest_argument
 from nebula.client.core.consuming.starts import Start, start_of
@@ -45,11 +45,6 @@ from nebula.records.job_selection import LISTED_STATES, WAITING_STATES
 if TYPE_CHECKING:
     from twisted.internet.defer import Deferred
 
-T = TypeVar("T")
-R = TypeVar("R")
-P = ParamSpec("P")
-C = TypeVar("C", bound=type)
-F = TypeVar("F", bound=Callable[..., Any])
 Check = Callable[[str, Any], Any]
 """Takes an argument's name and value, and returns the value in the form that the core uses."""
 SchemaKind = str
@@ -232,7 +227,7 @@ def as_converted(argument: Any) -> Any:
     return argument
 
 
-def checks_itself(method: F) -> F:
+def checks_itself[F: Callable[..., Any]](method: F) -> F:
     """Mark a method that checks its arguments itself, because it is called for each record."""
     method.checks_itself = True  # type: ignore[attr-defined]
     return method
@@ -266,7 +261,7 @@ def check_of(annotation: str) -> Check | None:
     return lambda name, value: None if value is None else check(name, value)
 
 
-def made(kind: type[T], given: Mapping[str, Any], names: list[str], others: Mapping[str, str], **known: Any) -> T:
+def made[T](kind: type[T], given: Mapping[str, Any], names: list[str], others: Mapping[str, str], **known: Any) -> T:
     """Create the dataclass `kind` from keyword arguments. `known` are already validated.
 
     :param names: all arguments of the call, for the error.
@@ -284,7 +279,7 @@ def made(kind: type[T], given: Mapping[str, Any], names: list[str], others: Mapp
     return kind(**known, **checked)
 
 
-def checked_call(method: F, run: Callable[[Any], Any] | None = None) -> F:
+def checked_call[F: Callable[..., Any]](method: F, run: Callable[[Any], Any] | None = None) -> F:
     """Wrap a method with argument checks and short tracebacks. Its result is passed through `run`."""
     arguments = None if hasattr(method, "checks_itself") else _Arguments(method)
 
@@ -349,7 +344,7 @@ class Fires:
     """Marks a class whose methods return Deferreds."""
 
 
-class ClientMethod(Protocol[P, R]):
+class ClientMethod[**P, R](Protocol):
     """The type of a client method, for type checkers and editors."""
 
     @overload
@@ -362,14 +357,14 @@ class ClientMethod(Protocol[P, R]):
     def __get__(self, instance: Fires, owner: Any) -> Callable[P, Deferred[R]]: ...
 
 
-def call(method: Callable[Concatenate[Any, P], Awaitable[T]]) -> ClientMethod[P, T]:
+def call[**P, T](method: Callable[Concatenate[Any, P], Awaitable[T]]) -> ClientMethod[P, T]:
     """Mark a method of a base class that waits: each client gets it in its own form."""
     method.__annotations__["return"] = re.sub(r"^Awaitable\[(.*)\]$", r"\1", method.__annotations__["return"])
     _WAITING.add(method)
     return cast(Any, method)
 
 
-def adapted(adapt: Callable[[Any], Any]) -> Callable[[C], C]:
+def adapted[C: type](adapt: Callable[[Any], Any]) -> Callable[[C], C]:
     """Give a class all marked methods that it inherits, in the form that `adapt` makes of them."""
 
     def fill(cls: C) -> C:
@@ -381,13 +376,13 @@ def adapted(adapt: Callable[[Any], Any]) -> Callable[[C], C]:
     return fill
 
 
-def implemented_by(function: T) -> Callable[[Any], T]:
+def implemented_by[T](function: T) -> Callable[[Any], T]:
     """Replace the decorated stub by `function`.
     With a plain assignment, pyright would keep the type of the inherited method."""
     return lambda _stub: function
 
 
-def at_once(waiting: Awaitable[T]) -> T:
+def at_once[T](waiting: Awaitable[T]) -> T:
     """Run a coroutine that never suspends, because it blocks where it waits, and return its result."""
     try:
         next(waiting.__await__())
@@ -396,7 +391,7 @@ def at_once(waiting: Awaitable[T]) -> T:
     raise RuntimeError("a blocking call was suspended")
 
 
-def not_a_coroutine(wrapper: F, method: Callable[..., Any]) -> F:
+def not_a_coroutine[F: Callable[..., Any]](wrapper: F, method: Callable[..., Any]) -> F:
     """Hide from introspection that `wrapper` wraps an ``async def``: `unittest.mock` follows `__wrapped__`,
     and would make an AsyncMock.
 
@@ -414,12 +409,12 @@ def not_a_coroutine(wrapper: F, method: Callable[..., Any]) -> F:
     return wrapper
 
 
-def immediate(method: Callable[P, Awaitable[T]]) -> Callable[P, T]:
+def immediate[**P, T](method: Callable[P, Awaitable[T]]) -> Callable[P, T]:
     """The blocking form of a method: it returns the result."""
     return cast(Any, not_a_coroutine(checked_call(method, at_once), method))
 
 
-def awaited(method: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
+def awaited[**P, T](method: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
     """The asyncio form of a method: a coroutine, which does nothing until it is awaited."""
     begin = checked_call(method)
 

@@ -24,7 +24,7 @@ class PublishFuture(Future[Published]):
     program does the reverse, so at least one of them sees the other.
 
     What the core sets for each record is in slots. Otherwise it would create the `__dict__` of each future, which is
-    slow, and which crashes Python 3.11 if the program's thread does the same during a garbage collection.
+    slow.
     """
 
     __slots__ = ("_offset", "_partition", "scope")

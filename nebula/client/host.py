@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 
 from nebula.client.core.client import Core
 from nebula.client.core.consuming.consumer import Consumer
@@ -25,7 +25,6 @@ from nebula.errors.words import printable_lines
 if TYPE_CHECKING:
     from nebula.client.tracing import ClientTracer
 
-T = TypeVar("T")
 log = logging.getLogger("nebula.client")
 LOSS_REPORT_DELAY_S = 1.0
 """How long lost records are collected for one line of the log."""
@@ -58,7 +57,7 @@ def _escape_traceback(record: logging.LogRecord) -> bool:
 
 
 log.addFilter(_escape_traceback)
-CoreCall = Callable[[float], Coroutine[Any, Any, T]]
+type CoreCall[T] = Callable[[float], Coroutine[Any, Any, T]]
 """Starts a coroutine of the core with a deadline."""
 
 
@@ -100,7 +99,9 @@ class ClientHost(ABC):
         """Schedule `act` in the core, ahead of all later calls. :raises ClientClosed: the core has stopped."""
 
     @abstractmethod
-    def ask(self, begin: Callable[[], Promise[T]], timeout_s: float, unwanted: Callable[[T], object]) -> Awaitable[T]:
+    def ask[T](
+        self, begin: Callable[[], Promise[T]], timeout_s: float, unwanted: Callable[[T], object]
+    ) -> Awaitable[T]:
         """Call `begin` in the core, and wait for its promise, which settles within `timeout_s`. Cancelling the wait
         cancels the promise.
 
@@ -129,7 +130,7 @@ class ClientHost(ABC):
         """Delay the termination of the process, from now on, until the core has shut down."""
 
     @abstractmethod
-    def work(self, job: Callable[[], T]) -> Awaitable[T]:
+    def work[T](self, job: Callable[[], T]) -> Awaitable[T]:
         """Run a long computation without blocking other work."""
 
     @abstractmethod
@@ -137,7 +138,9 @@ class ClientHost(ABC):
         """Run a coroutine beside the caller, as a thread or task.
         Returns a function that cancels it, where that is possible."""
 
-    def run(self, begin: CoreCall[T], timeout: float | None, unwanted: Callable[[T], object] = nothing) -> Awaitable[T]:
+    def run[T](
+        self, begin: CoreCall[T], timeout: float | None, unwanted: Callable[[T], object] = nothing
+    ) -> Awaitable[T]:
         """Run a coroutine in the core, and wait for its result."""
         core = self.core
         timeout_s = core.settings.timeout if timeout is None else timeout
@@ -151,7 +154,7 @@ class ClientHost(ABC):
 
         await self.run(once, None)
 
-    def published(self, begin: Callable[[float | None], Promise[T]], timeout: float | None) -> Awaitable[T]:
+    def published[T](self, begin: Callable[[float | None], Promise[T]], timeout: float | None) -> Awaitable[T]:
         """Wait for published records to be acknowledged. `begin` receives the core's timeout in seconds."""
         return self.ask(lambda: begin(timeout), MAX_TIMEOUT_S, nothing)
 
@@ -258,7 +261,7 @@ class ClientHost(ABC):
         """Log an error of the program with its exception, which error trackers such as Sentry report."""
         log.error("%s", text, exc_info=error)
 
-    async def result_of(self, future: Future[T]) -> T:
+    async def result_of[T](self, future: Future[T]) -> T:
         """Wait for a future that another thread settles. A host that must not block overrides this."""
         return future.result()
 

@@ -19,7 +19,7 @@ import weakref
 from collections import deque
 from collections.abc import Callable
 from random import SystemRandom
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from nebula.client.causes import cause
 from nebula.client.core.connections.network import Address, Receiver
@@ -41,7 +41,6 @@ if TYPE_CHECKING:
 
     from nebula.client.core.loop import LoopTimer
 
-T = TypeVar("T")
 log = logging.getLogger("nebula.client")
 RANDOM = SystemRandom()
 """The source of member IDs and jitter. A program may seed the shared generator, and a fork copies any other."""
@@ -140,11 +139,11 @@ class IOThread:
             self._sleeping = False
             try:
                 self._wakeup_writer.send(b"\0")
-            except (BlockingIOError, OSError):
+            except BlockingIOError, OSError:
                 pass  # a full pipe wakes the thread too; if it is closed, the thread has ended
         return not self._ended
 
-    def wait(self, begin: Callable[[], Promise[T]], timeout: float, give_up: Callable[[Promise[T]], object]) -> T:
+    def wait[T](self, begin: Callable[[], Promise[T]], timeout: float, give_up: Callable[[Promise[T]], object]) -> T:
         """Call `begin` in the I/O thread and wait for its promise.
 
         `give_up` is called with the promise when `timeout` seconds are over, or at Ctrl-C.
@@ -200,7 +199,7 @@ class IOThread:
 
     # The thread itself.
 
-    def start_call(
+    def start_call[T](
         self, begin: Callable[[], Promise[T]], started: list[Promise[T]], wake: Callable[[], object]
     ) -> None:
         """Append the promise of `begin` to `started`, and call `wake` after the loop iteration that settles it.
@@ -273,7 +272,7 @@ class IOThread:
         log.error("a bug in the client: %s", error, exc_info=error)
 
 
-def _give_up(started: list[Promise[T]], give_up: Callable[[Promise[T]], object], is_caller_gone: bool) -> None:
+def _give_up[T](started: list[Promise[T]], give_up: Callable[[Promise[T]], object], is_caller_gone: bool) -> None:
     for promise in started:
         if is_caller_gone or not promise.done:
             give_up(promise)
@@ -489,7 +488,7 @@ def look_up(address: Address, on_result: Any) -> None:
     try:
         on_result(socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM, flags=flags))
         return
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         pass
 
     def ask() -> None:

@@ -268,7 +268,7 @@ def _format_time(time_ms: int) -> str:
     """Format a timestamp for a message, even if it is beyond the calendar, as when nanoseconds were given."""
     try:
         return f"{datetime.fromtimestamp(time_ms / 1000, UTC):%Y-%m-%d %H:%M:%S} UTC"
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         return "not a valid date; timestamps must be in milliseconds"
 
 

@@ -250,5 +250,5 @@ def describe_command(encoded: bytes) -> str:
         kind = _KINDS[fields["kind"]]
         public = {each.name for each in dataclasses.fields(kind) if each.repr} | {"kind"}
         return json.dumps({name: value if name in public else "***" for name, value in fields.items()})
-    except (ValueError, KeyError, TypeError, AttributeError):
+    except ValueError, KeyError, TypeError, AttributeError:
         return f"{len(encoded)} bytes of an unknown kind"

@@ -10,12 +10,10 @@ from collections.abc import Callable, Mapping
 from dataclasses import is_dataclass
 from functools import cache
 from types import NoneType, UnionType
-from typing import Any, TypeVar, get_args, get_origin, get_type_hints
-
-T = TypeVar("T")
+from typing import Any, get_args, get_origin, get_type_hints
 
 
-def from_json(kind: type[T], given: Any) -> T:
+def from_json[T](kind: type[T], given: Any) -> T:
     """Build a value of type `kind` from JSON.
 
     :raises ValueError, TypeError, AttributeError: the JSON does not match the type.

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import astuple, dataclass, replace
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from nebula.cluster.access.acls import AddRules, Filter, RemoveRules, Rule
 from nebula.cluster.access.register import Access
@@ -17,7 +17,6 @@ from nebula.cluster.results import Result, refused_result
 from nebula.cluster.topics import Topic, TopicManager
 from nebula.model import GroupID, Offset, Term
 
-T = TypeVar("T")
 MIRROR = "nebula.mirror"
 """The config of a mirrored topic. Its value is the mirror's name, a slash, and the id of the source's topic."""
 PROMOTED = "nebula.mirror.promoted"
@@ -298,7 +297,7 @@ def _definition_row(mirror: SetMirror) -> tuple[object, ...]:
     return fields if mirror.users else fields[:-1]
 
 
-def _still_mirrored(by_group: Mapping[GroupID, T], topics: TopicManager) -> dict[GroupID, T]:
+def _still_mirrored[T](by_group: Mapping[GroupID, T], topics: TopicManager) -> dict[GroupID, T]:
     """The entries of partitions that were neither deleted nor promoted."""
     return {
         group: entry

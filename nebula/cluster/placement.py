@@ -3,6 +3,8 @@ The replicas of one partition go to different machines and racks as far as possi
 
 Racks are given by node. A machine that names none is a rack of its own. Nodes' names say which of them are worker nodes
 of one machine (`nebula.supervisor.names`); where nodes are given by number, `machines` maps them to machines.
+
+The type `P` is a partition, as its topic and its number. `N` is a node, by its number or by its name.
 """
 
 from __future__ import annotations
@@ -10,15 +12,11 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cache
-from typing import Any, TypeVar
+from typing import Any
 
 from nebula.model import NodeName
 from nebula.supervisor.names import machine_of
 
-P = TypeVar("P", bound=tuple[str, int])
-"""A partition: its topic and its number."""
-N = TypeVar("N", int, str)
-"""A node: by its number, or by its name."""
 NO_RACKS: Mapping[Any, str] = {}
 NO_MACHINES: Mapping[Any, str] = {}
 DEFAULT_REPLICAS = 3
@@ -47,7 +45,7 @@ def _sharing(racks: Mapping[Any, str], machines: Mapping[Any, str]) -> Callable[
     return shared
 
 
-def choose(
+def choose[N: (int, str)](
     nodes: Iterable[N],
     count: int,
     racks: Mapping[N, str],
@@ -120,7 +118,7 @@ def place(
     return tuple(placed)
 
 
-def plan_drain(
+def plan_drain[P: tuple[str, int], N: (int, str)](
     known: Mapping[P, Sequence[N]],
     node: N,
     others: Iterable[N],
@@ -153,7 +151,7 @@ def plan_drain(
     return moves, stuck
 
 
-def plan_replication(
+def plan_replication[P: tuple[str, int], N: (int, str)](
     known: Mapping[P, Sequence[N]],
     nodes: Sequence[N],
     factor: int,
@@ -177,7 +175,7 @@ def plan_replication(
     return moves
 
 
-def spread_over_racks(
+def spread_over_racks[P: tuple[str, int], N: (int, str)](
     known: Mapping[P, Sequence[N]], nodes: Sequence[N], racks: Mapping[N, str], machines: Mapping[N, str] = NO_MACHINES
 ) -> dict[P, list[N]]:
     """The new nodes of each partition that has two replicas on one machine or in one rack though `nodes` has one
@@ -200,7 +198,7 @@ def spread_over_racks(
     return moves
 
 
-def plan_balance(
+def plan_balance[P: tuple[str, int], N: (int, str)](
     known: Mapping[P, Sequence[N]],
     nodes: Sequence[N],
     racks: Mapping[N, str] = NO_RACKS,
@@ -228,7 +226,7 @@ def plan_balance(
     return {partition: goal for partition, goal in goals.items() if goal != list(known[partition])}
 
 
-def _even_out(
+def _even_out[P: tuple[str, int], N: (int, str)](
     goals: Mapping[P, list[N]], nodes: Sequence[N], slots: int | None, targets: Callable[[tuple[N, ...], int], list[N]]
 ) -> None:
     """Even out how often each node stands in the first `slots` places (None:

@@ -461,7 +461,7 @@ class AbortedTransactions:
         return len(self._ends)
 
     def __iter__(self) -> Iterator[AbortedTransaction]:
-        return map(AbortedTransaction, self._producers, self._firsts, self._ends)
+        return map(AbortedTransaction, self._producers, self._firsts, self._ends, strict=True)
 
     def add(self, producer_id: int, first: Offset, end: Offset, unstable: Offset) -> None:
         """A transaction is aborted at the offset `end`; the oldest that is still open began at `unstable`."""

@@ -99,7 +99,7 @@ class Seal:
         try:
             plaintext = cipher.decrypt(data[len(head) : len(head) + NONCE], data[len(head) + NONCE :], head)
             sender, began, count = _HEAD.unpack_from(plaintext)
-        except (InvalidTag, ValueError, struct.error):
+        except InvalidTag, ValueError, struct.error:
             return None
         return plaintext[_HEAD.size :] if self._is_new(sender, began, count, now) else None
 

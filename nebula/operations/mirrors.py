@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from nebula.errors.client import ClientError, InvalidRequest
 from nebula.operations import report_paths
 from nebula.operations.errors import OperationFailed
-from nebula.operations.report_paths import ReportPath, ReportT
+from nebula.operations.report_paths import ReportPath
 
 if TYPE_CHECKING:
     from nebula.broker.mirrors.types import MirrorStatus, MirrorVerification
@@ -74,7 +74,7 @@ def send_operation(client: NebulaClient, operation: str, **fields: Any) -> None:
                 raise
 
 
-def _fetch_report(client: NebulaClient, path: ReportPath[ReportT], feature: str) -> ReportT:
+def _fetch_report[ReportT](client: NebulaClient, path: ReportPath[ReportT], feature: str) -> ReportT:
     """:raises OperationFailed: the cluster does not have that report, or refuses it."""
     from nebula.client.reports import UnknownReport, require_report
 

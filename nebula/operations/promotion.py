@@ -269,7 +269,7 @@ class SourceFence(AbstractContextManager["SourceFence"]):
             if mirrors.statuses(self._client, self._name)[0]["state"] == "active":
                 mirrors.send_operation(self._client, "fence", name=self._name, withdraw=True)
                 self._feedback.note("removed the fence of this promotion from the source")
-        except (OperationFailed, ClientError):
+        except OperationFailed, ClientError:
             self._feedback.note(f"warning: topics at the source may be fenced. To open one, delete its config {FENCED}")
 
 
@@ -354,7 +354,7 @@ def _promote_when_ready(
             shown = mirror["obstacles"]
             time.sleep(POLL_S)
             mirrors.send_operation(client, "promote", name=name, again=True, **fields())
-    except (KeyboardInterrupt, OperationFailed):
+    except KeyboardInterrupt, OperationFailed:
         mirrors.send_operation(client, "promote", name=name, withdraw=True)
         if mirrors.statuses(client, name)[0]["state"] == "promoted":
             feedback.note(f"{name} is already promoted")

@@ -5,7 +5,7 @@ The types describe this release. Read a field with `get` if nodes of earlier rel
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from nebula.broker.admin.responses.cluster import ClusterResponse
@@ -28,10 +28,7 @@ if TYPE_CHECKING:
     class EventsReport(EventsResponse, ResponseTime): ...
 
 
-ReportT = TypeVar("ReportT", covariant=True)
-
-
-class ReportPath(str, Generic[ReportT]):
+class ReportPath[ReportT](str):
     """The path of a report of type `ReportT`."""
 
     def __add__(self, suffix: str) -> ReportPath[ReportT]:

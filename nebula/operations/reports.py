@@ -11,7 +11,7 @@ from nebula.concurrency import first_result, map_concurrently
 from nebula.errors.client import ClientError
 from nebula.operations import report_paths
 from nebula.operations.feedback import Feedback
-from nebula.operations.report_paths import ReportPath, ReportT
+from nebula.operations.report_paths import ReportPath
 
 if TYPE_CHECKING:
     from nebula.broker.admin.responses.groups import ConsumerGroupRow, GroupsResponse
@@ -25,7 +25,7 @@ REPORT_TIMEOUT_S = 2.0
 """Longer than a running node takes to send a report about itself."""
 
 
-def fetch_report(
+def fetch_report[ReportT](
     client: NebulaClient, path: ReportPath[ReportT], node: int | None = None, timeout: float | None = REPORT_TIMEOUT_S
 ) -> ReportT | None:
     """A report of one node, or of any; None only if the broker is not Nebula.
@@ -37,7 +37,7 @@ def fetch_report(
     return require_report(client, path, node, timeout)
 
 
-def fetch_nebula_report(
+def fetch_nebula_report[ReportT](
     client: NebulaClient, path: ReportPath[ReportT], node: int | None = None, timeout: float | None = REPORT_TIMEOUT_S
 ) -> ReportT:
     """A report of a cluster that is known to be Nebula. :raises ClientError: also if the node has no reports."""
@@ -49,7 +49,7 @@ def fetch_nebula_report(
     return report
 
 
-def first_report(client: NebulaClient, path: ReportPath[ReportT]) -> ReportT | None:
+def first_report[ReportT](client: NebulaClient, path: ReportPath[ReportT]) -> ReportT | None:
     """The report of the node that responds first. :raises ClientError: none has sent it."""
     errors: list[ClientError] = []
     report = first_result(_fetcher(client, path, None, errors.append), [node.id for node in client.nodes()])
@@ -58,7 +58,7 @@ def first_report(client: NebulaClient, path: ReportPath[ReportT]) -> ReportT | N
     return report
 
 
-def reports_by_node(
+def reports_by_node[ReportT](
     client: NebulaClient,
     path: ReportPath[ReportT],
     nodes: Sequence[int],
@@ -84,7 +84,7 @@ def reports_by_node(
     return reports
 
 
-def _fetcher(
+def _fetcher[ReportT](
     client: NebulaClient, path: ReportPath[ReportT], timeout: float | None, failed: Callable[[ClientError], object]
 ) -> Callable[[int], ReportT | None]:
     """Return a function that fetches the report of a node, and passes an error to `failed`."""

@@ -47,7 +47,7 @@ class BinaryColumn:
 
     def cells(self) -> list[bytes | None]:
         ends, validity = self.ends.tolist(), self.validity
-        cells: list[Any] = list(map(BytesIO(self.data).read, map(sub, ends[1:], ends)))
+        cells: list[Any] = list(map(BytesIO(self.data).read, map(sub, ends[1:], ends, strict=False)))
         if int.from_bytes(validity).bit_count() < len(cells):
             return [cell if cell or validity[row >> 3] >> (row & 7) & 1 else None for row, cell in enumerate(cells)]
         return cells

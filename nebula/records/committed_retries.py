@@ -54,7 +54,7 @@ def decode_retries(committed: Offset, metadata: str) -> list[CommittedRetry]:
                 difference, at = read_varint(data, at)
                 fields[index] += difference
             retries.append(CommittedRetry(*fields))
-    except (ValueError, InvalidBatch):
+    except ValueError, InvalidBatch:
         return []
     return retries
 

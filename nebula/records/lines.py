@@ -287,6 +287,6 @@ def _date_ms(text: str) -> int | None:
         return None
     try:
         since_epoch = datetime.fromisoformat(text).astimezone(UTC) - datetime.fromtimestamp(0, UTC)
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         return None
     return since_epoch // timedelta(milliseconds=1)

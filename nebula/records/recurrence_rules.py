@@ -130,7 +130,7 @@ def _cron_after(cron: str, zone: str, after_s: int) -> int:
         # In an hour that is repeated, cronsim may begin with a time of its first pass.
         times = (int(each.timestamp()) for each in _matches(cron, datetime.fromtimestamp(after_s, _time_zone(zone))))
         return min(NEVER_MS, next((1000 * each for each in times if each > after_s), NEVER_MS))
-    except (OverflowError, ValueError):  # after the year 9999
+    except OverflowError, ValueError:  # after the year 9999
         return NEVER_MS
 
 
@@ -158,6 +158,6 @@ def _time_zone(name: str) -> tzinfo:
     try:
         if ZONE_NAME.fullmatch(name):
             return ZoneInfo(name)
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         pass
     raise InvalidRule(f"the time zone {name!r} is unknown: use a name of the IANA database, such as Europe/Berlin")

@@ -130,7 +130,7 @@ class RetryState(NamedTuple):
         try:
             topic, *numbers, error = ((found[name] or b"").decode(errors="replace") for name in HEADERS)
             partition, offset, timestamp, attempts, deliveries, elapsed_ms, due_ms = map(int, numbers)
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             return None
         if not all(0 <= each < 1 << 63 for each in (partition, offset, attempts, deliveries, elapsed_ms, due_ms)):
             return None

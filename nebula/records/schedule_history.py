@@ -67,7 +67,7 @@ class TargetCopy(NamedTuple):
         try:
             copy = cls(**json.loads(text))
             return copy._replace(name=str(copy.name), ends=list(map(int, copy.ends)))
-        except (ValueError, TypeError, OverflowError, RecursionError):
+        except ValueError, TypeError, OverflowError, RecursionError:
             return None
 
     def reaches(self, partition: int, end: Offset) -> bool:

@@ -233,7 +233,7 @@ class Receipt(NamedTuple):
             topic_id, schedule_topic_id, first, tombstones, ends = json.loads(headers[RECEIPT] or b"")
             offsets = {int(partition): int(end) for partition, end in ends.items()}
             return cls(topic_id, schedule_topic_id, int(first), min(int(tombstones), MAX_DELIVERY_RECORDS), offsets)
-        except (KeyError, ValueError, TypeError, AttributeError):
+        except KeyError, ValueError, TypeError, AttributeError:
             return None
 
 

@@ -75,7 +75,7 @@ def _decode_values(schemas: list[Any], values: list[tuple[int, str]], as_declare
         try:
             schema = parsed(schema_texts[number])
             text = decoded_json(declared_form(schema) if as_declared else schema, base64.b64decode(data))
-        except (RegistryRefusal, UndecodableValue, RecursionError):
+        except RegistryRefusal, UndecodableValue, RecursionError:
             text = None
         texts.append(text if text is not None and len(text) <= MAX_DISPLAYED_BYTES else None)
         size += len(text or "")

@@ -11,7 +11,7 @@ from __future__ import annotations
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from itertools import filterfalse, islice
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 from attrs import define
 
@@ -47,7 +47,6 @@ from nebula.schemas.subject_configs import (
     without_record_keys,
 )
 
-T = TypeVar("T")
 MAX_REQUEST_BYTES, MAX_RECORD_BYTES, MAX_SUBJECT_LENGTH = 2 << 20, 1_000_000, 500
 MAX_TOTAL_SCHEMA_BYTES, MAX_SUBJECTS = 128 << 20, 50_000
 """The maximum size of all schemas, and number of subjects including those with only a config.
@@ -152,7 +151,7 @@ class RegistryCall:
     def _flag(self, name: str) -> bool:
         return self._query_parameter(name).lower() == "true"
 
-    def _page(self, rows: Iterable[T], maximum: int = HIGHEST) -> list[T]:
+    def _page[T](self, rows: Iterable[T], maximum: int = HIGHEST) -> list[T]:
         offset, limit = (_number(self._query_parameter(name)) or 0 for name in ("offset", "limit"))
         return list(islice(rows, offset, offset + min(limit or maximum, maximum)))
 

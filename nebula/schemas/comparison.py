@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Generic, TypeVar
 
-Part = TypeVar("Part")
 Incompatibility = tuple[str, str]
 """Confluent's error type, and the path at which it applies."""
 MAX_REPORTED = 20
 """The maximum number of incompatibilities that are kept for one pair."""
 
 
-class SchemaComparison(Generic[Part]):
+class SchemaComparison[Part]:
     """The base of schema comparisons. A subclass implements `differences`, and calls `compare` for the parts of a pair.
 
     A pair that is reached again while it is being compared is assumed to be compatible. If it then proves incompatible,

@@ -152,7 +152,7 @@ class SchemaStore:
                 return False
             compact_json([named, source]).encode()
             self._apply(kind, subject, version, source, timestamp)
-        except (ValueError, TypeError, KeyError, AttributeError):
+        except ValueError, TypeError, KeyError, AttributeError:
             return False
         if source is None:
             self._keys.pop((kind, subject, version), None)

@@ -198,7 +198,7 @@ class SyncMarks:
             del groups[:count]
             size = len(numbers) * _SLOT.size
             stored = _BLOCK.unpack(self._read(size, first * _SLOT.size).ljust(_BLOCK.size, b"\0"))
-            slots = b"".join(map(moved.get, numbers, stored))
+            slots = b"".join(map(moved.get, numbers, stored, strict=False))
             try:
                 self._file.pwritev([slots], first * _SLOT.size)
             except OSError as error:

@@ -140,7 +140,7 @@ def read_journal_header(file: File) -> JournalHeader:
             magic, salt, first = _HEADER.unpack(
                 checked_body(read_readable(file, 4 + _HEADER.size, at)[0], "a journal header")
             )
-        except (DecodeError, struct.error):
+        except DecodeError, struct.error:
             continue
         if magic == MAGIC:
             return JournalHeader(salt, first)

@@ -61,7 +61,7 @@ from nebula.storage.small_files import (
     read_cleaning,
 )
 
-RecoverySteps = Generator[None, None, None]
+RecoverySteps = Generator[None]
 STEP_BYTES = 1 << 20
 """Bytes read in one step, if the work is done in steps: about a millisecond."""
 

@@ -237,7 +237,7 @@ def _kept(plan: CompactionPlan, keys: KeyMap, header: Header, data: memoryview, 
     return kept
 
 
-def _batches(file: File, segment: Segment) -> Generator[tuple[FoundBatch, memoryview], None, None]:
+def _batches(file: File, segment: Segment) -> Generator[tuple[FoundBatch, memoryview]]:
     """Every batch of a segment with its bytes, after a check. :raises CorruptLog: a batch is corrupt."""
     end = segment.base
     for batch in walk(file, 0, segment.base, segment.size):

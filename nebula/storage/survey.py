@@ -19,7 +19,7 @@ from nebula.storage.recovery import Recovery
 from nebula.storage.small_files import SURVEYED, Cleaning, Quarantine, decode_start, read_cleaning
 
 
-def survey(disk: Disk, path: str, mark: tuple[int, Position] | None) -> Generator[None, None, None]:
+def survey(disk: Disk, path: str, mark: tuple[int, Position] | None) -> Generator[None]:
     """Job: survey the log in `path`, which must not be open. `mark` is its mark: (generation, place).
 
     :raises CorruptLog: there is no other replica to fetch the rest from. Nothing was cut.

@@ -96,7 +96,7 @@ def in_cluster(settings: NodeSettings, number: int) -> bool:
     try:
         with open(NodeLayout(NodeLayout(settings.data_dir).worker(number)).identity, "rb") as file:
             return bool(json.load(file)["cluster"])
-    except (OSError, ValueError, LookupError):
+    except OSError, ValueError, LookupError:
         return False
 
 

@@ -111,7 +111,7 @@ def stated_types(argument: str, given: Any) -> dict[str, pa.DataType]:
                 found[name] = pa.decimal128(int(digits[1]), int(digits[2]))
             else:
                 found[name] = NAMED.get(kind.lower()) or pa.type_for_alias(kind)
-        except (KeyError, ValueError, AttributeError, OverflowError):
+        except KeyError, ValueError, AttributeError, OverflowError:
             known = f"{', '.join(NAMED)}, bool, decimal(12,2), or an Arrow type such as int32"
             raise InvalidArgument(f"the type of {name!r} is {kind!r}; it should be {known}") from None
     return found

@@ -90,7 +90,7 @@ def _checking_converter(kind: pa.DataType, path: str, stated: bool) -> Converter
             return None if value is None else convert(value)
         except Mismatch:
             raise
-        except (ValueError, TypeError, ArithmeticError):
+        except ValueError, TypeError, ArithmeticError:
             raise _mismatch(path, value, kind) from None
 
     return checked

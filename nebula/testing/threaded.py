@@ -6,7 +6,7 @@ import os
 import threading
 from contextlib import suppress
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from twisted.internet.defer import Deferred, DeferredLock
 from twisted.python.failure import Failure
@@ -27,7 +27,6 @@ if TYPE_CHECKING:
 
     from nebula.client import NebulaClient, aio
 
-TestClientT = TypeVar("TestClientT", "NebulaClient", "aio.Client")
 MAX_ADVANCE_S = 3600.0
 """The timeout of `advance`, which may deliver millions of schedules. A step without progress fails much sooner."""
 CALL_TIMEOUT_S = 120.0
@@ -93,7 +92,7 @@ class Broker(NamedFaults):
 
         return self._adopt(aio.Client(self.bootstrap, **settings))
 
-    def _adopt(self, client: TestClientT) -> TestClientT:
+    def _adopt[TestClientT: (NebulaClient, aio.Client)](self, client: TestClientT) -> TestClientT:
         client._find_registry = lambda: self.registry_url
         self._clients = [*(each for each in self._clients if not each._host.core.cluster.closed), client]
         self._set_client_clocks(self.cluster.system.ahead_s)

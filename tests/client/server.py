@@ -87,7 +87,7 @@ class Server:
                 connection.sendall(self._greeting)
                 return
             self._answer(connection)
-        except (OSError, NebulaError):
+        except OSError, NebulaError:
             pass
         finally:
             connection.close()

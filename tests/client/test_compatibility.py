@@ -31,7 +31,7 @@ class NameTests(SynchronousTestCase):
         self.assertEqual((PartitionInfo(0, 1, 1, [1, 2], [1], 0, 0).isr, Quorum([1, 2], [2]).isr), ([1], [2]))
 
     def test_mocks_and_type_hints(self) -> None:
-        """If this failed, `Mock(spec=NebulaClient)` on Python 3.13 would return coroutines,
+        """If this failed, `Mock(spec=NebulaClient)` would return coroutines,
         or tools could not read the annotations."""
         methods: list[Any] = [aio.Client.consume]
         for kind in NebulaClient, Records, deferred.Client, deferred.Subscription:

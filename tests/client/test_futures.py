@@ -30,7 +30,7 @@ class FutureTests(SynchronousTestCase):
         self.loop.run(0.0)
 
     def test_storing_creates_no_dictionary(self):
-        """If this failed, each record would cost an allocation that can crash Python 3.11 beside a waiting thread."""
+        """If this failed, each record would cost an allocation of a `__dict__`."""
         records = [FutureRecord(self.outcomes) for _ in range(100)]
         self.store(*records)
         self.assertEqual([record.future.result(0) for record in records], [RESULT] * 100)

@@ -19,7 +19,7 @@ from io import BytesIO
 from ipaddress import IPv4Address
 from itertools import count
 from operator import or_
-from typing import Any, Final, Generic, Literal, NamedTuple, Self, TypeVar
+from typing import Any, Final, Literal, NamedTuple, Self, TypeAliasType, TypeVar
 from uuid import UUID, uuid4
 
 import attrs
@@ -27,7 +27,6 @@ import fastavro
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
-from typing_extensions import TypeAliasType
 
 from nebula.client import Message
 from nebula.client.core.records.building import encoded
@@ -178,7 +177,7 @@ T = TypeVar("T")
 
 
 @dataclass
-class Envelope(Generic[T]):
+class Envelope[T]:
     body: T
 
 

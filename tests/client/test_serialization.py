@@ -12,12 +12,11 @@ from enum import Enum
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from importlib import import_module
 from threading import Thread
-from typing import Any, Literal, NotRequired, Required, TypedDict
+from typing import Any, Literal, NotRequired, ReadOnly, Required, TypedDict
 from uuid import UUID
 
 from google.protobuf import message_factory
 from twisted.trial.unittest import SynchronousTestCase
-from typing_extensions import ReadOnly
 
 from nebula.client import Message, NebulaClient, Serializer
 from nebula.client.core.records.building import encoded

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from decimal import Decimal
 from importlib import import_module
 from pathlib import Path
-from typing import Annotated, Any, Literal, NamedTuple, NewType
+from typing import Annotated, Any, Literal, NamedTuple, NewType, TypeAliasType, TypedDict
 from uuid import uuid4
 
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
@@ -32,7 +32,6 @@ from pydantic import (
 from pydantic.alias_generators import to_camel
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase, TestCase
-from typing_extensions import TypeAliasType, TypedDict
 
 from nebula.client import Message, aio, deferred
 from nebula.client.core.records.building import encoded

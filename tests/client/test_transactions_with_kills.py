@@ -47,7 +47,7 @@ class Worker(Thread):
                     with client.transaction(records):
                         for record in batch:
                             client.publish_later("bills", record.key, record.value)
-                except (TransactionAborted, TransactionUnknown):
+                except TransactionAborted, TransactionUnknown:
                     self.repeated += 1
 
 

@@ -313,7 +313,7 @@ class Cancellable(Workers):
             started.append(record)
             try:
                 await self.sleep(3600 if record.offset else 0.05)
-            except (asyncio.CancelledError, CancelledError):
+            except asyncio.CancelledError, CancelledError:
                 interrupted.append(record.offset)
                 raise
 

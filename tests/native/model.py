@@ -70,7 +70,7 @@ def take(data: Buffer, topics: Topics) -> tuple[int, list[bytes]]:
     while len(data) - at >= 4 and at + 4 < (stop := at + 4 + _INT.unpack_from(data, at)[0]) <= len(data):
         try:
             found = _read(view[at + 4 : stop], topics)
-        except (struct.error, IndexError):
+        except struct.error, IndexError:
             break
         if found is None:
             break

@@ -80,7 +80,6 @@ class FallbackTests(SynchronousTestCase):
             self.assertEqual(builder.pure_tag(), "py3-none-any")
 
     def test_without_setuptools(self) -> None:
-        """If this failed, trial, pickle and other tools that inspect modules would fail in an environment of
-        Python 3.12 or later."""
+        """If this failed, trial, pickle and other tools that inspect modules would fail without setuptools."""
         with mock.patch.dict(sys.modules, setuptools=None):
             self.assertFalse(hasattr(builder, "__bases__"))

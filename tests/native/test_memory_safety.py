@@ -18,7 +18,7 @@ from tests.support.sanitizers import compile_sanitized, sanitized_environ
 from tests.support.tools import need
 
 TIER = "full"
-NEEDS = ("cc", "clang")
+NEEDS = ("cc", "clang-22")
 
 INPUTS, GUIDED_INPUTS = 1000, 8000
 
@@ -55,8 +55,10 @@ class SanitizedTests(SynchronousTestCase):
 
     def test_coverage_guided(self) -> None:
         """If this failed, some path through the C parsers would crash, or accept what Python refuses."""
-        need("clang")
-        self.assertEqual(builder.compile_with(["clang", "-g", "-fsanitize=address,fuzzer-no-link"], self.library), "")
+        need("clang-22")
+        self.assertEqual(
+            builder.compile_with(["clang-22", "-g", "-fsanitize=address,fuzzer-no-link"], self.library), ""
+        )
         runtime = Path(find_spec("atheris").origin).parents[1] / "asan_with_fuzzer.so"
         flags = f"-runs={GUIDED_INPUTS}", "-seed=1", f"-artifact_prefix={self.source}/"
         done = self.run_module("tests.system.fuzz.native_guided", self.source / "corpus", *flags, runtime=str(runtime))

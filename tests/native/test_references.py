@@ -28,10 +28,9 @@ class FastPathTests(SynchronousTestCase):
                     compare(compiled_extension(), rng)
             gc.collect()
             # The type cache keeps the names of the methods that C has called.
-            # Python 3.14 warns about the older function.
-            getattr(sys, "_clear_internal_caches", sys._clear_type_cache)()
+            sys._clear_internal_caches()
             return sys.getallocatedblocks()
 
-        # The interpreter's caches grow at times, for longer in Python 3.14. A leak grows every time.
+        # The interpreter's caches grow at times. A leak grows every time.
         counts = (blocks(range(40)) for _ in range(20))
         self.assertTrue(any(after - before < 10 for before, after in pairwise(counts)))

@@ -17,7 +17,7 @@ from tests.support import ROOT
 
 BUILD = ROOT / "build" / "wine"
 PYTHON = BUILD / "python"
-VERSION = "3.12"
+VERSION = "3.14"
 PROCESS_PRNG = """
 __declspec(dllimport) unsigned char __stdcall SystemFunction036(void *buffer, unsigned long size);
 __declspec(dllexport) int __stdcall ProcessPrng(void *buffer, unsigned long long size) { return SystemFunction036(buffer, size); }

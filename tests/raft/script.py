@@ -507,7 +507,7 @@ def _check(command: str, script: Any) -> None:
         return
     try:
         arguments = inspect.signature(getattr(script, f"do_{verb}")).bind(*words).arguments
-    except (AttributeError, TypeError):
+    except AttributeError, TypeError:
         raise ScriptMistake(f"{command!r} is not a command; see the docstring of tests/raft/script.py") from None
     nodes = [arguments[key] for key in ("name", "sender", "to", "peer") if key in arguments]
     nodes += [*arguments.get("who", ()), *arguments.get("others", ())]

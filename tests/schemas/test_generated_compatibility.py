@@ -216,7 +216,7 @@ class BackwardTests(SynchronousTestCase):
                 written, read = (schema(kind, text(definition)) for definition in (old, new))
                 written.validate()
                 read.validate()
-            except (RegistryRefusal, ValueError, KeyError, TypeError):  # a random change need not be a schema
+            except RegistryRefusal, ValueError, KeyError, TypeError:  # a random change need not be a schema
                 continue
             verdicts.append(not read.cannot_read(written))
             if verdicts[-1]:

@@ -278,7 +278,7 @@ class TornTailTests(SynchronousTestCase):
             entries = fill(create(disk), 12)
             try:
                 lost += content(crash(disk, seed)) != joined(entries)
-            except (OSError, DecodeError):
+            except OSError, DecodeError:
                 lost += 1
         self.assertGreater(lost, 0)
 

@@ -15,7 +15,7 @@ from tests.support.tiers import in_tier
 TIER = "quick"
 
 
-def finish(job: Generator[None, None, None]) -> int:
+def finish(job: Generator[None]) -> int:
     """Carry out a job; in how many steps."""
     return sum(1 for _ in job)
 

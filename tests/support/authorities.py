@@ -53,7 +53,7 @@ def sign(names: Sequence[str], by: Signed | None = None, days: float = 30, begin
     if by is not None:
         above = x509.AuthorityKeyIdentifier.from_issuer_public_key(by.key.public_key())
         builder = builder.add_extension(above, critical=False)
-    if is_authority:  # Python 3.13 and later verify strictly, and require this extension
+    if is_authority:  # Python verifies strictly, and requires this extension
         usage = x509.KeyUsage(True, False, False, False, False, True, True, False, False)
         builder = builder.add_extension(usage, critical=True)
     else:

@@ -117,7 +117,7 @@ def is_there(name: str, seen_from: Path) -> bool:
         name = f"nebula.{name}"
     try:
         resolve_name(name)
-    except (ImportError, AttributeError):
+    except ImportError, AttributeError:
         return False
     return True
 

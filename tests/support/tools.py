@@ -23,7 +23,7 @@ from nebula.broker.disk.system import is_in_memory
 PACKAGES = {
     "chromium": "chromium",
     "cc": "gcc",
-    "clang": "clang",
+    "clang-22": "clang-22",
     "curl": "curl",
     "fiu-run": "fiu-utils",
     "git": "git",

@@ -84,7 +84,7 @@ def scrape(url: str) -> Scrape:
     try:
         with build_opener(ProxyHandler({})).open(url, timeout=SCRAPE_TIMEOUT_S) as response:
             text = response.read().decode()
-    except (OSError, HTTPException):
+    except OSError, HTTPException:
         return Scrape(at, time.monotonic() - began, None)
     seconds, backlogs = time.monotonic() - began, dict[str, float]()
     for metric, work, value in BACKLOG_SERIES.findall(text):

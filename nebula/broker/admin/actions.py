@@ -20,8 +20,8 @@ from nebula.broker.admin.groups import GroupDetails
 from nebula.broker.admin.jobs.actions import JobActions
 from nebula.broker.admin.node_actions import NodeRemoval
 from nebula.broker.admin.plans import (
+    Applicable,
     MakePlan,
-    PlanT,
     plan_group_deletion,
     plan_topic_deletion,
     run_plan,
@@ -141,7 +141,7 @@ class Actions:
         self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
         return await self._chaos.act(body, list(self._snapshot.nodes), execute)
 
-    async def _planned(self, planner: MakePlan[PlanT], reader: Caller, execute: bool) -> PlanT:
+    async def _planned[PlanT: Applicable](self, planner: MakePlan[PlanT], reader: Caller, execute: bool) -> PlanT:
         return await self._clients.run(reader, partial(run_plan, planner, execute))
 
     # ── topics ──────────────────────────────────────────────────────────────────────────────────────────────────────

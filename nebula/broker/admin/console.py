@@ -10,7 +10,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from functools import partial
 from inspect import isawaitable
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 from urllib.parse import parse_qs, unquote, urlsplit
 
 from twisted.internet.defer import Deferred, gatherResults
@@ -111,7 +111,6 @@ from nebula.cluster.topics import INTERNAL
 from nebula.errors.client import ClientError
 from nebula.model import NebulaError, NodeName
 
-T = TypeVar("T")
 MAX_SEARCHES = 4
 EARLY_PATHS = frozenset(("cluster", "me", "stop", "nodes", "raft", "map", "events", "history", "timeline", "chaos"))
 """The paths that a node serves before it has caught up, because they help to find out why it has not."""
@@ -572,7 +571,7 @@ class PathHandlers:
         return names
 
 
-def _within_page_time(turns: Turns, call: Deferred[T]) -> Deferred[T]:
+def _within_page_time[T](turns: Turns, call: Deferred[T]) -> Deferred[T]:
     """Time out without cancelling the call, whose handler may run on this node."""
     waiting: Deferred[T] = Deferred()
     call.chainDeferred(waiting)

@@ -100,6 +100,6 @@ def _detect_format(data: bytes, cut: int) -> tuple[str, str]:
         try:
             json.loads(text)
             return "json", text
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             pass
     return "text", text

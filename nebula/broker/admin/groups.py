@@ -201,7 +201,7 @@ class GroupHandlers:
         if coordinator is not None:
             try:
                 report = await self._ask(coordinator, call, name)
-            except (PeerGone, TimeoutError):
+            except PeerGone, TimeoutError:
                 is_silent = True
         others = sorted(self._snapshot.reporting - {coordinator}, reverse=True)
         while report is None and others:  # the group, or its coordinator, may be newer than the snapshot

@@ -10,7 +10,7 @@ import random
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 from twisted.internet.defer import Deferred, TimeoutError
 from twisted.logger import Logger
@@ -28,7 +28,6 @@ from nebula.client.core.settings import Settings
 from nebula.errors.client import ClientError, NodeSilent
 from nebula.model import Buffer, NebulaError, NodeName
 
-T = TypeVar("T")
 FETCH = wire.NUMBERS["Fetch"]
 
 
@@ -62,14 +61,14 @@ class InProcessHost:
     def warn(self, text: str) -> None:
         self.log.warn("a client in the node: {text}", text=text)
 
-    def run(self, coroutine: Coroutine[Any, Any, T]) -> Deferred[T]:
+    def run[T](self, coroutine: Coroutine[Any, Any, T]) -> Deferred[T]:
         """Run a coroutine on the core's loop."""
         outcome: Deferred[T] = Deferred()
         self.loop.add_call(self.loop.spawn(coroutine), lambda task: self._settled.append((outcome, task)))
         self.iterate()
         return outcome
 
-    def promised(self, outcome: Awaitable[T]) -> Promise[T]:
+    def promised[T](self, outcome: Awaitable[T]) -> Promise[T]:
         """Let a coroutine on the core's loop wait for the node."""
         promise: Promise[T] = Promise(self.loop)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from twisted.internet.defer import Deferred, TimeoutError, maybeDeferred
 
@@ -130,7 +130,6 @@ def _without_bytes(response: Any) -> Any:
 
 # An action of the console waits for a new controller, coordinator or leader, as a client does.
 
-T = TypeVar("T")
 RETRY_TIMEOUT_S = 30.0
 """Seconds after which no further attempt begins, as in the Python client."""
 
@@ -145,7 +144,7 @@ class LeaderMoving(BadRequest):
 MOVING = LeaderMoving, NotHere, NotLeading, PeerGone, TimeoutError
 
 
-async def with_retries(clock: Clock, attempt: Callable[[], Awaitable[T]]) -> T:
+async def with_retries[T](clock: Clock, attempt: Callable[[], Awaitable[T]]) -> T:
     """Return the result of `attempt`, retrying while leaders move.
 
     :raises LeaderMoving: they are still moving at the timeout.

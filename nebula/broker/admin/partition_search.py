@@ -12,7 +12,7 @@ from contextlib import suppress
 from decimal import Decimal, InvalidOperation
 from functools import partial
 from traceback import clear_frames
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from twisted.internet.defer import Deferred
 
@@ -40,7 +40,6 @@ from nebula.records.tier_objects import AbortedRow
 from nebula.schemas.values import parse_framing
 from nebula.storage import CorruptLog, NotLocal
 
-T = TypeVar("T")
 PART_BYTES = 512 << 10
 """The bytes of a log that one call searches."""
 STEP_S = 0.002
@@ -179,7 +178,7 @@ class PartitionSearcher:
         if self._decoders is None:
             self._decoders = installed_decoders()
 
-    async def _run(self, job: Job[T]) -> T:
+    async def _run[T](self, job: Job[T]) -> T:
         done: Deferred[T] = Deferred()
 
         def on_done(result: T | None, error: BaseException | None) -> None:
@@ -394,7 +393,7 @@ def _has_json_field(data: bytes, path: str, value: str) -> bool:
         return False
     try:
         return any(_is_value(each, value) for each in _at(_parse_json(data.decode("utf-8-sig", "surrogatepass")), path))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
 
 

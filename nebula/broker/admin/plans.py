@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 from urllib.parse import urlencode
 
 from nebula.client.core.administration.authorized_operations import require_on_group, require_on_topic
@@ -41,11 +41,10 @@ class Applicable(Protocol):
     def apply(self) -> Apply: ...
 
 
-PlanT = TypeVar("PlanT", bound=Applicable)
-MakePlan = Callable[[Core, float], Coroutine[Any, Any, PlanT]]
+type MakePlan[PlanT: Applicable] = Callable[[Core, float], Coroutine[Any, Any, PlanT]]
 
 
-async def run_plan(planner: MakePlan[PlanT], execute: bool, core: Core, deadline: float) -> PlanT:
+async def run_plan[PlanT: Applicable](planner: MakePlan[PlanT], execute: bool, core: Core, deadline: float) -> PlanT:
     """Make a plan and, with `execute`, apply it. So a change is reported with the figures of its preview."""
     plan = await planner(core, deadline)
     if execute:

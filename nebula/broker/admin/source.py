@@ -123,7 +123,7 @@ class HttpReply(NamedTuple):
 
     status: int
     kind: str
-    body: bytes | AsyncGenerator[bytes, None]
+    body: bytes | AsyncGenerator[bytes]
     """The body. If a generator raises an error, the connection is aborted, so that the client knows that it is
     incomplete.
     """

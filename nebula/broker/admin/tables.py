@@ -9,7 +9,7 @@ import math
 from bisect import bisect_left
 from collections.abc import Iterable, Mapping, Sequence
 from hashlib import sha256
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, cast
 
 from nebula.broker.admin.responses.changes import ActionPlan, ChangedValue
 from nebula.broker.admin.responses.lists import PageNumbers
@@ -25,8 +25,6 @@ DELETION_GROWTH = 1.1
 """The factor by which a deletion may exceed its preview. With none, that of a busy topic could never be confirmed."""
 ActionBody = Mapping[str, object]
 """The parameters of an action, not yet validated. Read them with `text` and `body_integer`."""
-AnyRow = TypeVar("AnyRow")
-NamedRow = TypeVar("NamedRow", bound=Mapping[str, object])
 
 
 class BadRequest(NebulaError):
@@ -93,7 +91,7 @@ def query_time(query: Query, name: str, now: float) -> float | None:
     return seconds if seconds is None or seconds >= 0 else seconds + now
 
 
-def table(
+def table[NamedRow: Mapping[str, object]](
     rows: Iterable[NamedRow], key: str, query: Query, by: str | None = None
 ) -> tuple[PageNumbers, list[NamedRow]]:
     """One page of `rows`, whose names are in the field `key`: those that contain `q`, in the order of `sort`.
@@ -109,14 +107,14 @@ def table(
     return page_of(found, len(everything), query)
 
 
-def page_of(found: Sequence[AnyRow], total: int, query: Query) -> tuple[PageNumbers, list[AnyRow]]:
+def page_of[AnyRow](found: Sequence[AnyRow], total: int, query: Query) -> tuple[PageNumbers, list[AnyRow]]:
     """The requested page of `found`. `total` is the number of rows before filtering."""
     size = number(query, "rows", ROWS, 1, MAX_PAGE_ROWS)
     page = number(query, "page", 1, 1, 1_000_000)
     return {"total": total, "found": len(found), "page": page}, list(found[(page - 1) * size : page * size])
 
 
-def _sorted(found: list[NamedRow], wanted: str) -> list[NamedRow]:
+def _sorted[NamedRow: Mapping[str, object]](found: list[NamedRow], wanted: str) -> list[NamedRow]:
     if not wanted:
         return found
     column = wanted.removeprefix("-")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from nebula import wire
 from nebula.broker.admin.in_process import FETCH, InProcessHost
@@ -34,7 +34,6 @@ from nebula.records.batch_memory import PROCESSED, BatchExceedsMemory, check_bat
 from nebula.records.columns import decompress_batch
 from nebula.records.record import sealed_batch
 
-T = TypeVar("T")
 TIMEOUT_S = 30.0
 """The timeout of a call, as in the Python client."""
 STATUS: dict[type[ClientError], int] = {
@@ -59,7 +58,7 @@ class UserClients:
         self._seeds = itertools.count()
         self._running: list[ConsoleHost] = []
 
-    async def run(self, caller: Caller, call: Callable[[Core, float], Coroutine[Any, Any, T]]) -> T:
+    async def run[T](self, caller: Caller, call: Callable[[Core, float], Coroutine[Any, Any, T]]) -> T:
         """Run a coroutine of the core as a user. `call` gets the core and a deadline.
 
         :raises BadRequest: it has raised a client's error.
@@ -79,7 +78,7 @@ class UserClients:
         except ClientError as error:
             raise refusal_of(error) from error
 
-    def _end_call(self, outcome: T, host: ConsoleHost) -> T:
+    def _end_call[T](self, outcome: T, host: ConsoleHost) -> T:
         """Not in a `finally`: the garbage collector runs that too, and stopping the core would resume its caller."""
         self._running.remove(host)
         host.stop()

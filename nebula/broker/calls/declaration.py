@@ -6,15 +6,12 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import cached_property
 from types import NoneType
-from typing import Any, Generic, NamedTuple, ParamSpec, Protocol, TypeVar, get_type_hints
+from typing import Any, NamedTuple, Protocol, get_type_hints
 
 from nebula.broker.calls.errors import OtherTerm, PeerGone
 from nebula.broker.calls.json_types import compile_reader, compile_validator, describe_type
 from nebula.levels import OLDEST, Level
 from nebula.model import DecodeError, NebulaError
-
-P = ParamSpec("P")
-R = TypeVar("R")
 
 CALL_S = 10.0
 """The timeout of every call on a link: the length of several elections. A hung peer keeps its connections open."""
@@ -45,7 +42,7 @@ class Handlers(Protocol):
 
 
 @dataclass(frozen=True, eq=False)
-class PeerCall(Generic[P, R]):
+class PeerCall[**P, R]:
     """The declaration of one call between nodes. See `peer_call` for the fields."""
 
     stub: Callable[P, R]
@@ -107,13 +104,13 @@ class PeerCall(Generic[P, R]):
         def convert(value: Any) -> Any:
             try:
                 return read(value) if read is not None else value
-            except (TypeError, ValueError):
+            except TypeError, ValueError:
                 raise PeerGone(f"the response to the peer request {self.name!r} is malformed") from None
 
         return convert
 
 
-def peer_call(
+def peer_call[**P, R](
     name: str,
     checks: ReceiverChecks,
     *raises: type[NebulaError],

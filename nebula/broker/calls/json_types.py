@@ -43,7 +43,9 @@ def compile_validator(hint: Any) -> Callable[[Any], bool]:
 def _compile_row_validator(fields: Sequence[Any]) -> Callable[[Any], bool]:
     size = len(fields)
     if all(each in (int, str, bool) for each in fields):
-        return lambda value: isinstance(value, ARRAY) and len(value) == size and all(map(isinstance, value, fields))
+        return lambda value: (
+            isinstance(value, ARRAY) and len(value) == size and all(map(isinstance, value, fields, strict=True))
+        )
     parts = list(map(compile_validator, fields))
     return lambda value: (
         isinstance(value, ARRAY)

@@ -8,7 +8,7 @@ from typing import Any, Protocol
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.python.failure import Failure
 
-from nebula.broker.calls.declaration import CALL_S, LEADER_TERM, P, PeerCall, R
+from nebula.broker.calls.declaration import CALL_S, LEADER_TERM, PeerCall
 from nebula.broker.calls.errors import CallTimedOut, PeerGone, UnknownPeerCall, restore_refusal
 from nebula.broker.calls.transport_calls import call_in_term
 from nebula.broker.process.clock import Clock
@@ -63,7 +63,7 @@ class PeerCalls:
         """Whether the release of a node is known to serve a call. It is not while no link leads to the node."""
         return node == self._me or self._transport.level_for_calls(node) >= call.since
 
-    def ask(self, node: NodeName, call: PeerCall[P, R], /, *args: P.args, **_none: P.kwargs) -> Deferred[R]:
+    def ask[**P, R](self, node: NodeName, call: PeerCall[P, R], /, *args: P.args, **_none: P.kwargs) -> Deferred[R]:
         """Call a node, which may be this one.
 
         :raises PeerGone: (as failure) the outcome is unknown. :raises NebulaError: one that the call declares.
@@ -73,7 +73,7 @@ class PeerCalls:
         assert call.checks is not LEADER_TERM, f"the peer request {call.name!r} must name a term"
         return self._send(node, call, call.name, call.to_params(args))
 
-    def ask_in_term(
+    def ask_in_term[**P, R](
         self, node: NodeName, group: GroupID, term: Term, call: PeerCall[P, R], /, *args: P.args, **_none: P.kwargs
     ) -> Deferred[R]:
         """Like `ask`, for the node that leads a Raft group in a term. A call that checks `LEADER_TERM` names that term.
@@ -87,15 +87,15 @@ class PeerCalls:
             return self._send(node, call, call_in_term.name, (group, term, call.name, params))
         return self._send(node, call, call.name, params)
 
-    def _ask_here(self, call: PeerCall[P, R], args: tuple[Any, ...]) -> Deferred[R]:
+    def _ask_here[**P, R](self, call: PeerCall[P, R], args: tuple[Any, ...]) -> Deferred[R]:
         return self._with_timeout(self._me, call, maybeDeferred(lambda: self._handler(call.name)[1](*args)))
 
-    def _send(self, node: NodeName, call: PeerCall[P, R], method: str, params: Any) -> Deferred[R]:
+    def _send[**P, R](self, node: NodeName, call: PeerCall[P, R], method: str, params: Any) -> Deferred[R]:
         send = self._transport.call if call.is_relayed else self._transport.call_directly
         outcome = send(node, method, params).addCallbacks(call.to_result, _raise_refusal, errbackArgs=(call,))
         return self._with_timeout(node, call, outcome)
 
-    def _with_timeout(self, node: NodeName, call: PeerCall[P, R], outcome: Deferred[R]) -> Deferred[R]:
+    def _with_timeout[**P, R](self, node: NodeName, call: PeerCall[P, R], outcome: Deferred[R]) -> Deferred[R]:
         """Apply the call's timeout, without cancelling a handler on this node. The transport enforces `CALL_S`."""
         if call.timeout_s >= CALL_S:
             return outcome

@@ -4,15 +4,13 @@ from __future__ import annotations
 
 import math
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from nebula.broker.process.clock import Clock, pause
 
-T = TypeVar("T")
 PAUSE_S = 0.1
 
 
-async def retry_while_transient(
+async def retry_while_transient[T](
     clock: Clock, attempt: Callable[[], Awaitable[T]], is_transient: Callable[[Exception], bool], timeout_s: float
 ) -> T:
     """Return the result of `attempt`. A transient error is raised only `timeout_s` after the first one."""

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from itertools import islice
-from typing import Any, TypeVar
+from typing import Any
 
 from attrs import define
 from twisted.internet.defer import Deferred, fail, gatherResults, succeed
@@ -76,7 +76,6 @@ SNAPSHOT_PARTS_AT_ONCE = 2
 
 
 NO_CONTROLLER = "the cluster has no controller right now; try again"
-T = TypeVar("T")
 OLDER_NODES = refused_result(
     "OlderNodes",
     "NEB-1111 The cluster's level is too low for this change. Upgrade all nodes, then run `nebula upgrade`.",
@@ -167,7 +166,7 @@ class Controller:
     def _submit_in_term(self, leader: NodeName, term: Term, encoded: str) -> Deferred[Result]:
         return self._watch(leader, self._calls.ask_in_term(leader, CONTROLLER, term, submit_command, encoded))
 
-    def _watch(self, name: NodeName, call: Deferred[T]) -> Deferred[T]:
+    def _watch[T](self, name: NodeName, call: Deferred[T]) -> Deferred[T]:
         """The result of a call to `name`.
         It fails early if that node was the leader, and has been replaced (`tick`)."""
         response: Deferred[Any] = Deferred()

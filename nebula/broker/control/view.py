@@ -13,7 +13,7 @@ from functools import partial
 from twisted.internet.defer import Deferred, fail, succeed
 from twisted.python.failure import Failure
 
-from nebula.broker.calls.declaration import P, PeerCall, R
+from nebula.broker.calls.declaration import PeerCall
 from nebula.broker.calls.transport_calls import get_applied_offset
 from nebula.broker.control.calls import ControllerUnreachable, Leadership
 from nebula.broker.control.cluster_listener import ClusterListener
@@ -272,7 +272,9 @@ class ClusterView(ReplicaListener):
         self._unled.pop(group, None)
         return name, term
 
-    def ask_leader(self, group: GroupID, call: PeerCall[P, R], /, *args: P.args, **none: P.kwargs) -> Deferred[R]:
+    def ask_leader[**P, R](
+        self, group: GroupID, call: PeerCall[P, R], /, *args: P.args, **none: P.kwargs
+    ) -> Deferred[R]:
         """Call the leader of a Raft group, which may be this node. :raises NotLeading: (as failure) there is none."""
         name, term = self.live_leader(group)
         if name is None:

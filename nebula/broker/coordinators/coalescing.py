@@ -3,17 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Generic, TypeVar
 
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-K = TypeVar("K")
-T = TypeVar("T")
-R = TypeVar("R")
 
-
-class Coalescer(Generic[K, T, R]):
+class Coalescer[K, T, R]:
     """Runs one operation at a time for each key.
     An operation takes the items of all requests that arrived before it began.
 

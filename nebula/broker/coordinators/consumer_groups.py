@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import islice
-from typing import Any, TypeVar
+from typing import Any
 
 from twisted.internet.defer import Deferred, fail, succeed
 from twisted.logger import Logger
@@ -45,7 +45,7 @@ from nebula.cluster.groups import (
 )
 from nebula.cluster.groups import records as formats
 from nebula.cluster.groups.assigned import AssignedGroup
-from nebula.cluster.groups.assigned.member import AnyUnit, MemberHeartbeat, MembershipResult
+from nebula.cluster.groups.assigned.member import MemberHeartbeat, MembershipResult
 from nebula.cluster.groups.classic.group import DEAD, EMPTY, encode_group
 from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerGroupSettings
 from nebula.cluster.groups.description import describe_assigned_group
@@ -63,8 +63,6 @@ from nebula.wire import errors
 
 AnyGroup = Group | AssignedGroup[Any, Any, Any]
 """A group of any protocol."""
-T = TypeVar("T")
-NewGroup = TypeVar("NewGroup", bound=AnyGroup)
 SHARE_SETTINGS = ShareGroupSettings()
 GROUP_OVERHEAD_BYTES = 1_000
 """The measured memory overhead of a group in bytes, excluding its members and offsets."""
@@ -266,7 +264,7 @@ class GroupShard(Shard):
             text = "no member uses the consumer protocol any more"
             classic.prepare(Cause.OTHER, text, self.now())
 
-    def _register(self, group: NewGroup, *, running: bool = False) -> NewGroup:
+    def _register[NewGroup: AnyGroup](self, group: NewGroup, *, running: bool = False) -> NewGroup:
         """Register a new group. It inherits the offsets of a same-named group of another protocol and,
         if `running`, its members."""
         before = self.groups.get(group.name)
@@ -356,7 +354,7 @@ class GroupShard(Shard):
             lambda reply: self.write(rows, lambda code: reply(GroupError(code) if code else None), producer)
         )
 
-    def heartbeat(
+    def heartbeat[AnyUnit: tuple[Any, ...]](
         self, group: AssignedGroup[Any, Any, AnyUnit], request: MemberHeartbeat[Any, AnyUnit]
     ) -> Deferred[MembershipResult[AnyUnit]]:
         """Fire with the response once the changes that it reports are committed.
@@ -365,7 +363,7 @@ class GroupShard(Shard):
         """
         return deferred_reply(partial(group.heartbeat, request, self.now())).addBoth(self._after_heartbeat, group)
 
-    def _after_heartbeat(self, outcome: T, group: AnyGroup) -> T:
+    def _after_heartbeat[T](self, outcome: T, group: AnyGroup) -> T:
         self.tidy(group)
         return outcome
 
@@ -642,7 +640,7 @@ class GroupShards(Shards[GroupShard]):
         self._on_rebalance(row)
 
 
-def deferred_reply(request: Callable[[GroupReply[T]], None]) -> Deferred[T]:
+def deferred_reply[T](request: Callable[[GroupReply[T]], None]) -> Deferred[T]:
     """Wrap a group's callback-based request in a Deferred.
 
     :raises GroupError: (as failure) it is refused, immediately or later.

@@ -12,8 +12,7 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.process.jobs import Job, JobRunner
 from nebula.cluster.group_configs import in_effect
 from nebula.cluster.groups.assigned import ConsumedTopic
-from nebula.cluster.groups.assigned.group import AnySettings, AssignmentTask
-from nebula.cluster.groups.assigned.member import AnyUnit
+from nebula.cluster.groups.assigned.group import AssignedGroupSettings, AssignmentTask
 
 MIN_THREAD_TASK_SIZE = 5_000
 """The task size from which an assignment is computed on a thread. Smaller ones take a few milliseconds."""
@@ -38,7 +37,7 @@ class GroupTopics:
         """A number that changes whenever a topic is created, is deleted or gains partitions."""
         return self._cluster.state.topics.version if self._cluster is not None else 0
 
-    def configured(self, group: str, settings: AnySettings) -> AnySettings:
+    def configured[AnySettings: AssignedGroupSettings](self, group: str, settings: AnySettings) -> AnySettings:
         """The settings, overridden by this group's configs and the defaults for all groups."""
         state = self._cluster.state if self._cluster is not None else None
         configs = in_effect(state.group_configs.get(group, {}), state.cluster_configs) if state is not None else None
@@ -53,7 +52,9 @@ class GroupTopics:
         # Configs are checked when they are set, but a default or a bound may have changed since.
         return found if found.heartbeat_s < found.session_s else replace(found, heartbeat_s=found.session_s / 3)
 
-    def assign(self, task: AssignmentTask[AnyUnit], then: Callable[[dict[str, frozenset[AnyUnit]]], None]) -> None:
+    def assign[AnyUnit: tuple[Any, ...]](
+        self, task: AssignmentTask[AnyUnit], then: Callable[[dict[str, frozenset[AnyUnit]]], None]
+    ) -> None:
         """Compute an assignment, on a thread if that takes long."""
         if self._jobs is None or task.size < MIN_THREAD_TASK_SIZE:
             then(task.run())

@@ -21,7 +21,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cache
 from itertools import compress
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from twisted.internet.defer import Deferred, TimeoutError, gatherResults, succeed
 from twisted.logger import Logger
@@ -54,8 +54,6 @@ from nebula.records.record import read_records
 from nebula.records.retries import PREFIX as RETRY_PREFIX
 from nebula.records.retries import retry_topic
 from nebula.storage import CorruptLog
-
-K = TypeVar("K")
 
 ROUND_S, LARGE_ROUND_S = 10.0, 20.0
 """Seconds for which a measurement is reused, and the same beyond MAX_PARTITION_SERIES pairs.
@@ -150,7 +148,7 @@ class GroupLag(NamedTuple):
         return cls(partitions, sum(records), max((row.seconds for row in compress(partitions, records)), default=0.0))
 
 
-class RecentTimes(Generic[K]):
+class RecentTimes[K]:
     """Times by key. A key is forgotten when it was not used during a whole period."""
 
     PERIOD_S = 60.0

@@ -11,7 +11,7 @@ from abc import ABC, abstractmethod
 from collections import OrderedDict, deque
 from collections.abc import Callable, Sequence
 from functools import lru_cache
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from twisted.logger import Logger
 
@@ -129,7 +129,7 @@ class Shard(ABC):
             then(errors.INVALID_PRODUCER_EPOCH)
         except ProducerError:
             then(errors.INVALID_TXN_STATE)
-        except (Overloaded, DiskFull, ReplicasUnreachable):  # nothing was appended; the client tries again
+        except Overloaded, DiskFull, ReplicasUnreachable:  # nothing was appended; the client tries again
             then(errors.COORDINATOR_NOT_AVAILABLE)
 
     # ── the state machine ───────────────────────────────────────────────────────────────────────────────────────────
@@ -290,10 +290,9 @@ SLICE_BYTES = 32 << 10
 """Log bytes loaded per reactor turn, which takes a few milliseconds."""
 RETRY_S = 1.0
 """Seconds between attempts to load a log after a read error."""
-S = TypeVar("S", bound=Shard)
 
 
-class Shards(Generic[S]):
+class Shards[S: Shard]:
     """The partitions of one internal topic that this node leads, from their loading to their unloading.
 
     `follow` is to be called for every partition whose leader may have changed,
@@ -418,7 +417,7 @@ class LeadershipChanges(ReplicaListener):
         self.opened(replica)
 
 
-class CoordinatedTopic(ClusterListener, Generic[S]):
+class CoordinatedTopic[S: Shard](ClusterListener):
     """An internal topic whose partitions are coordinators: which of its keys this node serves.
 
     `tick` must be called every few tens of milliseconds.

@@ -10,7 +10,7 @@ import errno
 import os
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
-from typing import NamedTuple, ParamSpec, TypeVar
+from typing import NamedTuple
 
 from nebula.broker.disk.deleted_files import DeletedFiles
 from nebula.broker.disk.descriptors import RESERVE_FOR_REACTOR, Descriptors, default_open_files
@@ -27,8 +27,6 @@ from nebula.model import Buffer, StartRefused
 from nebula.storage.disk import NONE_LEFT, PARKED, is_full
 from nebula.storage.layout import NodeLayout
 
-P = ParamSpec("P")
-R = TypeVar("R")
 IOV_MAX = 1024
 """Linux takes no more buffers in one pwritev (limits.h)."""
 
@@ -229,7 +227,7 @@ class RealDisk:
         """A descriptor for a moment."""
         return self._with_descriptor(self.system.files.open, path, flags | os.O_CLOEXEC, mode)
 
-    def _with_descriptor(self, call: Callable[P, R], *args: P.args, **more: P.kwargs) -> R:
+    def _with_descriptor[**P, R](self, call: Callable[P, R], *args: P.args, **more: P.kwargs) -> R:
         """Run `call`, which needs a file descriptor briefly. It may be run several times.
 
         Running out of descriptors is not a disk failure.

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from typing import ParamSpec, Protocol, TypeVar
+from typing import Protocol
 
 from twisted.logger import Logger
 
@@ -19,8 +19,6 @@ from nebula.model import StartRefused
 from nebula.storage.disk import Disk, has_none_left, is_full
 from nebula.storage.layout import NodeLayout
 
-P = ParamSpec("P")
-R = TypeVar("R")
 BALLAST_BYTES = 4 << 20
 """Ballots (1 MiB between two rewrites, and the rewrite itself), and some kilobytes for each partition's small files."""
 MIN_FREE_BYTES = 16 << 20
@@ -38,7 +36,7 @@ class DiskSpace(Protocol):
     def ran_out(self, error: BaseException | None = None) -> None: ...
 
 
-def retry_if_disk_full(room: DiskSpace, call: Callable[P, R], *args: P.args, **more: P.kwargs) -> R:
+def retry_if_disk_full[**P, R](room: DiskSpace, call: Callable[P, R], *args: P.args, **more: P.kwargs) -> R:
     """Run `call`, which writes something small. If the disk is full, release the ballast and retry once."""
     try:
         return call(*args, **more)

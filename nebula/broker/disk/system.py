@@ -19,7 +19,7 @@ import time
 import weakref
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from nebula import native
 from nebula.broker.process.jobs import JobRunner, JobThread, ThreadedReactor, WorkThread
@@ -162,10 +162,7 @@ def _call_with_files(name: str, paths: Sequence[str]) -> int:
 MAX_PARALLEL_SYNCS = 32
 
 
-W = TypeVar("W")
-
-
-def sync_in_parallel(sync: Callable[[W], object], files: Sequence[W]) -> None:
+def sync_in_parallel[W](sync: Callable[[W], object], files: Sequence[W]) -> None:
     """Sync the files on threads, so that the disk's latencies overlap. Returns or raises once all syncs have ended."""
     errors: list[BaseException] = []
 
@@ -214,7 +211,6 @@ def _release() -> tuple[int, ...]:
     return tuple(int(word) for word in words if word.isdigit())
 
 
-W_contra = TypeVar("W_contra", contravariant=True)
 UNLIMITED = 1 << 20
 """Stands for no limit of descriptors: more than there are partitions of a node."""
 
@@ -225,7 +221,7 @@ def descriptor_limit() -> int:
     return soft if soft != resource.RLIM_INFINITY else UNLIMITED
 
 
-class Thread(Protocol[W_contra]):
+class Thread[W_contra](Protocol):
     """A thread that does pieces of work in order: `nebula.broker.process.jobs.WorkThread`."""
 
     def give(self, work: W_contra) -> None: ...
@@ -288,7 +284,7 @@ class System(Protocol):
     def write_back_existing(self, paths: Sequence[str]) -> int:
         """Like `sync_existing`, but only start their write-back."""
 
-    def sync_in_parallel(self, sync: Callable[[W], object], files: Sequence[W]) -> None: ...
+    def sync_in_parallel[W](self, sync: Callable[[W], object], files: Sequence[W]) -> None: ...
     def is_cached(self, fd: int, offset: int) -> bool: ...
     def drop_cached(self, fd: int) -> None: ...
     def is_in_memory(self, path: str) -> bool: ...
@@ -306,7 +302,7 @@ class System(Protocol):
     def get_ident(self) -> int:
         """The thread that asks."""
 
-    def thread(
+    def thread[W](
         self, reactor: ThreadedReactor, name: str, run: Callable[[W], object], over: Callable[[W], object]
     ) -> Thread[W]:
         """A new thread; see `WorkThread`."""
@@ -323,7 +319,7 @@ class RealSystem:
 
     files: FileCalls = FILES
     rng: random.Random = random.SystemRandom()
-    isdir, exists, rmtree = staticmethod(os.path.isdir), staticmethod(os.path.exists), staticmethod(shutil.rmtree)
+    isdir, exists = staticmethod(os.path.isdir), staticmethod(os.path.exists)
     syncfs, syncfs_from_now, allowed = (
         staticmethod(syncfs),
         staticmethod(syncfs_from_now),
@@ -339,13 +335,16 @@ class RealSystem:
         try:
             with open("/proc/thread-self/schedstat", "rb", buffering=0) as file:
                 return time.thread_time() + int(file.read().split()[1]) / 1e9
-        except (OSError, ValueError, IndexError):  # only Linux reports the wait
+        except OSError, ValueError, IndexError:  # only Linux reports the wait
             return time.thread_time()
+
+    def rmtree(self, path: str) -> None:
+        shutil.rmtree(path)
 
     def flock(self, fd: int) -> None:
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
-    def thread(
+    def thread[W](
         self, reactor: ThreadedReactor, name: str, run: Callable[[W], object], over: Callable[[W], object]
     ) -> WorkThread[W]:
         return WorkThread(reactor, name, run, over)

@@ -280,7 +280,7 @@ class ActionsResource(JsonResource):
                 body = json.load(cast(IO[bytes], request.content))
                 # Python reads NaN, infinity and lone surrogates, which JSON in UTF-8 does not have.
                 json.dumps(body, ensure_ascii=False, allow_nan=False).encode()
-            except (ValueError, RecursionError):
+            except ValueError, RecursionError:
                 body = None
             return await self.console().act(name, body, reader)
 

@@ -80,7 +80,7 @@ def _parsed(text: str | None) -> object:
     """An object or array, with its numbers as they are written; None if there is no text, or it is not JSON."""
     try:
         return None if text is None else _decode(text)
-    except (ValueError, ArithmeticError, RecursionError):
+    except ValueError, ArithmeticError, RecursionError:
         return None
 
 

@@ -10,7 +10,7 @@ meanwhile.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
@@ -21,8 +21,6 @@ from nebula.broker.process.turns import Turns
 
 MAX_WAIT_MS = 60_000
 """The maximum wait, whatever the client requests: a response is still sent after the client's session has expired."""
-A = TypeVar("A")
-"""The response type."""
 
 
 class WatchedPartition(Protocol):
@@ -32,7 +30,7 @@ class WatchedPartition(Protocol):
     def unwatch(self, wake: Callable[[], None]) -> None: ...
 
 
-class LongPoll(Generic[A]):
+class LongPoll[A]:
     def __init__(
         self,
         turns: Turns,

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from inspect import isawaitable
-from typing import Any, TypeVar
+from typing import Any
 
 from twisted.internet.defer import Deferred
 
@@ -25,8 +25,6 @@ from nebula.broker.lifecycle.operations import (
 )
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.model import NebulaError
-
-T = TypeVar("T")
 
 
 class AdminOperations:
@@ -84,7 +82,7 @@ class AdminOperations:
         self._authorizer.audit.changed(caller, what, subjects, refused)
 
 
-def _find(operations: Mapping[str, T], name: str) -> tuple[T, str]:
+def _find[T](operations: Mapping[str, T], name: str) -> tuple[T, str]:
     """The operation for a name, and its argument. :raises ConfigRefused: there is none."""
     if name in operations:
         return operations[name], ""

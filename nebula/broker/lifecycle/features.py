@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Generic, Protocol, TypeVar, cast
+from typing import Any, Protocol, cast
 
 from nebula.broker.admin import queues
 from nebula.broker.admin.calls import (
@@ -63,8 +63,6 @@ from nebula.broker.tiers.store import TierStore
 from nebula.broker.upkeep.upkeep import Upkeep
 from nebula.buckets import ObjectStore
 
-S = TypeVar("S", bound=NodeService)
-
 
 class NodeParts(Protocol):
     """The parts of a `NebulaNode` from which features are created."""
@@ -96,7 +94,7 @@ class FeatureLeftOut(LookupError):
     """A node runs without this feature, and so also without those that need it."""
 
 
-def find_feature(node: NodeParts, create: Callable[[NodeParts], S]) -> S:
+def find_feature[S: NodeService](node: NodeParts, create: Callable[[NodeParts], S]) -> S:
     """The child of `node` that `create` has returned. :raises FeatureLeftOut: there is none."""
     try:
         return cast(S, node.getServiceNamed(create.__name__))
@@ -104,7 +102,7 @@ def find_feature(node: NodeParts, create: Callable[[NodeParts], S]) -> S:
         raise FeatureLeftOut(create.__name__) from None
 
 
-class FeatureLookup(Generic[S]):
+class FeatureLookup[S: NodeService]:
     """An attribute of the node that is one of its features, such as `node.mirrors`."""
 
     def __init__(self, create: Callable[[NodeParts], S]) -> None:

@@ -13,12 +13,10 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from enum import Enum
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.levels import OLDEST, Level
-
-T = TypeVar("T")
 
 
 class ReportAcl(Enum):
@@ -69,7 +67,7 @@ class OrderResult(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class AdminOrder(Generic[T]):
+class AdminOrder[T]:
     """An order needs ALTER on the cluster, unless it is for a group."""
 
     name: str

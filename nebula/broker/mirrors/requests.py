@@ -39,7 +39,7 @@ def parse_mirror_request(text: str) -> MirrorRequest:
     try:
         fields = json.loads(text)
         name = str(fields["name"])
-    except (ValueError, KeyError, TypeError, RecursionError):
+    except ValueError, KeyError, TypeError, RecursionError:
         raise MirrorRefused("The value of this operation must be a JSON object with the mirror's name.") from None
     return MirrorRequest(
         name,

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from attrs import define
 from twisted.internet.defer import Deferred, DeferredList, TimeoutError
 
-from nebula.broker.calls.declaration import P, PeerCall, R
+from nebula.broker.calls.declaration import PeerCall
 from nebula.broker.calls.errors import CallTimedOut
 from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.change_refusals import result_or_raise
@@ -397,7 +397,9 @@ class Mirrors(NodeService):
 
     # ── calls between nodes ─────────────────────────────────────────────────────────────────────────────────────────
 
-    def ask_leader(self, group: GroupID, call: PeerCall[P, R], /, *args: P.args, **none: P.kwargs) -> Awaitable[R]:
+    def ask_leader[**P, R](
+        self, group: GroupID, call: PeerCall[P, R], /, *args: P.args, **none: P.kwargs
+    ) -> Awaitable[R]:
         """Call the node that leads a Raft group. :raises NotLeading: there is none."""
         if self._cluster.live_leader(group)[0] is None:
             raise NotLeading("an election is in progress in this cluster")  # and not in the source

@@ -13,14 +13,7 @@ from typing import Any
 from nebula.broker.mirrors.joined_batches import joined
 from nebula.broker.mirrors.sources import SourceClient
 from nebula.broker.mirrors.types import MirrorRefused
-from nebula.client.core.connections.apis import (
-    LIST_OFFSETS,
-    OFFSET_FOR_LEADER_EPOCH,
-    ApiKey,
-    RequestT,
-    ResponseT,
-    by_topic,
-)
+from nebula.client.core.connections.apis import LIST_OFFSETS, OFFSET_FOR_LEADER_EPOCH, ApiKey, Body, by_topic
 from nebula.client.core.consuming.offsets import EARLIEST, LATEST, fetch_batches
 from nebula.client.core.records.committed_batches import without_producer
 from nebula.errors.client import ClientError
@@ -88,7 +81,7 @@ async def read_source(client: SourceClient, tp: TopicPartition, offset: Offset) 
     return [each for each in source_batches(fetched.data, fetched.aborted) if each[0].end_offset > offset]
 
 
-async def _request_topics(
+async def _request_topics[RequestT: Body, ResponseT: Body](
     client: SourceClient, broker: int, api_key: ApiKey[RequestT, ResponseT], body: RequestT, highest: int | None = None
 ) -> list[dict[str, Any]]:
     """Send one request, and return the topics of its response."""

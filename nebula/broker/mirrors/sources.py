@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from shlex import quote
-from typing import Any, TypeVar
+from typing import Any
 
 from OpenSSL import crypto
 from twisted.internet.defer import Deferred, FirstError, TimeoutError, gatherResults
@@ -42,7 +42,6 @@ from nebula.model import NebulaError, StartRefused, TopicPartition
 from nebula.text_files import UnclearText, decode_text, first_line, is_public
 from nebula.wire import errors
 
-T = TypeVar("T")
 KEYS = ("brokers", "user", "password", "password_file", "mechanism", "token_file", "ca", "certificate", "key")
 FILE_KEYS = ("password_file", "token_file", "ca", "certificate", "key")
 MECHANISMS = ("SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN")
@@ -249,7 +248,7 @@ class SourceClient:
         self._loops: set[Deferred[None]] = set()
         self.closed = False
 
-    def call(self, begin: CoreCall[T], timeout: float = TIMEOUT_S) -> Awaitable[T]:
+    def call[T](self, begin: CoreCall[T], timeout: float = TIMEOUT_S) -> Awaitable[T]:
         """Run a coroutine of the core. `begin` receives its deadline."""
         return self._host.run(begin, timeout)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable
 from typing import Annotated, Literal, NamedTuple, Protocol, TypedDict
 
-from nebula.broker.calls.declaration import P, PeerCall, R
+from nebula.broker.calls.declaration import PeerCall
 from nebula.model import GroupID, NebulaError, Offset, TopicPartition
 
 CopyState = Literal["copying", "checking", "failing", "stopped"]
@@ -113,5 +113,7 @@ class MirrorPeers(Protocol):
     ) -> Awaitable[tuple[dict[TopicPartition, MirroredPartitionStatus], dict[TopicPartition, LocalLog]]]:
         """The state of a mirror's partitions."""
 
-    def ask_leader(self, group: GroupID, call: PeerCall[P, R], /, *args: P.args, **none: P.kwargs) -> Awaitable[R]:
+    def ask_leader[**P, R](
+        self, group: GroupID, call: PeerCall[P, R], /, *args: P.args, **none: P.kwargs
+    ) -> Awaitable[R]:
         """Call the node that leads a Raft group."""

@@ -26,7 +26,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import cached_property
 from itertools import count
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from nebula.broker.calls.json_types import compile_validator
 from nebula.broker.replicas.environment import Hello
@@ -38,7 +38,6 @@ NUMBERED_CALL = "numbered"
 MAX_ENTRIES = 1_000
 """The callers, and the receiving processes, that are remembered.
 Running nodes call each other every few seconds, and stay."""
-T = TypeVar("T")
 
 _is_numbered_call = compile_validator(tuple[str, str, int, int, str, Any])
 
@@ -102,7 +101,7 @@ class CallOrder:
         return method, params
 
 
-def _remember(entries: dict[str, T], key: str, value: T) -> None:
+def _remember[T](entries: dict[str, T], key: str, value: T) -> None:
     """Set an entry, and evict the least recently used one if there are too many."""
     entries.pop(key, None)
     entries[key] = value

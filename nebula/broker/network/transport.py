@@ -377,7 +377,7 @@ class GatherTransport(tcp.Connection):
             room = frames.buffer()
             try:
                 size = self.socket.recv_into(room)
-            except (BlockingIOError, InterruptedError):
+            except BlockingIOError, InterruptedError:
                 return None
             except OSError:
                 return main.CONNECTION_LOST
@@ -479,7 +479,7 @@ class GatherTransport(tcp.Connection):
             batch = list(queue) if len(queue) <= IOV_LIMIT else list(islice(queue, IOV_LIMIT))
             try:
                 sent = self.socket.sendmsg(batch)
-            except (BlockingIOError, InterruptedError):
+            except BlockingIOError, InterruptedError:
                 return None
             except OSError:
                 return main.CONNECTION_LOST

@@ -7,13 +7,11 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from typing import Protocol, TypeVar, cast
+from typing import Protocol, cast
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
-
-T = TypeVar("T")
 
 
 class Timer(Protocol):
@@ -71,7 +69,7 @@ def pause(clock: Clock, seconds: float = 0.0) -> Deferred[None]:
     return deferLater(_for_twisted(clock), seconds)
 
 
-def with_timeout(clock: Clock, seconds: float, outcome: Deferred[T]) -> Deferred[T]:
+def with_timeout[T](clock: Clock, seconds: float, outcome: Deferred[T]) -> Deferred[T]:
     """Let `outcome` fail with a TimeoutError unless it fires in time."""
     return outcome.addTimeout(seconds, _for_twisted(clock))
 

@@ -19,12 +19,10 @@ import time
 from collections.abc import Callable, Generator
 from dataclasses import dataclass
 from queue import SimpleQueue
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
-R = TypeVar("R")
-W = TypeVar("W")
-Job = Generator[None, None, R]
-JobCallback = Callable[[R | None, BaseException | None], None]
+type Job[R] = Generator[None, None, R]
+type JobCallback[R] = Callable[[R | None, BaseException | None], None]
 """Called with (result, None) or (None, error)."""
 REST_S = 0.001
 """Seconds; the reactor shares with a step (`tuning.SWITCH_S` says how), and then has at least this long for itself."""
@@ -36,7 +34,7 @@ class ThreadedReactor(Protocol):
     def callFromThread(self, call: Callable[[], object], /) -> None: ...
 
 
-class WorkThread(Generic[W]):
+class WorkThread[W]:
     """A thread that does pieces of work in order, and hands each back to the reactor's.
     It is started by the first `give`.
 
@@ -95,7 +93,7 @@ class _GivenJob:
 class JobRunner(Protocol):
     """Runs jobs somewhere, one at a time, and calls `done` back here."""
 
-    def run(self, job: Job[R], done: JobCallback[R]) -> Callable[[], None]:
+    def run[R](self, job: Job[R], done: JobCallback[R]) -> Callable[[], None]:
         """Queue the job. Returns a function that cancels it: no further step then runs, and `done` is not called."""
 
 
@@ -108,7 +106,7 @@ class JobThread:
         self._stopped = False
         self._stepping = threading.Lock()
 
-    def run(self, job: Job[R], done: JobCallback[R]) -> Callable[[], None]:
+    def run[R](self, job: Job[R], done: JobCallback[R]) -> Callable[[], None]:
         """Queue the job. Callers keep one job per replica at most. Nothing runs after `stop`."""
         given = _GivenJob(job, done)
         if not self._stopped:

@@ -78,5 +78,5 @@ def _tune_malloc(memory: int) -> bool:
         threshold = libc.mallopt(M_MMAP_THRESHOLD, block) or libc.mallopt(M_MMAP_THRESHOLD, OLD_GLIBC_MMAP_MAX)
         others = [libc.mallopt(M_TRIM_THRESHOLD, unused), libc.mallopt(M_TOP_PAD, block)]
         return bool(threshold) and all(others)
-    except (OSError, AttributeError):
+    except OSError, AttributeError:
         return False

@@ -24,7 +24,7 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from enum import IntEnum, auto
 from heapq import merge
 from math import inf
-from typing import Any, TypeVar
+from typing import Any
 
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
@@ -32,7 +32,6 @@ from twisted.python import log
 
 from nebula.broker.process.clock import Clock, pause
 
-T = TypeVar("T")
 MAX_PASSES = 8
 """How often hooks registered by hooks still run in the same turn: drain -> responses -> flush takes three."""
 TIME_SLICE_S = 0.003
@@ -161,7 +160,9 @@ class SlicedQueue:
         else:
             call()
 
-    def visit(self, items: Iterable[T], call: Callable[[T], object], then: Callable[[], object] | None = None) -> None:
+    def visit[T](
+        self, items: Iterable[T], call: Callable[[T], object], then: Callable[[], object] | None = None
+    ) -> None:
         """Make a short call for each item, beginning at once if the turn has time. `then` follows the last."""
         rest = iter(items)
 
@@ -260,7 +261,7 @@ class Once:
         self._call()
 
 
-class WaitList(list[Deferred[T]]):
+class WaitList[T](list[Deferred[T]]):
     """A list of waiters for the same event."""
 
     def add(self) -> Deferred[T]:
@@ -336,7 +337,7 @@ class Pace:
         await self._turns.next()
         self._left = self.SLICE
 
-    async def through(self, items: Iterable[T], units: int) -> AsyncIterator[T]:
+    async def through[T](self, items: Iterable[T], units: int) -> AsyncIterator[T]:
         """Iterate over a snapshot of `items`, yielding to other work in between. Each item costs `units`."""
         for item in list(items):
             yield item

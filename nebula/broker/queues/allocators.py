@@ -11,7 +11,6 @@ from nebula.broker.calls.declaration import PeerCall
 from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.calls import allocate_queue_limits, allocate_tenant_tickets, request_queue_demand
-from nebula.broker.queues.demand_reporter import Demand, Grant
 from nebula.broker.queues.states import ShareStates, ShareStateShard
 from nebula.cluster.shares import ShareRefused
 from nebula.cluster.shares.allocation import LimitAllocator, LimitDemand, LimitGrant
@@ -40,7 +39,9 @@ class ShareAllocators:
     _now: Callable[[], float]
     _allocators: dict[str, GroupAllocators] = field(factory=dict)
 
-    def ask(self, call: PeerCall[[str, NodeName, Demand], Grant], group: str, demand: Demand) -> Deferred[Grant]:
+    def ask[Demand, Grant](
+        self, call: PeerCall[[str, NodeName, Demand], Grant], group: str, demand: Demand
+    ) -> Deferred[Grant]:
         """:raises NebulaError: (as failure) the group's allocator is unavailable."""
         if (location := self._states.locate(group)) is None:
             return fail(ShareRefused(errors.COORDINATOR_NOT_AVAILABLE))

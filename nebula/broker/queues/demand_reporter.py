@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from typing import Generic, TypeVar
 
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
@@ -12,11 +11,8 @@ from twisted.python.failure import Failure
 from nebula.broker.process.turns import Once, Turns
 from nebula.model import NebulaError
 
-Demand = TypeVar("Demand")
-Grant = TypeVar("Grant")
 
-
-class DemandReporter(ABC, Generic[Demand, Grant]):
+class DemandReporter[Demand, Grant](ABC):
     """Sends a limiter's demand to its allocator, and passes on the grants. One report is in flight at a time."""
 
     def __init__(self, ask: Callable[[Demand], Deferred[Grant]], turns: Turns) -> None:

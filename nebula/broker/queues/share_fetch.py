@@ -311,7 +311,7 @@ class ShareFetchAttempts:
                 led = self._api.led_partition(self._caller, self._session.key.group, tp)
                 self._queue.visited(led)
                 wanted = wanted._replace(nbytes=wanted.nbytes - waiting_bytes(led, wanted))
-            except (CallRefused, CorruptLog, NotLocal, OSError):
+            except CallRefused, CorruptLog, NotLocal, OSError:
                 return True  # the attempt hits the error again and reports it
             if led.end_code or wanted.nbytes <= 0:
                 return True

@@ -24,13 +24,13 @@ from functools import partial
 from itertools import islice
 from math import inf
 from operator import attrgetter
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 from twisted.internet.defer import Deferred, fail, maybeDeferred, succeed
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from nebula.broker.calls.declaration import P, PeerCall
+from nebula.broker.calls.declaration import PeerCall
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.calls import (
@@ -65,7 +65,6 @@ BATCH_BYTES = 1 << 20
 """Bytes of records at which a shard writes its batch before the reactor turn ends."""
 DEPOSED = errors.FENCED_STATE_EPOCH
 """The error code for a reset of a group coordinator that has been replaced."""
-T = TypeVar("T")
 _SPAN_STATE = attrgetter("state")
 INITIALIZE, READ, WRITE, DELETE, DESCRIBE = "begin", "read", "write", "end", "look"
 """The operations on states, as calls between nodes spell them."""
@@ -452,7 +451,7 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
         sender = coordinator.replica.group, coordinator.term
         return await self._call(leader, len(rows), reset_share_states, operation, sender, addressed)
 
-    async def _call(
+    async def _call[**P](
         self,
         leader: NodeName | None,
         count: int,
@@ -584,7 +583,9 @@ def _write_result(code: int, _state: ShareState | None) -> StateResult:
     return code, None
 
 
-def _gather(outcomes: Sequence[Deferred[Any]], to_result: Callable[[int, ShareState | None], T]) -> Deferred[list[T]]:
+def _gather[T](
+    outcomes: Sequence[Deferred[Any]], to_result: Callable[[int, ShareState | None], T]
+) -> Deferred[list[T]]:
     """Fire with a result for each outcome, made of its error code and its state. Fail at an unexpected error."""
     done: Deferred[list[T]] = Deferred()
     results: dict[int, T] = {}

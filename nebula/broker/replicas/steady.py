@@ -30,7 +30,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from math import ceil
-from typing import Any, TypeVar
+from typing import Any
 
 from twisted.internet.defer import Deferred
 
@@ -54,8 +54,6 @@ from nebula.raft import RaftSettings
 from nebula.raft.interface import LeaderView
 from nebula.raft.leader import majority_of
 from nebula.rare_branches import mark_rare
-
-T = TypeVar("T")
 
 MAX_ROWS = 500
 """Groups in one call: about 20 kB, and a few milliseconds on either side."""
@@ -432,7 +430,7 @@ def _row(replica: Replica, voter: Voter) -> SteadyRow:
     return replica.group, raft.leader_epoch, commit.term, commit.offset, replica.log.log_start, raft.lead.settled
 
 
-def _chunks(rows: Sequence[T]) -> Iterator[Sequence[T]]:
+def _chunks[T](rows: Sequence[T]) -> Iterator[Sequence[T]]:
     return (rows[first : first + MAX_ROWS] for first in range(0, len(rows), MAX_ROWS))
 
 

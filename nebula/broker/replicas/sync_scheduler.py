@@ -14,12 +14,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from math import inf
-from typing import TypeVar
 
 from nebula.broker.disk.commit import FLUSH_BYTES
 from nebula.rare_branches import mark_rare
-
-Log = TypeVar("Log")
 
 LIGHT_BYTES = 32 << 10
 """A log with at most so many unsynced bytes is light. That is a commit of about 300 offsets."""
@@ -50,7 +47,7 @@ class SyncScheduler:
         """Return whether a sync of so many bytes would delay light writes. Otherwise it needs no `choose`."""
         return nbytes > max(FLUSH_BYTES, SHORT_ROUND * self.round_bytes)
 
-    def choose(self, sizes: Mapping[Log, int]) -> list[Log]:
+    def choose[Log](self, sizes: Mapping[Log, int]) -> list[Log]:
         """Return the logs to sync now. `sizes` has the unsynced bytes of each waiting log, oldest first."""
         chosen = [log for log, size in sizes.items() if size <= LIGHT_BYTES]
         if any(map(sizes.get, chosen)) and self._rounds != self._overtaking_round:

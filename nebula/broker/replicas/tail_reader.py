@@ -93,7 +93,7 @@ class TailReader:
                 if len(chunks) != 1:
                     return False
                 found = memoryview(chunks[0]), end
-        except (CorruptLog, NotLocal, OSError):
+        except CorruptLog, NotLocal, OSError:
             return False  # an ordinary read meets the error again, and reports it
         (self._data, self._end), self._at, self._first = found, 0, offset
         self._offset_bytes = len(self._data) // max(1, self._end - offset) + 1

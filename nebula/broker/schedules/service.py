@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import partial
-from typing import TypeVar
 
 from twisted.internet.defer import Deferred, gatherResults
 
-from nebula.broker.calls.declaration import PeerCall, R
+from nebula.broker.calls.declaration import PeerCall
 from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.change_refusals import UnknownTopic
 from nebula.broker.control.cluster_listener import ClusterListener
@@ -46,7 +45,6 @@ from nebula.model import DecodeError, NebulaError, NotLeading, TopicPartition
 from nebula.records.job_selection import JobSelection
 from nebula.records.schedules import schedule_topic, target_of
 
-T = TypeVar("T")
 MAX_LISTED = 1000
 """The maximum number of schedules in a status."""
 CALLS_AT_ONCE = 50
@@ -120,7 +118,7 @@ class Schedules(NodeService, ClusterListener):
         scheduler = self._require_scheduler(name)
         return await scheduler.current_status(min(count, MAX_LISTED), recurring)
 
-    async def _ask_leader(self, target: str, call: PeerCall[[str, T], R], argument: T) -> R:
+    async def _ask_leader[T, R](self, target: str, call: PeerCall[[str, T], R], argument: T) -> R:
         name = schedule_topic(target)
         topic = self._cluster.state.topics.schedules_of(target)
         if topic is None:

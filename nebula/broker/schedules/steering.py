@@ -18,7 +18,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
-from typing import TypeVar
 
 from twisted.internet.defer import DeferredLock
 
@@ -39,7 +38,6 @@ from nebula.records.retries import RetryState, brought_forward, retry_topic
 from nebula.records.schedules import Schedule
 from nebula.storage import CorruptLog
 
-T = TypeVar("T")
 STEP_RETRIES, STEP_S = 20_000, 2.0
 """The limits of one step, which must end within a call between nodes."""
 BATCH_RETRIES, BATCH_BYTES = 100, 128 << 10
@@ -88,7 +86,7 @@ class RetrySteering:
         await self._wait_for_index(self._replica.high_watermark)
         return self._index.labels.counts(self._index.pending)
 
-    async def page(
+    async def page[T](
         self, selection: JobSelection, start: int, count: int, convert: Callable[[WaitingRetry], T]
     ) -> tuple[list[T], int | None]:
         """Up to `count` selected retries by their due times, and the start of the next page.

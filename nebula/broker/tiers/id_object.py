@@ -10,7 +10,6 @@ from __future__ import annotations
 import random
 from collections.abc import Callable
 from functools import partial
-from typing import TypeVar
 
 from attrs import define
 from twisted.internet.defer import Deferred, gatherResults
@@ -28,7 +27,6 @@ from nebula.model import NebulaError, NodeName, Offset
 from nebula.records.tier_metadata import id_object_path
 from nebula.records.tier_objects import ObjectName, partition_prefix
 
-T = TypeVar("T")
 SAMPLED_PARTITIONS = 4
 """The number of partitions whose oldest object a node checks before a store is recorded automatically."""
 Encoder = Callable[[], bytes]
@@ -107,7 +105,7 @@ class StoreIdObject:
         """
         await self._request("delete", partial(_delete, paths))
 
-    async def _request(self, operation: StoreOperation, work: Callable[[str, ObjectStore], T]) -> T:
+    async def _request[T](self, operation: StoreOperation, work: Callable[[str, ObjectStore], T]) -> T:
         """Call `work` on a thread with the ID object's path, which is empty until a store is recorded.
         It raises `ObjectMissing` for the ID object."""
         recorded = self._view.state.tier_store

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
-from typing import TypedDict, TypeVar
+from typing import TypedDict
 
 from twisted.internet.defer import Deferred, DeferredSemaphore, succeed
 from twisted.logger import Logger
@@ -45,7 +45,6 @@ from nebula.records.tier_objects import (
 )
 from nebula.storage import CorruptLog
 
-T = TypeVar("T")
 READ_BYTES = 1 << 20
 """Bytes that an upload reads in one reactor turn."""
 LATE_UPLOAD_S = 3600.0
@@ -115,7 +114,7 @@ def read_description(path: str, bucket: ObjectStore) -> PartitionDescription | N
     """Read a description, on a thread; None if it is missing or corrupt."""
     try:
         return PartitionDescription.decode(bytes(bucket.get(path)))
-    except (ObjectMissing, DecodeError):
+    except ObjectMissing, DecodeError:
         return None
 
 
@@ -359,7 +358,7 @@ class TieredPartition(ColdReader):
         self._listing.fire(None)
         self._retried.fire(None)
 
-    async def _track_request(self, operation: StoreOperation, request: Awaitable[T], ends_failure: bool = True) -> T:
+    async def _track_request[T](self, operation: StoreOperation, request: Awaitable[T], ends_failure: bool = True) -> T:
         """Await a request and note its outcome, because the successes of other partitions hide a failure
         from `TierStore`."""
         try:
@@ -527,7 +526,7 @@ class TieredPartition(ColdReader):
             path = f"{self.prefix}/{listed.name}"
             try:
                 await self._cache.load(self, listed)
-            except (DecodeError, ObjectMissing):
+            except DecodeError, ObjectMissing:
                 await self._context.id_object.delete([path])
             else:
                 raise TierRefused(f"{path} has offset {offset} and is intact, so nothing is skipped.")

@@ -132,7 +132,7 @@ class ColdReader(ABC):
             try:
                 if (listed := self._listed_as(name)) is not None:
                     await self._cache.load(self, listed)
-            except (ObjectMissing, DecodeError):
+            except ObjectMissing, DecodeError:
                 pass  # these become health problems at once
             except StoreError as error:
                 errors.append(str(error))

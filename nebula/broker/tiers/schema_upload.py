@@ -69,7 +69,7 @@ class SchemaUpload:
             self._uploaded = topic_id, end
         except (CorruptLog, OSError) as error:
             replica.read_failed(error)
-        except (StoreError, NebulaError):
+        except StoreError, NebulaError:
             pass  # the store has recorded its failure, and a later tick tries again
         except Exception:
             self.log.failure("The schemas could not be uploaded to tiered storage.")

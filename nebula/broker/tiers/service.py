@@ -317,7 +317,7 @@ class Tiers(NodeService, ReplicaListener):
                 raise
             await self._cleaner.work()
             has_failed = context.id_object.is_wrong
-        except (StoreError, NebulaError):
+        except StoreError, NebulaError:
             pass  # the store or the ID object has recorded its failure, and the next probe tries again
         except Exception:
             self.log.failure("The cluster's folder in tiered storage could not be checked.")
@@ -429,7 +429,7 @@ class Tiers(NodeService, ReplicaListener):
         try:
             topic, number, offset = json.loads(value)
             replica, offset = self._replicas.by_name.get(TopicPartition(str(topic), int(number))), int(offset)
-        except (ValueError, TypeError, OverflowError):
+        except ValueError, TypeError, OverflowError:
             raise TierRefused(
                 "The value of this operation must be a JSON list of topic, partition and offset."
             ) from None

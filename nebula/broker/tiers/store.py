@@ -24,14 +24,13 @@ from __future__ import annotations
 from collections import Counter, deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any, Literal, NamedTuple, TypeVar
+from typing import Any, Literal, NamedTuple
 
 from twisted.internet.defer import Deferred
 
 from nebula.broker.disk.system import Thread
 from nebula.buckets import ObjectMissing, ObjectStore, StoreError
 
-T = TypeVar("T")
 StoreOperation = Literal["get", "put", "list", "delete"]
 THREADS = 4
 """The number of threads in each of the three pools: downloads, uploads, and other requests."""
@@ -103,7 +102,7 @@ class TierStore:
         self.requests = Counter[tuple[StoreOperation, str]]()
         """The number of requests by operation and outcome."""
 
-    def request(self, operation: StoreOperation, work: Callable[[ObjectStore], T]) -> Deferred[T]:
+    def request[T](self, operation: StoreOperation, work: Callable[[ObjectStore], T]) -> Deferred[T]:
         """Call `work` on a thread. Fires with its result or fails with its exception; never fires after `stop`.
 
         `work` must hold only values.

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass, replace
-from typing import Any, TypeVar
+from typing import Any
 
 from twisted.logger import Logger
 
@@ -36,7 +36,6 @@ MAX_MOVES = 4
 
 Guard = Callable[..., object]
 """`Drain.call_replica`: calls into a replica, and stops the replica if the call finds corruption."""
-R = TypeVar("R")
 logger = Logger()
 
 
@@ -85,7 +84,7 @@ class Cleaner(ReplicaListener):
     def _is_working(self, replica: Replica) -> bool:
         return replica.group in self._busy or replica.log.beginning.is_moving
 
-    def work(
+    def work[R](
         self,
         replica: Replica,
         job: Job[R],
@@ -252,7 +251,7 @@ def _count_expired(replica: Replica) -> int:
     return replica.log.chain.at_offset(max(replica.start_goal, replica.local_goal))
 
 
-def _some_steps(job: Job[R], count: int) -> Job[tuple[R] | None]:
+def _some_steps[R](job: Job[R], count: int) -> Job[tuple[R] | None]:
     """Job: run up to `count` steps of `job`. Return its result in a tuple, or None if it has more steps."""
     for _ in range(count):
         try:

@@ -24,7 +24,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from attrs import define
 from twisted.internet.defer import Deferred
@@ -47,7 +47,6 @@ from nebula.storage.ended_transactions import EndedTransactions
 from nebula.storage.rewriting import MAP_BYTES, KeyMap, RewrittenSegment, make_map, rewrite
 from nebula.storage.segment import Segment
 
-R = TypeVar("R")
 UNITS = 30
 """Work of judging one log, in microseconds."""
 MAX_RETIRED_AT_ONCE = 8
@@ -84,7 +83,7 @@ class PausingJobs:
         self._must_pause = must_pause
         self._previous_s = 0.0
 
-    def run(self, job: Job[R], done: JobCallback[R]) -> Callable[[], None]:
+    def run[R](self, job: Job[R], done: JobCallback[R]) -> Callable[[], None]:
         if not self._previous_s or not self._must_pause():
             return self._submit(job, done)
 
@@ -97,7 +96,7 @@ class PausingJobs:
         withdraw = self._clock.callLater(min(self._previous_s, MAX_PAUSE_S), submit).cancel
         return lambda: withdraw()
 
-    def _submit(self, job: Job[R], done: JobCallback[R]) -> Callable[[], None]:
+    def _submit[R](self, job: Job[R], done: JobCallback[R]) -> Callable[[], None]:
         began = self._clock.seconds()
 
         def ended(result: R | None, error: BaseException | None) -> None:
@@ -189,7 +188,7 @@ class CompactionPass:
         """The segments that are still to be replaced. Only the first can have a rewritten file."""
         self._run(make_map(self._plan), self._mapped, self._gives_way)
 
-    def _run(self, job: Job[R], then: Callable[[R], None], gives_way: Callable[[], bool] = lambda: False) -> None:
+    def _run[R](self, job: Job[R], then: Callable[[R], None], gives_way: Callable[[], bool] = lambda: False) -> None:
         self._cleaner.work(self._replica, job, then, self._ended, gives_way, self._runner)
 
     def _write(self, begin: Callable[[SuccessCallback], None], then: Callable[[], None]) -> None:

@@ -56,6 +56,6 @@ def _has(value: Any, path: KeyPath) -> bool:
     try:
         for key in path:
             value = value[key]
-    except (LookupError, TypeError):
+    except LookupError, TypeError:
         return False
     return True

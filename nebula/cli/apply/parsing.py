@@ -9,7 +9,7 @@ import unicodedata
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -41,7 +41,6 @@ from nebula.errors import ClientError
 from nebula.model import NebulaError
 from nebula.text_files import UnclearText, decode_text, first_line
 
-T = TypeVar("T")
 SECTIONS = ("cluster", "topics", "groups", "users", "acls", "quotas")
 TYPE_NAMES = {str: "a string in quotes", bool: "true or false, without quotes", int: "a whole number, without quotes"}
 MAX_REPLICAS = 1000
@@ -172,7 +171,7 @@ def _entries(document: dict[str, Any], section: str, keys: Collection[str]) -> I
             yield table, (section, index)
 
 
-def _optional(table: dict[str, Any], path: KeyPath, key: str, kind: type[T]) -> T | None:
+def _optional[T](table: dict[str, Any], path: KeyPath, key: str, kind: type[T]) -> T | None:
     value: T | None = table.get(key)
     if value is not None and type(value) is not kind:
         raise Mistake((*path, key), f"This must be {TYPE_NAMES[kind]}")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import IntEnum, auto
-from typing import Any, TypeVar
+from typing import Any
 
 from nebula.cli.apply.current import CurrentState, ExistingTopic
 from nebula.cli.apply.declaration import DEFAULT_ENTITY, ENTITY_KEYS, Declaration, DeclaredTopic, KeyPath, Mistake
@@ -27,8 +27,6 @@ from nebula.records.retries import GROUP_CONFIG, RETRY_TOPIC_CONFIGS
 from nebula.records.retries import PREFIX as RETRY_PREFIX
 from nebula.records.schedules import target_of
 from nebula.wire.queue_restrictions import PAUSE_CONFIGS
-
-V = TypeVar("V")
 
 BUILT_IN = {"topics": ("_schemas",), "users": ("admin",)}
 """The names that a cluster has without being asked to."""
@@ -109,7 +107,7 @@ class Planner:
         self._inherited = state.inherited if file.defaults is None else topic_defaults(self._defaults)
         """The values that topics get from the cluster's defaults after the changes."""
 
-    def _edits(self, now: Mapping[str, V], wanted: Mapping[str, V], noun: str = "config") -> dict[str, V | None]:
+    def _edits[V](self, now: Mapping[str, V], wanted: Mapping[str, V], noun: str = "config") -> dict[str, V | None]:
         """The values to set, and None for those to remove."""
         extra = [name for name in now if name not in wanted and name not in SET_BY_NEBULA]
         self._kept[noun] += 0 if self._prune else len(extra)
@@ -270,7 +268,7 @@ class Planner:
                 yield f"{noun} that are not in the file stay as they are: {_some(others)}"
 
 
-def edited(now: Mapping[str, V], edits: Mapping[str, V | None]) -> dict[str, V]:
+def edited[V](now: Mapping[str, V], edits: Mapping[str, V | None]) -> dict[str, V]:
     return {name: value for name, value in {**now, **edits}.items() if value is not None}
 
 

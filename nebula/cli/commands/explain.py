@@ -225,7 +225,7 @@ def _describe_open_transactions(client: NebulaClient, tp: TopicPartition) -> Ite
             for each in client.open_transactions(tp.topic, timeout=REPORT_TIMEOUT_S)
             if each.partitions.get(tp, -1) >= 0
         ]
-    except (UnsupportedByBroker, NotAuthorised):
+    except UnsupportedByBroker, NotAuthorised:
         return
     except ClientError as error:  # this command is needed most when nodes are down
         yield f"Open transactions could not be checked: {error.text or error.what}."

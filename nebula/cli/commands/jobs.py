@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -28,7 +28,6 @@ from nebula.records.job_selection import (
 if TYPE_CHECKING:
     from nebula.client import JobInfo, JobKeyCount, JobPage
 
-F = TypeVar("F", bound=Callable[..., Any])
 AT = "nebula.cli.commands.jobs:"
 COMMANDS = {
     "list": (AT + "list_", "List a group's running, retrying, dead and ready jobs, summed up by error and by key."),
@@ -224,7 +223,7 @@ def _excerpt(data: bytes | None) -> str | None:
     return f"{printable(data[:DESCRIBED_BYTES])}... ({len(data):,} bytes; -o json prints all)"
 
 
-def selection_options(command: F) -> F:
+def selection_options[F: Callable[..., Any]](command: F) -> F:
     """The parameters `group`, `ids`, `error`, `key`, `is_all`, `yes` and `brokers`."""
     for decorator in (
         brokers_option,

@@ -187,7 +187,7 @@ def _format_time(timestamp_ms: int) -> str | None:
         return None
     try:
         return datetime.fromtimestamp(timestamp_ms / 1000, UTC).isoformat(timespec="milliseconds")
-    except (OverflowError, ValueError, OSError):
+    except OverflowError, ValueError, OSError:
         return str(timestamp_ms)
 
 

@@ -106,7 +106,7 @@ def _request(urls: list[str], context: ssl.SSLContext | None, method: str, path:
             text = content[: 1 << 16].decode("utf-8", "replace").strip()
             try:
                 text = json.loads(text)["message"]
-            except (ValueError, KeyError, TypeError):
+            except ValueError, KeyError, TypeError:
                 if text.startswith("<"):
                     text = f"{url} returned status {status} with a web page, so it is not a schema registry."
             raise click.ClickException(f"{RegistryRefusal.code} {printable(text)}")

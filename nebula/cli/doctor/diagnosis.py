@@ -48,7 +48,7 @@ def diagnose(brokers: BrokerList) -> tuple[list[Finding], bool]:
     try:
         with note_if_slow("the nodes are responding slowly; still waiting ..."), connect(brokers) as client:
             return _check_cluster(client)
-    except (TimedOut, ControllerUnavailable):
+    except TimedOut, ControllerUnavailable:
         causes = [cause for error in map_concurrently(contact_error, brokers) if (cause := controller_error(error))]
         if not causes:
             raise

@@ -10,11 +10,10 @@ import heapq
 from collections import deque
 from collections.abc import Callable, Coroutine, Generator, Iterable
 from contextlib import AbstractContextManager, nullcontext
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from nebula.errors.client import CancelledByCaller, ClientClosed
 
-T = TypeVar("T")
 NEVER = float("inf")
 HostLock = AbstractContextManager[Any]
 """A lock, of which the core needs only ``with``."""
@@ -72,7 +71,7 @@ class Loop:
     def promise(self, canceller: Callable[[], object] | None = None) -> Promise[Any]:
         return Promise(self, canceller)
 
-    def promised(self, begin: Callable[[], Promise[T]]) -> Promise[T]:
+    def promised[T](self, begin: Callable[[], Promise[T]]) -> Promise[T]:
         """Return the promise from `begin`. If `begin` raises, return a promise that is rejected with the exception."""
         try:
             return begin()
@@ -81,7 +80,7 @@ class Loop:
             rejected.reject(raised)
             return rejected
 
-    def add_call(self, promise: Promise[T], on_settled: Callable[[Promise[T]], object]) -> None:
+    def add_call[T](self, promise: Promise[T], on_settled: Callable[[Promise[T]], object]) -> None:
         """Register a promise for which the program waits, so that `on_settled` is called also if the loop stops."""
 
         def settled(_promise: Promise[T]) -> None:
@@ -102,11 +101,11 @@ class Loop:
         promise.canceller = timer.cancel
         return promise
 
-    def spawn(self, coroutine: Coroutine[Any, None, T]) -> Task[T]:
+    def spawn[T](self, coroutine: Coroutine[Any, None, T]) -> Task[T]:
         """Run a coroutine whose result is awaited."""
         return Task(self, coroutine)
 
-    async def gather(self, coroutines: Iterable[Coroutine[Any, None, T]]) -> list[T]:
+    async def gather[T](self, coroutines: Iterable[Coroutine[Any, None, T]]) -> list[T]:
         """Run coroutines concurrently, and return their results in order.
         An error is raised when those before it have ended. The others are then cancelled."""
         tasks = [self.spawn(each) for each in coroutines]
@@ -208,7 +207,7 @@ class Alarm:
 # 3. Cancelling a task raises `CancelledByCaller` where it waits; cancelling a promise calls its canceller.
 
 
-class Promise(Generic[T]):
+class Promise[T]:
     """A value or an error that comes later."""
 
     __slots__ = ("_callbacks", "_value", "canceller", "done", "error", "loop")
@@ -273,7 +272,7 @@ class Promise(Generic[T]):
         return self.value()
 
 
-class Task(Promise[T]):
+class Task[T](Promise[T]):
     """A coroutine that runs on a `Loop`, and the promise of its result."""
 
     __slots__ = ("_coroutine", "_waits_for")

@@ -64,7 +64,7 @@ def _whole(name: str, value: Any, wanted: str) -> int:
         try:
             if _is_real(value) and value == int(value):
                 return int(value)
-        except (ValueError, OverflowError):  # NaN or infinity
+        except ValueError, OverflowError:  # NaN or infinity
             pass
     raise invalid_argument(name, value, wanted)
 
@@ -136,7 +136,7 @@ def time_ms(name: str, value: Any) -> int:
             raise invalid_argument(name, value, f"{wanted}; {IN_SECONDS}")
         try:
             value = int(value)
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             raise invalid_argument(name, value, wanted) from None
     number = check_integer(name, value, 1 - LAST_TIME if kept else 0, LAST_TIME - 1, wanted)
     if number in RECENT_SECONDS and not kept:
@@ -162,7 +162,7 @@ def of_datetime(name: str, value: datetime) -> int:
         if plain.utcoffset() is None:  # `astimezone` puts a time in the hour that daylight saving skips an hour early
             return round(plain.replace(microsecond=0).timestamp()) * 1000 + plain.microsecond // 1000
         return (plain.astimezone(UTC) - EPOCH) // MILLISECOND
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         raise invalid_argument(name, value, "a time within the supported range") from None
 
 

@@ -358,7 +358,7 @@ def _floating(schema: Any) -> Write:
     def write(value: Any, out: bytearray) -> None:
         try:
             out += pack(value if value.__class__ is float else _scalar(schema, value))
-        except (OverflowError, StructError):
+        except OverflowError, StructError:
             raise AvroMismatch(f" is {value!r:.60}, which exceeds the type {schema['type']}") from None
 
     return write

@@ -85,7 +85,7 @@ def _with_classes(value: Any, dumped: Any) -> Any:
         and isinstance(dumped, ARRAYS)
         and len(dumped) == len(value)
     ):
-        return list(map(_with_classes, value, dumped))
+        return list(map(_with_classes, value, dumped, strict=True))
     layout = layout_of(value.__class__)
     if layout is not None and layout.is_root:
         return _with_classes(value.root, dumped)

@@ -199,7 +199,7 @@ def _current_token(source: str | Callable[[], str]) -> str:
 def _parse_response(request: str, status: int, content: bytes) -> Mapping[str, Any]:
     try:
         found = json.loads(content)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         found = None
     if status == 200 and isinstance(found, dict):
         return found

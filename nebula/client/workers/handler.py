@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import sys
+from annotationlib import Format
 from collections.abc import Awaitable, Callable, Coroutine, Generator
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, suppress
@@ -12,7 +13,6 @@ from dataclasses import is_dataclass
 from types import FrameType, TracebackType, coroutine
 from typing import Any
 
-from nebula.client.annotations import signature_of
 from nebula.client.core.jobs.job import FetchedJob
 from nebula.client.core.jobs.policy import is_transient
 from nebula.client.core.producing.outputs import AttemptScope
@@ -195,7 +195,7 @@ def _value_class(function: Callable[..., Any]) -> str:
 
 def _accepts(function: Callable[..., Any], arguments: int) -> bool:
     try:
-        signature_of(function).bind(*[None] * arguments)
+        inspect.signature(function, annotation_format=Format.FORWARDREF).bind(*[None] * arguments)
     except TypeError:
         return False
     except ValueError:  # a built-in function without a signature

@@ -8,7 +8,7 @@ import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from types import UnionType
-from typing import TYPE_CHECKING, Any, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, Unpack
 
 from nebula.client.checked_calls import (
     Duration,
@@ -42,7 +42,6 @@ from nebula.model import RESERVED_TOPIC_NAMES, TOPIC_NAME
 if TYPE_CHECKING:
     from nebula.client.core.consuming.starts import Where
 
-T = TypeVar("T")
 BUFFER = 10_000
 """The default maximum of a worker's unfinished records."""
 RETRY_FOR_S = 86_400.0
@@ -126,7 +125,7 @@ class WorkerMethods(LetterMethods):
     """`nebula.testing` has a pool that runs jobs in the caller's thread."""
 
     @call
-    async def run_jobs(
+    async def run_jobs[T](
         self,
         handler: Callable[[T], object] | Callable[[T, Message], object] | Callable[[Message], object],
         topic: str | Sequence[str],
@@ -185,7 +184,7 @@ class WorkerMethods(LetterMethods):
         )
 
     @call
-    async def run(
+    async def run[T](
         self,
         handler: Callable[[T], object] | Callable[[T, Message], object] | Callable[[Message], object],
         topic: str | Sequence[str],

@@ -19,7 +19,7 @@ from collections.abc import Container, Iterable, Iterator
 from dataclasses import dataclass
 from enum import IntEnum
 from itertools import chain, count
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from nebula.cluster.json_forms import from_json
 from nebula.cluster.results import Result, refused_result
@@ -215,8 +215,6 @@ def explain_decision(
 
 
 RuleKey = tuple[Resource, Pattern, str]
-K = TypeVar("K")
-L = TypeVar("L")
 
 
 class _DeniedNames:
@@ -372,7 +370,7 @@ class Acls:
         return acls
 
 
-def _remove_indexed(index: dict[K, dict[L, set[Rule]]], first: K, second: L, rule: Rule) -> None:
+def _remove_indexed[K, L](index: dict[K, dict[L, set[Rule]]], first: K, second: L, rule: Rule) -> None:
     """Remove a rule from an index, with the entries that become empty."""
     index[first][second].remove(rule)
     if not index[first][second]:

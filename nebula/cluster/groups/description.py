@@ -6,18 +6,18 @@ from collections.abc import Iterable
 from typing import Any
 
 from nebula.cluster.groups.assigned.group import AssignedGroup
-from nebula.cluster.groups.assigned.member import AnyMember
+from nebula.cluster.groups.assigned.member import AssignedMember
 from nebula.cluster.groups.classic.group import COMPLETING, PREPARING, Group
 from nebula.cluster.groups.classic.member import GroupMember
 from nebula.cluster.groups.rebalances import Rebalance
 
 
-def awaited_members(group: AssignedGroup[Any, AnyMember, Any]) -> list[AnyMember]:
+def awaited_members[AnyMember: AssignedMember[Any]](group: AssignedGroup[Any, AnyMember, Any]) -> list[AnyMember]:
     """The members that have to give partitions up before others can read them."""
     return [member for member in group.roster if member.revoking]
 
 
-def describe_assigned_group(
+def describe_assigned_group[AnyMember: AssignedMember[Any]](
     group: AssignedGroup[Any, AnyMember, Any], rebalances: Iterable[Rebalance], now: float, wall_s: float
 ) -> dict[str, Any]:
     """Describe the group as JSON, with the fields of `describe_group`.
@@ -38,7 +38,9 @@ def describe_assigned_group(
     }
 
 
-def _assigned_member(group: AssignedGroup[Any, AnyMember, Any], member: AnyMember, now: float) -> dict[str, Any]:
+def _assigned_member[AnyMember: AssignedMember[Any]](
+    group: AssignedGroup[Any, AnyMember, Any], member: AnyMember, now: float
+) -> dict[str, Any]:
     return {
         "member": member.member_id,
         "client": member.client_id,

@@ -7,11 +7,8 @@ result. Results carry no error codes; only the API handlers create those.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from nebula.model import NebulaError
-
-T = TypeVar("T")
 
 
 class GroupError(NebulaError):
@@ -30,12 +27,12 @@ class GroupError(NebulaError):
         self.member_id = member_id
 
 
-GroupReply = Callable[[T | GroupError], None]
+type GroupReply[T] = Callable[[T | GroupError], None]
 """Gets the outcome of a request, now or later."""
 OnSaved = Callable[[GroupError | None], None]
 """Called when records are committed, or with the reason why they are not."""
 
 
-def answer_if_saved(reply: GroupReply[T], response: T, member_id: str | None = None) -> OnSaved:
+def answer_if_saved[T](reply: GroupReply[T], response: T, member_id: str | None = None) -> OnSaved:
     """Give `response` only if the records that it relies on are committed."""
     return lambda failed: reply(response if failed is None else GroupError(failed.kafka_code, member_id=member_id))

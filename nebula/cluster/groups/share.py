@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from functools import cached_property
 from heapq import nlargest
-from typing import Any, ClassVar, NamedTuple, Protocol, TypeVar
+from typing import Any, ClassVar, NamedTuple, Protocol
 
 from nebula.cluster.groups.assigned import AssignedGroup
 from nebula.cluster.groups.assigned.group import AssignedGroupHost, AssignedGroupSettings
@@ -39,7 +39,6 @@ from nebula.model import Offset
 from nebula.records.retries import retry_topic
 from nebula.wire import errors
 
-T = TypeVar("T")
 NOTHING: frozenset[TopicIdPartition] = frozenset()
 
 
@@ -212,7 +211,7 @@ class ShareGroupHost(AssignedGroupHost, Protocol):
     ) -> None:
         """Initialize the share state of partitions. Call `then` with an error code for each, or 0."""
 
-    def visit(self, items: Iterable[T], call: Callable[[T], object]) -> None:
+    def visit[T](self, items: Iterable[T], call: Callable[[T], object]) -> None:
         """Make a call for each item in order, now or in later time slices."""
 
 

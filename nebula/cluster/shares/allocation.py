@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from math import inf
-from typing import Generic, NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 from nebula.model import NodeName
 from nebula.wire.queue_restrictions import QueueRestrictions
@@ -83,10 +83,7 @@ class ReportingNode(Protocol):
     reported_at: float
 
 
-ReportingNodeT = TypeVar("ReportingNodeT", bound=ReportingNode)
-
-
-class Allocator(Generic[ReportingNodeT]):
+class Allocator[ReportingNodeT: ReportingNode]:
     """The nodes that report to an allocator, and the time for which it may not know all running jobs (rule 4)."""
 
     def __init__(self, now: float, grace_until: float, silence_s: float) -> None:

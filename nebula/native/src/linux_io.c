@@ -48,7 +48,7 @@ double monotonic_seconds(void) {
     return (double)now.tv_sec + (double)now.tv_nsec / 1e9;
 }
 
-static double linux_now(FastPath *fp UNUSED) {
+static double linux_now(FastPath *) {
     return monotonic_seconds();
 }
 
@@ -75,14 +75,14 @@ static int write_fully(int fd, const struct iovec *parts, size_t count, int64_t 
     return 0;
 }
 
-static int linux_write(FastPath *fp UNUSED, int fd, const struct iovec *parts, size_t count, int64_t position) {
+static int linux_write(FastPath *, int fd, const struct iovec *parts, size_t count, int64_t position) {
     int error;
     WITHOUT_GIL(error = write_fully(fd, parts, count, position));
     return error;
 }
 
 /* After a short read Python reads, and reports what is wrong. */
-static int linux_read(FastPath *fp UNUSED, int fd, uint8_t *to, size_t size, int64_t position) {
+static int linux_read(FastPath *, int fd, uint8_t *to, size_t size, int64_t position) {
     ssize_t got;
     WITHOUT_GIL(got = pread(fd, to, size, position));
     if (got < 0) {
@@ -99,7 +99,7 @@ int sync_data(int fd) {
     return result ? errno : 0;
 }
 
-static int linux_sync(FastPath *fp UNUSED, int fd) {
+static int linux_sync(FastPath *, int fd) {
     int error;
     WITHOUT_GIL(error = sync_data(fd));
     return error;

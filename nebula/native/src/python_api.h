@@ -6,6 +6,7 @@
 #endif
 
 #ifdef HAVE_PYTHON_H
+/* The last version of the stable ABI in which counting a reference is not a function call. */
 #define Py_LIMITED_API 0x030b0000
 #include <Python.h>
 #endif
@@ -14,17 +15,15 @@
 #endif
 
 #include <assert.h>
-#include <stdbool.h>
 #include <stdint.h>
 #include <string.h>
 #include <sys/uio.h>
 
 #define LENGTH(array) (sizeof(array) / sizeof((array)[0]))
-#define UNUSED __attribute__((unused))
 
 /* The signature of a function that Python calls. */
 #define PYTHON_FUNCTION(name) \
-    PyObject *py_##name(PyObject *module UNUSED, PyObject *const *args UNUSED, Py_ssize_t nargs)
+    PyObject *py_##name(PyObject *module [[maybe_unused]], PyObject *const *args [[maybe_unused]], Py_ssize_t nargs)
 
 /* Returns false and raises TypeError if a function was called with another number of arguments. */
 bool check_argument_count(const char *function, Py_ssize_t given, Py_ssize_t expected);

@@ -1,6 +1,8 @@
 /* The functions of this file return false for a type that they do not handle. They may leave an exception set. */
 #include "records.h"
 
+#include <stdckdint.h>
+
 #include "bytes.h"
 
 enum {
@@ -92,7 +94,7 @@ static bool put_records(Output *out, PyObject *records, int64_t *newest) {
         PyObject *record = PyTuple_GetItem(records, index);
         Output fields = {NULL, 0};
         int64_t timestamp, delta;
-        if (!get_timestamp(record, &timestamp) || __builtin_sub_overflow(timestamp, base, &delta)
+        if (!get_timestamp(record, &timestamp) || ckd_sub(&delta, timestamp, base)
             || !put_fields(&fields, record, delta, index)) {
             return false;
         }

@@ -37,7 +37,7 @@ enum {
     REPLY_FIELDS
 };
 
-_Static_assert(FRAME_LENGTH_SIZE + MESSAGE_HEADER_SIZE + 8 * APPEND_FIELDS <= RAFT_HEADER_CAPACITY, "raft_header");
+static_assert(FRAME_LENGTH_SIZE + MESSAGE_HEADER_SIZE + 8 * APPEND_FIELDS <= RAFT_HEADER_CAPACITY, "raft_header");
 
 static void read_fields(Reader *reader, int64_t *fields, size_t count) {
     for (size_t i = 0; i < count; i++) {

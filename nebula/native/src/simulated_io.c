@@ -28,7 +28,7 @@ static int simulated_sync(FastPath *fp, int fd) {
     return (int)integer_result(PyObject_CallMethod(fp->simulator, "sync", "i", fd), -1);
 }
 
-static int simulated_begin_sync(FastPath *fp UNUSED, int fd UNUSED) {
+static int simulated_begin_sync(FastPath *, int) {
     return 0;
 }
 
@@ -43,7 +43,7 @@ static int simulated_end_sync(FastPath *fp, int fd, double *seconds) {
     return error;
 }
 
-static void simulated_start_writeback(int fd UNUSED) {
+static void simulated_start_writeback(int) {
 }
 
 static size_t simulated_send(FastPath *fp, Connection *connection, const struct iovec *parts, size_t count) {

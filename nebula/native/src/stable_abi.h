@@ -76,19 +76,17 @@ typedef struct PyThreadState PyThreadState;
 #endif
 
 #define WORDS(count) ((count) * sizeof(void *))
-_Static_assert(METH_FASTCALL == 0x80 && Py_mod_exec == 2 && PyBUF_SIMPLE == 0, "constants");
-_Static_assert(Py_TPFLAGS_HAVE_GC == 1UL << 14 && Py_TPFLAGS_TUPLE_SUBCLASS == 1UL << 26, "type flags");
-_Static_assert(Py_TPFLAGS_LONG_SUBCLASS == 1UL << 24, "type flags");
-_Static_assert(offsetof(PyObject, ob_type) == WORDS(1) && sizeof(PyObject) == WORDS(2), "PyObject");
-_Static_assert(offsetof(Py_buffer, buf) == 0 && offsetof(Py_buffer, len) == WORDS(2), "Py_buffer");
-_Static_assert(sizeof(Py_buffer) == WORDS(9) + 2 * sizeof(int), "Py_buffer");
-_Static_assert(offsetof(PyMethodDef, ml_meth) == WORDS(1) && offsetof(PyMethodDef, ml_flags) == WORDS(2),
-               "PyMethodDef");
-_Static_assert(sizeof(PyMethodDef) == WORDS(4), "PyMethodDef");
-_Static_assert(offsetof(PyModuleDef_Slot, value) == WORDS(1) && sizeof(PyModuleDef_Slot) == WORDS(2), "slots");
-_Static_assert(offsetof(PyModuleDef, m_name) == WORDS(5) && offsetof(PyModuleDef, m_methods) == WORDS(8),
-               "PyModuleDef");
-_Static_assert(offsetof(PyModuleDef, m_slots) == WORDS(9) && sizeof(PyModuleDef) == WORDS(13), "PyModuleDef");
+static_assert(METH_FASTCALL == 0x80 && Py_mod_exec == 2 && PyBUF_SIMPLE == 0, "constants");
+static_assert(Py_TPFLAGS_HAVE_GC == 1UL << 14 && Py_TPFLAGS_TUPLE_SUBCLASS == 1UL << 26, "type flags");
+static_assert(Py_TPFLAGS_LONG_SUBCLASS == 1UL << 24, "type flags");
+static_assert(offsetof(PyObject, ob_type) == WORDS(1) && sizeof(PyObject) == WORDS(2), "PyObject");
+static_assert(offsetof(Py_buffer, buf) == 0 && offsetof(Py_buffer, len) == WORDS(2), "Py_buffer");
+static_assert(sizeof(Py_buffer) == WORDS(9) + 2 * sizeof(int), "Py_buffer");
+static_assert(offsetof(PyMethodDef, ml_meth) == WORDS(1) && offsetof(PyMethodDef, ml_flags) == WORDS(2), "PyMethodDef");
+static_assert(sizeof(PyMethodDef) == WORDS(4), "PyMethodDef");
+static_assert(offsetof(PyModuleDef_Slot, value) == WORDS(1) && sizeof(PyModuleDef_Slot) == WORDS(2), "slots");
+static_assert(offsetof(PyModuleDef, m_name) == WORDS(5) && offsetof(PyModuleDef, m_methods) == WORDS(8), "PyModuleDef");
+static_assert(offsetof(PyModuleDef, m_slots) == WORDS(9) && sizeof(PyModuleDef) == WORDS(13), "PyModuleDef");
 #undef WORDS
 
 extern PyObject _Py_NoneStruct;

@@ -60,13 +60,13 @@ class SubtestReports:
         """The run whose test function is running. Only subtests are reported meanwhile."""
 
     @pytest.hookimpl(hookwrapper=True)
-    def pytest_runtest_call(self) -> Generator[None, object, None]:
+    def pytest_runtest_call(self) -> Generator[None, object]:
         self._calling = self._runs.current
         yield
         self._calling = None
 
     @pytest.hookimpl(hookwrapper=True, tryfirst=True)
-    def pytest_runtest_makereport(self) -> Generator[None, Any, None]:
+    def pytest_runtest_makereport(self) -> Generator[None, Any]:
         outcome = yield
         if (run := self._calling) is not None:
             report = outcome.get_result()
@@ -192,7 +192,7 @@ class FaultRuns:
             run.begin()
 
     @pytest.hookimpl(hookwrapper=True)
-    def pytest_fixture_setup(self, fixturedef: Any) -> Generator[None, object, None]:
+    def pytest_fixture_setup(self, fixturedef: Any) -> Generator[None, object]:
         """Keep faults from a fixture of a wider scope, whose requests later runs do not repeat."""
         if (run := FaultRun.current) is None or fixturedef.scope == "function":
             yield
@@ -221,9 +221,7 @@ class FaultRuns:
                 run.check_required()
 
     @pytest.hookimpl(hookwrapper=True)
-    def pytest_runtest_makereport(
-        self, item: pytest.Item, call: pytest.CallInfo[None]
-    ) -> Generator[None, object, None]:
+    def pytest_runtest_makereport(self, item: pytest.Item, call: pytest.CallInfo[None]) -> Generator[None, object]:
         yield  # first, because this puts the errors of unittest into `call`
         if (run := self.current) is not None:
             run.traffic.in_setup = False

@@ -6,12 +6,10 @@ This lets a storm, which uses threads, share its operations with the simulator, 
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from nebula.client import NebulaClient, Records
-
-T = TypeVar("T")
 
 
 class AwaitedClient:
@@ -31,7 +29,7 @@ class AwaitedClient:
         return call
 
 
-def finished(coroutine: Coroutine[Any, Any, T]) -> T:
+def finished[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine to its end, and return its result."""
     try:
         coroutine.send(None)

@@ -197,7 +197,7 @@ def _is_intact(directory: str) -> bool:
         for _batch in files.batches(check=True):
             pass
         return not (files.corruptions or files.quarantined or files.needs_replay)
-    except (NotALog, FileNotFoundError):
+    except NotALog, FileNotFoundError:
         return not os.path.exists(directory)
 
 

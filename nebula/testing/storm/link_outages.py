@@ -56,7 +56,7 @@ def choose_link(world: StormContext, rng: Random) -> Sequence[str]:
     """The two ends of the next outage."""
     try:
         placements = world.placements()
-    except (NebulaError, OSError):  # the node that was asked is being restarted
+    except NebulaError, OSError:  # the node that was asked is being restarted
         placements = {}
     return draw_link(placements, world.cluster.names, rng)
 

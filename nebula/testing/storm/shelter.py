@@ -136,7 +136,7 @@ def _set_up_namespaces() -> bool:
     try:
         for command in SETUP_COMMANDS:
             subprocess.run(command.split(), check=True, capture_output=True, timeout=30)
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return False
     os.mkdir("/run/netns")
     return True

@@ -18,7 +18,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from nebula.native.builder import compiler_commands
+from nebula.native.builder import STANDARD, compiler_commands
 from nebula.testing import fork_server
 
 _LAYOUT = struct.Struct("qqqqd?q?")
@@ -98,7 +98,9 @@ def has_compiler() -> bool:
 def build_disk_calls(directory: str) -> str:
     """Compile `disk_calls.c`, and return the library's path."""
     source, library = Path(__file__).with_name("disk_calls.c"), os.path.join(directory, "disk_calls.so")
-    subprocess.run([*next(compiler_commands()), "-O2", "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True)
+    subprocess.run(
+        [*next(compiler_commands()), STANDARD, "-O2", "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True
+    )
     return library
 
 

@@ -79,7 +79,7 @@ class NebulaTransactor:
                     hold()
                 if not commit:
                     raise AbortTransaction
-        except (AbortTransaction, TransactionAborted):
+        except AbortTransaction, TransactionAborted:
             return False
         return True
 

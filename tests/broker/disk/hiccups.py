@@ -23,7 +23,7 @@ def main() -> None:
         try:
             with open(path) as file:
                 every, seconds = file.read().split()
-        except (FileNotFoundError, ValueError):
+        except FileNotFoundError, ValueError:
             return sync(fd)
         if next(numbers) % int(every) == 0:
             time.sleep(float(seconds))

@@ -23,7 +23,7 @@ def compute(seconds: float) -> None:
     """Take so much processor time, nearly all of it in Nebula."""
     until = time.thread_time() + seconds
     while time.thread_time() < until:
-        list(map(format_count, range(1000), "x" * 1000))
+        list(map(format_count, range(1000), "x" * 1000, strict=True))
 
 
 class LongTurnTests(SynchronousTestCase):

@@ -92,7 +92,7 @@ class Machines:
         node.slow = node.slow or slows
         try:
             sent = node.handle(*words)
-        except (NotLeading, ChangeRefused):
+        except NotLeading, ChangeRefused:
             return []
         except Exception as error:
             return [Outcome(-1, (), slows, f"{type(error).__name__}: {error}")]

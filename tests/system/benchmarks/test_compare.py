@@ -14,7 +14,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.native.builder import compiler_commands
+from nebula.native.builder import STANDARD, compiler_commands
 from tests.support import ROOT
 
 TIER = "full"
@@ -59,7 +59,8 @@ class CompareTests(SynchronousTestCase):
         folder = Path(self.mktemp())
         folder.mkdir()
         subprocess.run(
-            [*next(compiler_commands()), "-O2", "-o", folder / "load", BENCHMARKS / "peers" / "load.c"], check=True
+            [*next(compiler_commands()), STANDARD, "-O2", "-o", folder / "load", BENCHMARKS / "peers" / "load.c"],
+            check=True,
         )
         (folder / "request").write_bytes(REQUEST)
         server = WrongAnswers(answer)

@@ -222,7 +222,7 @@ class Stage:
             return await STEPS[name](self, **arguments)
         except TimeoutError:
             return "no answer"
-        except (EOFError, OSError):
+        except EOFError, OSError:
             return "the connection was closed"
 
     async def _leave(self) -> None:

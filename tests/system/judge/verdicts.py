@@ -427,7 +427,7 @@ def _covers(excuse: Excuse, finding: Finding) -> bool:
     """An excuse does not cover what has another form than it expects, such as "no answer" for a list."""
     try:
         return bool(excuse.covers(finding))
-    except (TypeError, LookupError, AttributeError):
+    except TypeError, LookupError, AttributeError:
         return False
 
 

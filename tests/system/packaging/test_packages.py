@@ -48,7 +48,7 @@ class PackageTests(SynchronousTestCase):
     def test_declarations(self) -> None:
         """If this failed, the C would have a compiler warning,
         or would call Python in another way than Python's headers say."""
-        options = ["-std=gnu11", "-Wall", "-Wextra", "-Werror", "-fsyntax-only", "-DSOURCE=0"]
+        options = [builder.STANDARD, "-Wall", "-Wextra", "-Werror", "-fsyntax-only", "-DSOURCE=0"]
         sources = [str(path) for path in builder.SOURCES.glob("*.c")]
         self.assertTrue(builder.python_headers())
         run(["cc", *options, *sources])

@@ -64,7 +64,6 @@ def _unpacked(commit: str) -> str:
         if not mark.exists():
             shutil.rmtree(folder, ignore_errors=True)
             with tarfile.open(fileobj=BytesIO(_archive(commit))) as source:
-                source.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.2 has no filters
                 source.extractall(folder)
             _compile_extension(folder)
             mark.touch()

@@ -155,7 +155,7 @@ class JobLister:
 
         try:
             await with_timeout(self._clock, PAGE_S, Deferred.fromCoroutine(count()))
-        except (NebulaError, TimeoutError):
+        except NebulaError, TimeoutError:
             return None
         if queue is not None:
             queue["ready"] = counts.total()

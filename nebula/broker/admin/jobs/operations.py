@@ -18,7 +18,7 @@ import json
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 from itertools import pairwise
-from typing import Any, TypeVar
+from typing import Any
 
 from nebula.broker.admin.jobs.actions import AUDIT_NAMES, DiscardCursor, JobActions, JobRequest, JobVerb
 from nebula.broker.admin.tables import BadRequest
@@ -37,7 +37,6 @@ from nebula.broker.schedules.types import SteeringStep
 from nebula.levels import JOB_KEYS
 from nebula.wire import errors
 
-T = TypeVar("T")
 ParsedStep = tuple[JobRequest, SteeringStep | None]
 ParsedCursor = tuple[JobRequest, DiscardCursor]
 VERBS: tuple[JobVerb, ...] = "retry", "discard"
@@ -129,13 +128,13 @@ def _read_cursor(step: Any) -> DiscardCursor:
     return DiscardCursor(str(topic), int(partition), ranges, int(splits))
 
 
-def _parse(verb: JobVerb, read_step: Callable[[Any], T], text: str, caller: Caller) -> tuple[JobRequest, T]:
+def _parse[T](verb: JobVerb, read_step: Callable[[Any], T], text: str, caller: Caller) -> tuple[JobRequest, T]:
     try:
         body = dict(json.loads(text))
         return JobRequest.parse(verb, body, caller), read_step(body.get("step"))
     except BadRequest as refused:
         raise _refusal(refused) from refused
-    except (ValueError, TypeError, OverflowError, RecursionError):
+    except ValueError, TypeError, OverflowError, RecursionError:
         raise CallRefused(errors.INVALID_REQUEST, "The request to steer jobs is malformed.") from None
 
 
@@ -143,7 +142,7 @@ def _refusal(error: BadRequest) -> CallRefused:
     return CallRefused(CODES.get(error.status, errors.INVALID_REQUEST), f"{error} {error.remedy}".strip())
 
 
-async def _with_error_codes(result: Awaitable[T]) -> T:
+async def _with_error_codes[T](result: Awaitable[T]) -> T:
     try:
         return await result
     except BadRequest as refused:

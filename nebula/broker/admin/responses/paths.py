@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Annotated, Any, TypedDict, TypeVar
+from typing import Annotated, Any, TypedDict
 
 from nebula.broker.admin.responses.access import AccessCheckResponse, AclsResponse, UsersResponse
 from nebula.broker.admin.responses.changes import ChaosResponse
@@ -30,10 +30,9 @@ from nebula.broker.admin.responses.topics import TopicResponse, TopicsResponse
 from nebula.broker.admin.source import Query
 from nebula.broker.health.monitoring.types import StopResponse
 
-A = TypeVar("A")
-PageResponse = Callable[[Query, Any], A | Awaitable[A]]
+type PageResponse[A] = Callable[[Query, Any], A | Awaitable[A]]
 """The handler of a path. It takes the parameters and the requester."""
-ItemResponse = Callable[[str, Query, Any], Awaitable[A]]
+type ItemResponse[A] = Callable[[str, Query, Any], Awaitable[A]]
 """The handler of one topic or group. It takes the name, the parameters and the requester."""
 
 LIST = {

@@ -43,7 +43,7 @@ class WaitingRetries:
         response = self._cluster.ask_leader(topic.partitions[0].group, get_schedule_status, topic.name, 0)
         try:
             return (await with_timeout(self._turns.clock, CALL_S, response))["pending"]
-        except (NebulaError, TimeoutError):
+        except NebulaError, TimeoutError:
             return None
 
     async def errors(self, group: str) -> list[RetryCount]:
@@ -55,7 +55,7 @@ class WaitingRetries:
         response = self._cluster.ask_leader(topic.partitions[0].group, count_retry_errors, topic.name)
         try:
             return await with_timeout(self._turns.clock, CALL_S, response)
-        except (NebulaError, TimeoutError):
+        except NebulaError, TimeoutError:
             return []
 
     async def committed(self, group: str) -> int | None:
@@ -65,7 +65,7 @@ class WaitingRetries:
         response = self._cluster.ask_leader(location[1], count_committed_retries, group)
         try:
             return await with_timeout(self._turns.clock, CALL_S, response)
-        except (NebulaError, TimeoutError):
+        except NebulaError, TimeoutError:
             return None
 
     async def committed_here(self, name: str) -> int:

@@ -9,7 +9,6 @@ from __future__ import annotations
 import uuid
 from collections.abc import Awaitable, Callable, Hashable, Iterable, Sequence
 from itertools import islice, takewhile
-from typing import Generic, TypeVar
 
 from nebula.broker.health.monitoring.event_log import EventLog
 from nebula.broker.health.monitoring.report_types import GroupReport, NodeFacts, NodeGauges, NodeReport, ReplicaRow
@@ -174,11 +173,7 @@ class NodeReporter:
         self._scanned_at = self._reactor.seconds()
 
 
-K = TypeVar("K", bound=Hashable)
-V = TypeVar("V")
-
-
-class VersionedRows(Generic[K, V]):
+class VersionedRows[K: Hashable, V]:
     """Rows by key that know when they changed, so that a reader gets only the changes since its last request.
 
     Every change has a serial number. A reader names the last one that it knows.

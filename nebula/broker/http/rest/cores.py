@@ -11,7 +11,7 @@ import itertools
 import math
 from collections import deque
 from collections.abc import Callable, Coroutine, Hashable, Iterable
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from twisted.python.failure import Failure
 
@@ -30,7 +30,6 @@ from nebula.errors.client import ClientError, DeliveryError, NoSuchTopic
 from nebula.model import TopicPartition
 from nebula.wire import errors
 
-T = TypeVar("T")
 CLIENT_ID = "http"
 """The client ID of HTTP requests in quotas and the audit log."""
 RETRY_TIMEOUT_S = 20.0
@@ -97,7 +96,7 @@ class CorePool:
         self._seeds = itertools.count()
         self._is_stopped = False
 
-    async def run(
+    async def run[T](
         self,
         caller: Caller,
         topic: Topic,
@@ -121,7 +120,7 @@ class CorePool:
         # Not `finally`: the garbage collector runs that too, and stopping the core would resume this coroutine.
         return await host.run(call(host)).addBoth(self._end_call, key)
 
-    def _end_call(self, outcome: T, key: Hashable) -> T:
+    def _end_call[T](self, outcome: T, key: Hashable) -> T:
         host = self._lent[key]
         host.has_failed |= isinstance(outcome, Failure)
         host.borrowers -= 1

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from hashlib import sha256
-from typing import TypeVar
 
 from nebula.broker.admin.source import RecordRequestRefused
 from nebula.broker.http.rest.cores import RETRY_TIMEOUT_S, PooledCore
@@ -17,7 +16,6 @@ from nebula.cluster.topics import Topic
 from nebula.errors.client import InvalidArgument
 from nebula.model import Offset, TopicPartition
 
-T = TypeVar("T")
 TRANSACTION_WAIT_S = 0.9 * RETRY_TIMEOUT_S
 """How long a range waits for an open transaction. The last lookup needs the rest of the time."""
 
@@ -50,7 +48,7 @@ class ThreadedLookup(ClusterLookup):
         super().__init__(host.core.cluster, host.core.deadline(None), isolation)
         self._host, self._in_thread = host, in_thread
 
-    async def compute(self, function: Callable[[], T]) -> T:
+    async def compute[T](self, function: Callable[[], T]) -> T:
         return await self._host.promised(self._in_thread(function))
 
 

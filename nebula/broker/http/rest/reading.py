@@ -85,7 +85,7 @@ class HttpReading:
             raise
         return batch_records(plain, 0, read_header(plain))
 
-    def lines(self, index: int, row: dict[str, Any]) -> Generator[bytes, None, None]:
+    def lines(self, index: int, row: dict[str, Any]) -> Generator[bytes]:
         """Yield a partition's fetched records as JSON lines or as events, in chunks.
         Only the last chunk can be shorter than `CHUNK_BYTES`."""
         topic, lines, size = self.topic.name, list[str](), 0

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import IntEnum
 from operator import itemgetter
-from typing import Any, TypeVar
+from typing import Any
 
 from nebula.addresses import plain_address, plain_if_address
 from nebula.broker.control.change_refusals import ClusterChangeRefused, result_or_raise
@@ -42,7 +42,6 @@ USERS_SINCE = 3
 """The first version that supports the resource type USER."""
 MAX_ACLS_PER_REQUEST = 1000
 """The maximum number of ACLs or filters per request, which becomes one controller command."""
-AclEnum = TypeVar("AclEnum", bound=IntEnum)
 EXACT, DEFAULT, ANY = 0, 1, 2
 """The match types of a quota filter's component: the exact name, the default, or either."""
 
@@ -135,7 +134,7 @@ def _matching_acl_row(rule: Rule) -> bodies.DeleteAclsResponseMatchingAcls:
     }
 
 
-def _enum_member(kind: type[AclEnum], number: int, *excluded: AclEnum) -> AclEnum:
+def _enum_member[AclEnum: IntEnum](kind: type[AclEnum], number: int, *excluded: AclEnum) -> AclEnum:
     """Convert a wire code to an enum member. :raises CallRefused: the code is unknown or not allowed here."""
     member = kind._value2member_map_.get(number)
     if not isinstance(member, kind) or member in excluded:

@@ -7,7 +7,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache, partial
-from typing import Any, TypeVar
+from typing import Any
 
 from twisted.python.failure import Failure
 
@@ -64,7 +64,6 @@ TASK_ASSIGNOR = "sticky"
 """Kafka's name for the only assignor of streams groups."""
 NOT_REQUESTED, NOT_STORED = 0, 1
 """Statuses of a topology description (KIP-1331). Nebula stores none, like a Kafka broker without a plug-in for them."""
-GroupOfKind = TypeVar("GroupOfKind", bound=AssignedGroup[Any, Any, Any])
 
 
 @dataclass(eq=False, repr=False)
@@ -375,7 +374,7 @@ class AssignedGroupApi:
             for each in filter(None, map(member.get, ("assignment", "target_assignment"))):
                 each["topic_partitions"] = [row for row in each["topic_partitions"] if may_see(row["topic_name"])]
 
-    def _describe(
+    def _describe[GroupOfKind: AssignedGroup[Any, Any, Any]](
         self,
         body: Any,
         caller: Caller,
@@ -532,7 +531,9 @@ def _tasks(tasks: Iterable[StreamsTask]) -> Any:
     return {f"{role.name.lower()}_tasks": task_rows(tasks, role) for role in TaskRole}
 
 
-def group_of_kind(shard: GroupShard, name: str, kind: type[GroupOfKind], called: str) -> GroupOfKind:
+def group_of_kind[GroupOfKind: AssignedGroup[Any, Any, Any]](
+    shard: GroupShard, name: str, kind: type[GroupOfKind], called: str
+) -> GroupOfKind:
     """Return an existing group of this kind. :raises GroupError: there is none of this name."""
     group = shard.groups.get(name)
     if not isinstance(group, kind):

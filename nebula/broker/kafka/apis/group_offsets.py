@@ -13,7 +13,7 @@ from collections.abc import Callable, Container, Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import groupby
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import Any, cast
 
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators, GroupShard, offset_row
@@ -39,14 +39,6 @@ from nebula.cluster.topics import Topic
 from nebula.cluster.transactions import ProducerEpoch
 from nebula.model import NebulaError, NotLeading, TopicPartition
 from nebula.wire import bodies, errors
-
-if TYPE_CHECKING:
-    OffsetsOfTopics = TypeVar(
-        "OffsetsOfTopics", bodies.OffsetCommitRequestTopics, bodies.OffsetFetchRequestGroupsTopics
-    )
-    ResponseTopics = TypeVar(
-        "ResponseTopics", bodies.OffsetCommitResponseTopics, bodies.OffsetFetchResponseGroupsTopics
-    )
 
 UNSTABLE_SINCE = 7
 """The first version of OffsetFetch whose clients retry UNSTABLE_OFFSET_COMMIT."""
@@ -394,7 +386,9 @@ class OffsetApi:
             return refused(code_of(error))
         return {"error_code": 0, "topics": topics}
 
-    def _resolve_topic_ids(self, topics: list[OffsetsOfTopics]) -> tuple[list[OffsetsOfTopics], list[OffsetsOfTopics]]:
+    def _resolve_topic_ids[OffsetsOfTopics: (bodies.OffsetCommitRequestTopics, bodies.OffsetFetchRequestGroupsTopics)](
+        self, topics: list[OffsetsOfTopics]
+    ) -> tuple[list[OffsetsOfTopics], list[OffsetsOfTopics]]:
         """Split topics given by ID into the existing ones, with their names added, and the unknown ones."""
         known: list[OffsetsOfTopics] = []
         unknown: list[OffsetsOfTopics] = []
@@ -406,7 +400,9 @@ class OffsetApi:
                 known.append({**wanted, "name": topic.name})
         return known, unknown
 
-    def _with_topic_ids(self, topics: list[ResponseTopics]) -> list[ResponseTopics]:
+    def _with_topic_ids[ResponseTopics: (bodies.OffsetCommitResponseTopics, bodies.OffsetFetchResponseGroupsTopics)](
+        self, topics: list[ResponseTopics]
+    ) -> list[ResponseTopics]:
         """Add the topic IDs to response rows. The row of a topic that was deleted meanwhile is omitted."""
         rows: list[ResponseTopics] = []
         for row in topics:

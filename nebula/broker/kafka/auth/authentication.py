@@ -590,7 +590,7 @@ class AuthenticationSession:
             return answer(errors.ILLEGAL_SASL_STATE, "SaslHandshake must be sent first.")
         try:
             reply = await self._answer(token)
-        except (CredentialsRejected, CancelledError):  # a check is cancelled only when its connection has closed
+        except CredentialsRejected, CancelledError:  # a check is cancelled only when its connection has closed
             text = BEARER_FAILURE_MESSAGE if self._mechanism == "OAUTHBEARER" else FAILURE_MESSAGE
             return answer(errors.SASL_AUTHENTICATION_FAILED, text)
         return answer(0, None, reply.token, self._session_lifetime_ms if reply.proved is not None else 0)

@@ -102,7 +102,7 @@ class Verifier:
     def _names_unknown_key(self, token: str) -> bool:
         try:
             key_id = jwt.get_unverified_header(token).get("kid")
-        except (jwt.PyJWTError, ValueError):
+        except jwt.PyJWTError, ValueError:
             return False
         return key_id is not None and self._keys.get(str(key_id)) is None
 

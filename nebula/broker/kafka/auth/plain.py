@@ -15,7 +15,7 @@ import hmac
 import secrets
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.python.failure import Failure
@@ -26,8 +26,6 @@ from nebula.broker.process.clock import Clock
 from nebula.broker.process.jobs import Job, JobRunner
 from nebula.broker.process.turns import SlicedQueue
 from nebula.cluster.access.users import SetCredential
-
-T = TypeVar("T")
 
 
 class Checks:
@@ -60,7 +58,7 @@ class Checks:
     def _digest(self, password: str) -> bytes:
         return hmac.digest(self._digest_key, password.encode(), "sha256")
 
-    def compute(self, function: Callable[[], T]) -> Deferred[T]:
+    def compute[T](self, function: Callable[[], T]) -> Deferred[T]:
         """Run `function` on the thread."""
         outcome: Deferred[T] = Deferred()
 
@@ -77,7 +75,7 @@ class Checks:
         self._jobs.run(job(), done)
         return outcome
 
-    def enqueue(self, address: str, check: Callable[[], T | Deferred[T]]) -> Deferred[T]:
+    def enqueue[T](self, address: str, check: Callable[[], T | Deferred[T]]) -> Deferred[T]:
         """Call `check` when it is the turn of `address`, and fire with its result. Cancelling withdraws it."""
         outcome: Deferred[T] = Deferred(partial(self._withdraw, address))
         self._waiting.setdefault(address, {})[outcome] = check
@@ -85,7 +83,7 @@ class Checks:
             self._run_next()
         return outcome
 
-    def enqueue_computation(self, function: Callable[[], T]) -> Deferred[T]:
+    def enqueue_computation[T](self, function: Callable[[], T]) -> Deferred[T]:
         """Run `function` on the thread. All such functions share one queue, which takes turns with the addresses."""
         return self.enqueue("", partial(self.compute, function))
 

@@ -99,7 +99,7 @@ def _builder(
     not_after: datetime,
 ) -> x509.CertificateBuilder:
     """A builder with the fields common to all certificates.
-    Python 3.13 rejects certificates without key identifiers."""
+    Python rejects certificates without key identifiers."""
     builder = x509.CertificateBuilder(subject_name=subject, issuer_name=issuer, public_key=key, serial_number=serial)
     builder = builder.not_valid_before(not_before).not_valid_after(not_after)
     return builder.add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)

@@ -184,7 +184,7 @@ def _stored_certificates(path: str) -> list[x509.Certificate]:
     try:
         with open(path, "rb") as file:
             return x509.load_pem_x509_certificates(file.read())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return []
 
 

@@ -139,6 +139,6 @@ class NodeTrust:
 def _has_issued(authority: Authority, certificate: x509.Certificate) -> bool:
     try:
         certificate.verify_directly_issued_by(authority.certificate)
-    except (ValueError, TypeError, InvalidSignature):
+    except ValueError, TypeError, InvalidSignature:
         return False
     return True

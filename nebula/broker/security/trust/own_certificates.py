@@ -202,7 +202,7 @@ def names_of(certificate: x509.Certificate) -> list[str]:
     """The names and addresses of servers that a certificate is for."""
     try:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except (x509.ExtensionNotFound, ValueError):
+    except x509.ExtensionNotFound, ValueError:
         return []
     addresses = names.get_values_for_type(x509.IPAddress)
     return [*map(str.lower, names.get_values_for_type(x509.DNSName)), *map(str, addresses)]
@@ -248,7 +248,7 @@ def _has_signed(signer: x509.Certificate, signed: x509.Certificate) -> bool:
         return False
     try:
         signed.verify_directly_issued_by(signer)
-    except (ValueError, TypeError, InvalidSignature):
+    except ValueError, TypeError, InvalidSignature:
         return False
     return True
 

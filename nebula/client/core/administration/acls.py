@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, NamedTuple
 
-from nebula.client.core.connections.apis import CREATE_ACLS, DELETE_ACLS, DESCRIBE_ACLS, ApiKey, RequestT, ResponseT
+from nebula.client.core.connections.apis import CREATE_ACLS, DELETE_ACLS, DESCRIBE_ACLS, ApiKey, Body
 from nebula.client.core.connections.cluster import Cluster
 from nebula.client.core.field_texts import fields_in_help
 from nebula.client.core.values import check_flag, check_text, invalid_argument, one_of
@@ -102,7 +102,9 @@ class AclCalls:
         response = await self._ask(DELETE_ACLS, request, "removing ACLs", deadline)
         return sorted(_decode_acl(row, row) for result in response["filter_results"] for row in result["matching_acls"])
 
-    async def _ask(self, api_key: ApiKey[RequestT, ResponseT], body: RequestT, what: str, deadline: float) -> ResponseT:
+    async def _ask[RequestT: Body, ResponseT: Body](
+        self, api_key: ApiKey[RequestT, ResponseT], body: RequestT, what: str, deadline: float
+    ) -> ResponseT:
         """Send a request with retries. All ACL requests are idempotent."""
 
         async def ask() -> ResponseT:

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
 
 from nebula.client.core.connections import apis
-from nebula.client.core.connections.apis import ApiKey, RequestT, ResponseT
+from nebula.client.core.connections.apis import ApiKey, Body
 from nebula.client.core.connections.cluster import Cluster, KnownTopic, NotRetried
 from nebula.client.core.connections.connection import Connection
 from nebula.client.core.connections.network import Address
@@ -416,7 +416,7 @@ class TopicCalls:
 
     # Each request is for one topic or node, so its response has one row.
 
-    async def change(
+    async def change[RequestT: Body, ResponseT: Body](
         self,
         api_key: ApiKey[RequestT, ResponseT],
         body: RequestT,

@@ -62,9 +62,9 @@ async def find_records(
                 end, size = await _read(cluster, tp, span, runs[tp], is_counted, deadline)
                 unread[tp] = span = range(end, span.stop)
                 budget -= max(size, 1024)
-    except (CancelledByCaller, ClientClosed):
+    except CancelledByCaller, ClientClosed:
         raise
-    except (ClientError, InvalidBatch):
+    except ClientError, InvalidBatch:
         pass
     return {tp: RecordOffsets(runs[tp], unread.get(tp, range(0))) for tp in spans}
 
@@ -110,7 +110,7 @@ async def count_older(cluster: Cluster, topic: str, time_ms: int, deadline: floa
     wanted = {TopicPartition(topic, index): max(0, time_ms) for index in partitions}
     try:
         found = await list_offsets(cluster, wanted, min(deadline, cluster.loop.now + MAX_SECONDS))
-    except (CancelledByCaller, ClientClosed):
+    except CancelledByCaller, ClientClosed:
         raise
     except ClientError:
         return RecordCount(None)

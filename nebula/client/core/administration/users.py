@@ -84,7 +84,7 @@ class UserCalls:
         """A user's salts by mechanism, except short ones; empty if the broker does not report them."""
         try:
             rows = await self._report(f"credentials/{name}", deadline)
-        except (InvalidRequest, NotAuthorised):
+        except InvalidRequest, NotAuthorised:
             return {}
         if not isinstance(rows, list):
             return {}

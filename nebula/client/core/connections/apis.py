@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from nebula.model import TopicPartition
 
-RequestT = TypeVar("RequestT", bound=Mapping[str, Any])
-ResponseT = TypeVar("ResponseT", bound=Mapping[str, Any])
+type Body = Mapping[str, Any]
+"""The fields of a request or of a response."""
 
 if TYPE_CHECKING:
     from nebula.wire import bodies
 
-    class ApiKey(int, Generic[RequestT, ResponseT]):
+    class ApiKey[RequestT: Body, ResponseT: Body](int):
         """An API key, with the types of its request and response. At run time it is a plain int.
 
         Assign a request to an annotated variable before you pass it, because mypy cannot infer a literal's type.

@@ -6,17 +6,9 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
-from nebula.client.core.connections.apis import (
-    CONTROLLED,
-    DESCRIBE_CLUSTER,
-    METADATA,
-    ApiKey,
-    RequestT,
-    ResponseT,
-    result_rows,
-)
+from nebula.client.core.connections.apis import CONTROLLED, DESCRIBE_CLUSTER, METADATA, ApiKey, Body, result_rows
 from nebula.client.core.connections.connection import Connection, NodeResponse, SaslVersions
 from nebula.client.core.connections.network import Address, Environment, Network
 from nebula.client.core.loop import Loop, LoopTimer, Promise
@@ -57,7 +49,6 @@ if TYPE_CHECKING:
         | bodies.ShareAcknowledgeResponsePartitions
     )
 
-T = TypeVar("T")
 ConnectionKey = tuple[Address, str]
 PULSE = "pulse"
 """The name of the connections that only test whether a node is alive."""
@@ -236,7 +227,7 @@ class Cluster:
 
         return sorted(known, key=rank)
 
-    async def any_node(
+    async def any_node[RequestT: Body, ResponseT: Body](
         self,
         api_key: ApiKey[RequestT, ResponseT],
         body: RequestT,
@@ -311,7 +302,7 @@ class Cluster:
         """The timeout of one request in a call with `deadline`."""
         return max(0.001, min(self.settings.request_timeout, deadline - self.loop.now))
 
-    async def retried(self, what: str, attempt: Callable[[], Awaitable[T]], deadline: float) -> T:
+    async def retried[T](self, what: str, attempt: Callable[[], Awaitable[T]], deadline: float) -> T:
         """Repeat `attempt()` until it succeeds, fails permanently, or the deadline is over.
         `what` names it in the error.
 
@@ -481,7 +472,7 @@ class Cluster:
         except NotRetried as final:
             raise final.error from None
 
-    async def leader_call(
+    async def leader_call[T](
         self, tp: TopicPartition, attempt: Callable[[Connection], Awaitable[T]], deadline: float
     ) -> T:
         """Call `attempt` with a connection to the partition's leader, with retries.

@@ -6,18 +6,10 @@ from __future__ import annotations
 import struct
 from collections import deque
 from collections.abc import Awaitable, Callable, Generator
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from nebula import __version__
-from nebula.client.core.connections.apis import (
-    HIGHEST,
-    METADATA,
-    SASL_AUTHENTICATE,
-    SASL_HANDSHAKE,
-    ApiKey,
-    RequestT,
-    ResponseT,
-)
+from nebula.client.core.connections.apis import HIGHEST, METADATA, SASL_AUTHENTICATE, SASL_HANDSHAKE, ApiKey, Body
 from nebula.client.core.connections.network import Address, Link, Network
 from nebula.client.core.loop import Loop, LoopTimer, Promise
 from nebula.client.core.settings import Settings
@@ -60,7 +52,7 @@ SaslVersions = dict[int, tuple[int, int]]
 """The lowest and the highest version of each SASL API."""
 
 
-class NodeResponse(NamedTuple, Generic[ResponseT]):
+class NodeResponse[ResponseT: Body](NamedTuple):
     """A node's response and its API version."""
 
     version: int
@@ -186,7 +178,7 @@ class Connection:
         """Whether the socket may be lent: the connection is usable, not throttled, and between two requests."""
         return self.usable and not (self._waiters or self._wire.reader.begun) and self.muted_until <= self._loop.now
 
-    async def call(
+    async def call[RequestT: Body, ResponseT: Body](
         self, api_key: ApiKey[RequestT, ResponseT], body: RequestT, timeout: float, highest: int | None = None
     ) -> NodeResponse[ResponseT]:
         """Send a request and wait for its response. A timeout closes the connection, since later responses would be
@@ -228,7 +220,7 @@ class Connection:
         else:
             waiting.reject(ConnectTimeout(f"{self.address} did not accept the connection in time"))
 
-    def send(
+    def send[RequestT: Body, ResponseT: Body](
         self, api_key: ApiKey[RequestT, ResponseT], body: RequestT, timeout: float, highest: int | None = None
     ) -> Promise[NodeResponse[ResponseT]]:
         """Send a request at once, so that requests leave in the order of the calls. The connection must be `usable`."""
@@ -246,7 +238,7 @@ class Connection:
         self.link.write(chunks)
         return promise
 
-    def adopt(
+    def adopt[RequestT: Body, ResponseT: Body](
         self, api_key: ApiKey[RequestT, ResponseT], version: int, timeout: float
     ) -> Promise[NodeResponse[ResponseT]]:
         """Wait for the response to a request that a borrower of the socket has sent, with `next_correlation_id`."""
@@ -284,7 +276,9 @@ class Connection:
             self._timer = None
         self._waits_until = self._loop.now + wait_s + stall_s / STALL_CHECKS if wait_s >= stall_s else 0.0
 
-    def send_unanswered(self, api_key: ApiKey[RequestT, ResponseT], body: RequestT) -> None:
+    def send_unanswered[RequestT: Body, ResponseT: Body](
+        self, api_key: ApiKey[RequestT, ResponseT], body: RequestT
+    ) -> None:
         """Send a request that gets no response (acks=0)."""
         self.link.write(self._wire.send(api_key, self.version(api_key), body, None, answered=False))
 
@@ -422,7 +416,9 @@ class Connection:
     def _authenticate(self) -> None:
         """Authenticate. New requests wait meanwhile; those in flight still get their responses."""
 
-        def ask(api_key: ApiKey[RequestT, ResponseT], body: RequestT) -> Promise[NodeResponse[ResponseT]]:
+        def ask[RequestT: Body, ResponseT: Body](
+            api_key: ApiKey[RequestT, ResponseT], body: RequestT
+        ) -> Promise[NodeResponse[ResponseT]]:
             return self.send(api_key, body, self._settings.request_timeout)
 
         def done(login: Promise[float]) -> None:
@@ -498,10 +494,12 @@ class Connection:
 class SaslCall(Protocol):
     """Sends a request at once."""
 
-    def __call__(self, api_key: ApiKey[RequestT, ResponseT], body: RequestT) -> Awaitable[NodeResponse[ResponseT]]: ...
+    def __call__[RequestT: Body, ResponseT: Body](
+        self, api_key: ApiKey[RequestT, ResponseT], body: RequestT
+    ) -> Awaitable[NodeResponse[ResponseT]]: ...
 
 
-SaslTokens = Generator[bytes, bytes, None]
+SaslTokens = Generator[bytes, bytes]
 MAX_ITERATIONS = 100_000
 """The maximum SCRAM iteration count accepted from a broker. A million iterations take most of a second."""
 OPEN = ("PLAIN", "OAUTHBEARER")

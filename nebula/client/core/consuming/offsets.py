@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from nebula.client.core.connections.apis import FETCH, LIST_OFFSETS, by_topic, by_topic_id, fetched_records
 from nebula.client.core.connections.cluster import Cluster, NotRetried
@@ -23,7 +23,6 @@ from nebula.wire.errors import UNKNOWN_TOPIC_OR_PARTITION
 if TYPE_CHECKING:
     from nebula.wire import bodies
 
-T = TypeVar("T")
 EXISTENCE_CHECK_S = 3.0
 """Seconds before checking again whether a partition still exists: a little longer than an election."""
 MAX_RESPONSE_BYTES = 1 << 20
@@ -144,7 +143,7 @@ class ClusterLookup:
         deadline = self._cluster.loop.now + self._fetch_timeout_s
         return (await list_offsets(self._cluster, {tp: EARLIEST}, deadline))[tp][0]
 
-    async def compute(self, function: Callable[[], T]) -> T:
+    async def compute[T](self, function: Callable[[], T]) -> T:
         return function()
 
     async def gather(self, tasks: Sequence[Callable[[], Coroutine[Any, Any, None]]]) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 
 from nebula.client.core.consuming.positions import measure_whole_batches
 from nebula.client.core.consuming.starts import Start, time_hint
@@ -16,7 +16,6 @@ from nebula.model import InvalidBatch, Offset, TopicPartition
 if TYPE_CHECKING:
     from nebula.wire import bodies
 
-T = TypeVar("T")
 LATEST = -1
 EARLIEST = -2
 MAX_CONCURRENT_COUNTS = 16
@@ -37,7 +36,7 @@ class OffsetLookup(Protocol):
     async def earliest(self, tp: TopicPartition) -> Offset:
         """The partition's current log start offset."""
 
-    async def compute(self, function: Callable[[], T]) -> T:
+    async def compute[T](self, function: Callable[[], T]) -> T:
         """Call a function that may decompress megabytes."""
 
     async def gather(self, tasks: Sequence[Callable[[], Coroutine[Any, Any, None]]]) -> None:

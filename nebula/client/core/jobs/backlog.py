@@ -17,22 +17,12 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Container, Hashable, Iterable
 from heapq import heapify, heappop, heappush
-from typing import Generic
 
-from nebula.client.core.jobs.job import (
-    FINISHED,
-    RETURNED,
-    SETTLED,
-    TAKEN,
-    FetchedJob,
-    JobOutcome,
-    JobState,
-    PartitionT,
-)
+from nebula.client.core.jobs.job import FINISHED, RETURNED, SETTLED, TAKEN, FetchedJob, JobOutcome, JobState
 from nebula.client.core.loop import HostLock
 
 
-class Backlog(Generic[PartitionT]):
+class Backlog[PartitionT]:
     """Hands out the oldest job that is not blocked. Any thread may call its methods."""
 
     def __init__(self, lock: HostLock) -> None:

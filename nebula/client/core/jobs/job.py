@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 from enum import Enum, auto
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from nebula.client.core.records.building import Message, mark_lock_lost, with_attempt
 
-PartitionT = TypeVar("PartitionT")
 NOT_STARTED = float("-inf")
 
 
@@ -45,7 +44,7 @@ class JobOutcome(Enum):
     """The queue is not to deliver the job again."""
 
 
-# These are read for each job, and in Python 3.11 a member of an enum is slow to look up.
+# These are read for each job, and a global name is faster to look up than a member of an enum.
 WAITING, TAKEN, RUNNING, SETTLED = JobState.WAITING, JobState.TAKEN, JobState.RUNNING, JobState.SETTLED
 FINISHED, RETURNED = JobOutcome.FINISHED, JobOutcome.RETURNED
 
@@ -86,7 +85,7 @@ class NextAttempt(NamedTuple):
     """Whether the queue's other jobs are to wait as long."""
 
 
-class FetchedJob(Generic[PartitionT]):
+class FetchedJob[PartitionT]:
     """One record in a worker."""
 
     __slots__ = (

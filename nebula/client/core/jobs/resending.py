@@ -216,7 +216,7 @@ class Resend:
         """Wait for the last transaction's markers. Its records are committed, so an error is only a warning."""
         try:
             await self._transactions.wait_for_markers(self._deadline)
-        except (CancelledByCaller, ClientClosed):
+        except CancelledByCaller, ClientClosed:
             raise
         except ClientError as error:
             self._core.cluster.environment.warn(
@@ -391,7 +391,7 @@ class Resend:
                 if offset >= (await list_offsets(cluster, {tp: LATEST}, self._deadline))[tp][0]:
                     return None
                 data = (await fetch_batches(cluster, tp, offset, 1, self._deadline)).data
-            except (NoSuchTopic, OffsetOutOfRange):
+            except NoSuchTopic, OffsetOutOfRange:
                 return None
             batch = {each.offset: each for each in read(data[: measure_whole_batches(data)[0]], 0, tp)}
         if len(self._batches) >= MAX_KEPT_BATCHES:

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping
-from typing import Any, Generic, NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from nebula.client.core.connections.cluster import Cluster
 from nebula.client.core.jobs.backlog import Backlog
-from nebula.client.core.jobs.job import RUNNING, FetchedJob, JobOutcome, JobState, NextAttempt, PartitionT
+from nebula.client.core.jobs.job import RUNNING, FetchedJob, JobOutcome, JobState, NextAttempt
 from nebula.client.core.jobs.policy import RetryRules
 from nebula.client.core.jobs.queue.scheduler import JobSlots
 from nebula.client.core.loop import Alarm, Promise
@@ -100,7 +100,7 @@ class SourceOptions(NamedTuple):
     """The host's function with which other threads have the core make a call; None if there are no other threads."""
 
 
-class BufferedSource(Generic[PartitionT]):
+class BufferedSource[PartitionT]:
     """A `JobSource` that keeps a backlog filled until it is stopped."""
 
     _idle_tick_s = IDLE_TICK_S

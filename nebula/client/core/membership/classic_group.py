@@ -3,19 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Coroutine, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from nebula.assignors import ASSIGNORS, AssignedPartitions, TopicSubscription
 from nebula.assignors.protocol import decode_assignment, decode_subscription, encode_assignment, encode_subscription
-from nebula.client.core.connections.apis import (
-    HEARTBEAT,
-    JOIN_GROUP,
-    LEAVE_GROUP,
-    SYNC_GROUP,
-    ApiKey,
-    RequestT,
-    ResponseT,
-)
+from nebula.client.core.connections.apis import HEARTBEAT, JOIN_GROUP, LEAVE_GROUP, SYNC_GROUP, ApiKey, Body
 from nebula.client.core.connections.cluster import Cluster
 from nebula.client.core.membership.commits import Coordinator
 from nebula.client.core.membership.group import TOPIC_CHECK_INTERVAL_S, GroupConsumer, is_lost
@@ -25,7 +17,6 @@ from nebula.wire import errors
 if TYPE_CHECKING:
     from nebula.wire import bodies
 
-T = TypeVar("T")
 DEFAULT_ASSIGNORS = ("range", "cooperative-sticky")
 """Java's default, so that members of both can share a group."""
 RECOUNT = 30.0
@@ -130,7 +121,7 @@ class ClassicGroupConsumer(GroupConsumer):
         self._stable = eager or not lost
         self._notify_listener(added, [tp for tp in owned if tp not in assigned])
 
-    async def _with_heartbeats(self, step: Coroutine[Any, None, T], finish: bool = False) -> T:
+    async def _with_heartbeats[T](self, step: Coroutine[Any, None, T], finish: bool = False) -> T:
         """Run a step of a rebalance that may take longer than a session,
         such as waiting for the program or for a transaction.
 
@@ -309,7 +300,7 @@ class GroupMembership:
             "group_instance_id": self.instance,
         }
 
-    async def _call(
+    async def _call[RequestT: Body, ResponseT: Body](
         self, api_key: ApiKey[RequestT, ResponseT], body: RequestT, timeout: float, raises: bool = True
     ) -> ResponseT:
         if raises:

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, NamedTuple, TypedDict
 
 from nebula.client.core.connections import apis
-from nebula.client.core.connections.apis import ApiKey, RequestT, ResponseT
+from nebula.client.core.connections.apis import ApiKey, Body
 from nebula.client.core.connections.cluster import Cluster
 from nebula.client.core.connections.connection import Connection
 from nebula.client.core.connections.network import Address
@@ -86,7 +86,7 @@ class Coordinator:
     def close(self) -> None:
         self.cluster.drop([self._purpose(purpose) for purpose in ("group", "commit", "main")])
 
-    async def call(
+    async def call[RequestT: Body, ResponseT: Body](
         self,
         purpose: str,
         api_key: ApiKey[RequestT, ResponseT],

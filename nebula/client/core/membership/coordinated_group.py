@@ -435,7 +435,7 @@ class CoordinatedGroupConsumer(GroupConsumer):
                     await self._revoke_unassigned()
                 elif not await self._take_new():
                     await self._loop.sleep(UNNAMED_S)
-            except (CancelledByCaller, ClientClosed):
+            except CancelledByCaller, ClientClosed:
                 raise
             except ClientError as failed:
                 if failed.retriable:

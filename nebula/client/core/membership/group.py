@@ -415,7 +415,7 @@ class GroupConsumer(Consumer):
             try:
                 await self._commit(commits, deadline)
                 return
-            except (CancelledByCaller, ClientClosed):
+            except CancelledByCaller, ClientClosed:
                 raise
             except ClientError as error:
                 if self._loop.now >= deadline or not error.retriable:

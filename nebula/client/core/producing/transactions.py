@@ -30,8 +30,7 @@ from nebula.client.core.connections.apis import (
     KIP_890,
     TXN_OFFSET_COMMIT,
     ApiKey,
-    RequestT,
-    ResponseT,
+    Body,
     by_topic,
 )
 from nebula.client.core.connections.cluster import NotRetried, error_without_remedy
@@ -295,7 +294,7 @@ class ClientTransactions:
         if self.phase is TransactionPhase.NONE and self.over is None:
             try:
                 await self._next_epoch(deadline)
-            except (CancelledByCaller, ClientClosed):
+            except CancelledByCaller, ClientClosed:
                 raise
             except ClientError:
                 pass
@@ -394,7 +393,9 @@ class ClientTransactions:
         producer_id, epoch = self._identity
         return {"transactional_id": self.name, "producer_id": producer_id, "producer_epoch": epoch}
 
-    async def _call(self, api_key: ApiKey[RequestT, ResponseT], body: RequestT, deadline: float) -> ResponseT:
+    async def _call[RequestT: Body, ResponseT: Body](
+        self, api_key: ApiKey[RequestT, ResponseT], body: RequestT, deadline: float
+    ) -> ResponseT:
         try:
             timeout = self._cluster.timeout(deadline)
             return await self._coordinator.call("main", api_key, body, timeout, self.highest(api_key))

@@ -72,7 +72,7 @@ class QueueDeadLetters:
             should_retry = False
             try:
                 await self._set_up_if_needed(self._cluster.loop.now + self._cluster.settings.request_timeout)
-            except (CancelledByCaller, ClientClosed):
+            except CancelledByCaller, ClientClosed:
                 raise
             except NotAuthorised as denial:
                 self._warn(f"{denial.code} NotAuthorised.", self._acl_advice())

@@ -8,9 +8,9 @@ flight at a time.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import TYPE_CHECKING, TypeVar, cast
+from typing import TYPE_CHECKING, cast
 
-from nebula.client.core.connections.apis import SHARE_ACKNOWLEDGE, SHARE_FETCH, ApiKey, ResponseT, fetched_records
+from nebula.client.core.connections.apis import SHARE_ACKNOWLEDGE, SHARE_FETCH, ApiKey, Body, fetched_records
 from nebula.client.core.connections.cluster import Cluster
 from nebula.client.core.connections.connection import Connection
 from nebula.client.core.consuming.outage import Outage
@@ -50,8 +50,6 @@ OVERDUE_S = 2 * WORK_S
 so that a long job holds back no others."""
 RENEWALS = 3
 """The number of times that a lock is renewed within one lock timeout."""
-SessionRequestT = TypeVar("SessionRequestT", "bodies.ShareFetchRequest", "bodies.ShareAcknowledgeRequest")
-PositionT = TypeVar("PositionT", bound="SharePosition")
 Acknowledgements = dict[IdentifiedPartition, list["bodies.ShareAcknowledgeRequestAcknowledgementBatches"]]
 """The acknowledgement batches of a request, by partition."""
 
@@ -279,7 +277,7 @@ class ShareFetcher:
                     each.fetching = True
                 self._loop.background(self._fetch(leader, session, positions, records, bool(alone)))
 
-    def _by_leader(self, positions: Iterable[PositionT]) -> dict[int, list[PositionT]]:
+    def _by_leader[PositionT: SharePosition](self, positions: Iterable[PositionT]) -> dict[int, list[PositionT]]:
         """Group partitions by their leaders. Unknown leaders are looked up."""
         by_leader: dict[int, list[PositionT]] = {}
         for each in positions:
@@ -320,7 +318,7 @@ class ShareFetcher:
             accepted = {each.identity: _batches(each.processed(), ACCEPT) for each in positions if session.epoch}
             wait_s = 0.0 if alone else settings.fetch_max_wait
             await self._acquire(leader, positions, accepted, records, wait_s, ALONE if alone else WITH_OTHERS)
-        except (CancelledByCaller, ClientClosed):
+        except CancelledByCaller, ClientClosed:
             raise
         except ClientError as failed:
             for each in positions:
@@ -421,7 +419,10 @@ class ShareFetcher:
         else:
             position.error = error
 
-    async def _ask(
+    async def _ask[
+        SessionRequestT: (bodies.ShareFetchRequest, bodies.ShareAcknowledgeRequest),
+        ResponseT: Body,
+    ](
         self,
         leader: int,
         session: LeaderSession,

@@ -5,11 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from nebula.cluster.groups.assigned.group import AssignedGroup
-from nebula.cluster.groups.assigned.member import (
-    AnyMember,
-    AnyUnit,
-    AssignedMember,
-)
+from nebula.cluster.groups.assigned.member import AssignedMember
 from nebula.cluster.groups.group_error import GroupError
 from nebula.cluster.wrapping import is_later
 from nebula.wire import errors
@@ -18,7 +14,7 @@ WITH_EPOCHS = 9
 """First version of OffsetCommit and OffsetFetch whose clients know members' epochs."""
 
 
-def committing_member(
+def committing_member[AnyMember: AssignedMember[Any]](
     group: AssignedGroup[Any, AnyMember, Any],
     member_id: str,
     instance_id: str | None,
@@ -52,7 +48,7 @@ def committing_member(
     return member
 
 
-def may_commit(member: AssignedMember[AnyUnit], tp: AnyUnit | None, epoch: int) -> bool:
+def may_commit[AnyUnit: tuple[Any, ...]](member: AssignedMember[AnyUnit], tp: AnyUnit | None, epoch: int) -> bool:
     """Whether the member may commit an offset for `tp` with the given epoch.
 
     With its current epoch it may commit any, as in Kafka. With an older one it may if it has owned the partition since
@@ -64,7 +60,9 @@ def may_commit(member: AssignedMember[AnyUnit], tp: AnyUnit | None, epoch: int) 
     return since is not None and not is_later(since, epoch)
 
 
-def check_reader(group: AssignedGroup[Any, AnyMember, Any], member_id: str | None, epoch: int) -> None:
+def check_reader[AnyMember: AssignedMember[Any]](
+    group: AssignedGroup[Any, AnyMember, Any], member_id: str | None, epoch: int
+) -> None:
     """Validate the member that fetches the group's offsets; tools name none.
 
     :raises GroupError: it is unknown, or has another epoch.
@@ -78,7 +76,7 @@ def check_reader(group: AssignedGroup[Any, AnyMember, Any], member_id: str | Non
         raise GroupError(errors.STALE_MEMBER_EPOCH, f"The member has epoch {member.epoch}, not {epoch}.")
 
 
-def _member(group: AssignedGroup[Any, AnyMember, Any], member_id: str) -> AnyMember:
+def _member[AnyMember: AssignedMember[Any]](group: AssignedGroup[Any, AnyMember, Any], member_id: str) -> AnyMember:
     member = group.roster.get(member_id)
     if member is None:
         raise GroupError(errors.UNKNOWN_MEMBER_ID, f"Member {member_id} is not a member of group {group.name}.")

@@ -6,18 +6,17 @@ from abc import abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, ClassVar, Generic, Protocol, TypeVar
+from typing import Any, ClassVar, Protocol
 
 from nebula.cluster.groups.assigned.member import (
     JOIN_EPOCH,
     NEVER,
     PARTITION_BYTES,
     STATIC_LEAVE_EPOCH,
-    AnyHeartbeat,
-    AnyMember,
-    AnyUnit,
+    AssignedMember,
     AssignedRoster,
     ConsumedTopic,
+    MemberHeartbeat,
     MembershipResult,
     ReconciliationState,
     check_names,
@@ -46,7 +45,9 @@ COMMON_MEMBER_FIELDS = (
 """The fields of a member that every kind of group stores without conversion."""
 
 
-class AssignedGroup(OffsetsOwner, Generic[AnyHeartbeat, AnyMember, AnyUnit]):
+class AssignedGroup[AnyHeartbeat: MemberHeartbeat[Any, Any], AnyMember: AssignedMember[Any], AnyUnit: tuple[Any, ...]](
+    OffsetsOwner
+):
     """The base of consumer groups, share groups and streams groups."""
 
     protocol_type: ClassVar[str]
@@ -551,10 +552,7 @@ class AssignedGroupSettings:
     """The maximum size of a member's subscription, in characters: enough for 20,000 topic names."""
 
 
-AnySettings = TypeVar("AnySettings", bound=AssignedGroupSettings)
-
-
-class AssignmentTask(Protocol[AnyUnit]):
+class AssignmentTask[AnyUnit: tuple[Any, ...]](Protocol):
     """One computation of an assignment. It shares no mutable state with the group."""
 
     @property
@@ -584,10 +582,12 @@ class AssignedGroupHost(Protocol):
     def topics_version(self) -> int:
         """Return a number that changes whenever a topic is created, deleted or given more partitions."""
 
-    def configured(self, group: str, settings: AnySettings) -> AnySettings:
+    def configured[AnySettings: AssignedGroupSettings](self, group: str, settings: AnySettings) -> AnySettings:
         """The settings, overridden by this group's configs."""
 
-    def assign(self, task: AssignmentTask[AnyUnit], then: Callable[[dict[str, frozenset[AnyUnit]]], None]) -> None:
+    def assign[AnyUnit: tuple[Any, ...]](
+        self, task: AssignmentTask[AnyUnit], then: Callable[[dict[str, frozenset[AnyUnit]]], None]
+    ) -> None:
         """Call `then` with `task.run()`, now or later."""
 
     def save(self, group: AssignedGroup[Any, Any, Any], rows: Sequence[JournalRow], then: OnSaved) -> None:

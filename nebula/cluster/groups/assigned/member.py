@@ -10,7 +10,7 @@ from dataclasses import KW_ONLY, dataclass, field
 from enum import IntEnum
 from functools import partial
 from hashlib import blake2b
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from nebula.cluster.groups.group_error import GroupError
 from nebula.records.retries import RetryOwner
@@ -24,7 +24,6 @@ MEMBER_BYTES = 1_500
 PARTITION_BYTES = 250
 """The approximate memory of an assigned partition or task:
 in the target assignment, in its member, and in the table of owners."""
-AnyUnit = TypeVar("AnyUnit", bound=tuple[Any, ...])
 
 
 class ReconciliationState(IntEnum):
@@ -38,7 +37,7 @@ class ReconciliationState(IntEnum):
 
 
 @dataclass(slots=True, eq=False)
-class AssignedMember(Generic[AnyUnit]):
+class AssignedMember[AnyUnit: tuple[Any, ...]]:
     """A member. Epochs of the group are given to it as it reaches them."""
 
     member_id: str
@@ -111,10 +110,7 @@ class AssignedMember(Generic[AnyUnit]):
         return self.assigned.keys() | self.revoking.keys()
 
 
-AnyMember = TypeVar("AnyMember", bound=AssignedMember)  # type: ignore[type-arg]
-
-
-class AssignedRoster(ABC, Generic[AnyMember, AnyUnit]):
+class AssignedRoster[AnyMember: AssignedMember[Any], AnyUnit: tuple[Any, ...]](ABC):
     """The members of a group with server-side assignment, and the owner of each partition or task.
     A member owns one until it revokes it."""
 
@@ -199,7 +195,7 @@ class AssignedRoster(ABC, Generic[AnyMember, AnyUnit]):
 # Reconciliation: a member's next step from its current assignment to its target.
 
 
-def reconcile(
+def reconcile[AnyUnit: tuple[Any, ...]](
     member: AssignedMember[AnyUnit],
     epoch: int,
     target: AbstractSet[AnyUnit],
@@ -235,7 +231,7 @@ def reconcile(
 
 
 @dataclass(slots=True)
-class MemberHeartbeat(ABC, Generic[AnyMember, AnyUnit]):
+class MemberHeartbeat[AnyMember: AssignedMember[Any], AnyUnit: tuple[Any, ...]](ABC):
     """The heartbeat fields common to all kinds of member. None means unchanged."""
 
     member_id: str
@@ -272,10 +268,7 @@ class MemberHeartbeat(ABC, Generic[AnyMember, AnyUnit]):
         self._apply_subscription(member)
 
 
-AnyHeartbeat = TypeVar("AnyHeartbeat", bound=MemberHeartbeat[Any, Any])
-
-
-class MembershipResult(NamedTuple, Generic[AnyUnit]):
+class MembershipResult[AnyUnit: tuple[Any, ...]](NamedTuple):
     member_id: str
     epoch: int
     assigned: tuple[AnyUnit, ...] | None = None

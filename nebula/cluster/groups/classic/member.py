@@ -192,7 +192,7 @@ def topics_of(subscription: bytes) -> frozenset[str] | None:
                 return None
             topics.append(name.decode())
             at += _LENGTH.size + length
-    except (struct.error, UnicodeDecodeError):
+    except struct.error, UnicodeDecodeError:
         return None
     return frozenset(topics)
 
@@ -213,6 +213,6 @@ def reads_of(assignment: bytes) -> dict[str, list[int]] | None:
                 return None
             found[name] = list(struct.unpack_from(f">{size}i", assignment, at + _SIZE.size))
             at += _SIZE.size * (1 + size)
-    except (struct.error, UnicodeDecodeError):
+    except struct.error, UnicodeDecodeError:
         return None
     return found

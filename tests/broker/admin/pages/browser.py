@@ -14,7 +14,7 @@ from functools import cache, wraps
 from pathlib import Path
 from queue import SimpleQueue
 from threading import Thread
-from typing import Any, ParamSpec
+from typing import Any
 
 from playwright.sync_api import Browser, Locator, Page, sync_playwright
 from twisted.trial.unittest import SynchronousTestCase
@@ -24,7 +24,6 @@ from tests.support import ROOT
 from tests.support.node_packages import node_packages
 from tests.support.tools import need
 
-P = ParamSpec("P")
 SCREENS = (("light", 1366, 768), ("dark", 1366, 768), ("light", 390, 844), ("dark", 390, 844))
 
 
@@ -75,7 +74,7 @@ class BrowserTestCase(SynchronousTestCase):
             if name == "setUp" or name.startswith("test"):
                 setattr(cls, name, beside(method))
 
-    def addCleanup(self, f: Callable[P, object], *args: P.args, **kwargs: P.kwargs) -> None:  # type: ignore[override]  # as unittest and trial, which differ
+    def addCleanup[**P](self, f: Callable[P, object], *args: P.args, **kwargs: P.kwargs) -> None:  # type: ignore[override]  # as unittest and trial, which differ
         super().addCleanup(beside(f), *args, **kwargs)
 
     def open_console(self, address: str, **options: Any) -> ConsoleTab:

@@ -38,8 +38,7 @@ class AuthorityTests(SynchronousTestCase):
             self.assertRaises((ValueError, InvalidSignature), certificate.verify_directly_issued_by, each.certificate)
 
     def test_strict_verification(self) -> None:
-        """If this fails, Python 3.13 and later refuse the certificates, which verify strictly,
-        while older versions take them."""
+        """If this fails, Python refuses the certificates, because it verifies strictly."""
         authority = Authority(ONE, "nodes")
         certificate, key = authority.issue([x509.DNSName(host_name("n1"))], datetime.now(UTC))
         path = self.mktemp()

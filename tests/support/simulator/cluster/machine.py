@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from twisted.internet.defer import Deferred, succeed
 
@@ -18,7 +18,6 @@ if TYPE_CHECKING:
     from tests.support.simulator.clock import SimulatedClock
     from tests.support.simulator.cluster.network import SimulatedNetwork
 
-W = TypeVar("W")
 EPOCH_S = 1_700_000_000.0
 """The date at which simulated worlds begin."""
 
@@ -87,7 +86,7 @@ class Process:
         self._thread, self.spent = thread, 0.0
         try:
             call()
-        except (Ended, PowerLost):
+        except Ended, PowerLost:
             pass
         except OSError:
             if self.alive:
@@ -175,7 +174,7 @@ class Process:
     def get_ident(self) -> int:
         return id(self._thread)
 
-    def thread(
+    def thread[W](
         self, _reactor: Any, _name: str, run: Callable[[W], object], over: Callable[[W], object]
     ) -> SimulatedThread[W]:
         return SimulatedThread(self, run, over)

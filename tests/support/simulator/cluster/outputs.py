@@ -44,7 +44,7 @@ class LoopCopier(Copier):
                         await self.copy(record)
                         if self.stopping:
                             break
-                except (JobFailed, ClientError):
+                except JobFailed, ClientError:
                     await self.pause(0.3)
 
 

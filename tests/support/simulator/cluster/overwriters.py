@@ -104,7 +104,7 @@ class Overwriters(User):
             try:
                 await write(node, key, values[0])
                 del values[0]
-            except (NebulaError, TimeoutError):
+            except NebulaError, TimeoutError:
                 await pause(node.clock, 0.1)
         self._confirmed[key] = write
 

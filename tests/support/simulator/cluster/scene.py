@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Sequence
 from contextlib import ExitStack
 from types import TracebackType
-from typing import Any, TypeVar
+from typing import Any
 
 from nebula.broker.replicas.replica import Replica
 from nebula.model import TopicPartition
@@ -26,8 +26,6 @@ from tests.support.simulator.cluster.member import Member
 from tests.support.simulator.cluster.operator import Operator
 from tests.support.simulator.cluster.settled import unsettled
 from tests.support.simulator.cluster.users import Writer
-
-T = TypeVar("T")
 
 
 class Scene(SimulatedCluster):
@@ -61,7 +59,7 @@ class Scene(SimulatedCluster):
 
     # ── what users do ───────────────────────────────────────────────────────────────────────────────────────────────
 
-    def do(self, *asked: Awaitable[T]) -> list[T]:
+    def do[T](self, *asked: Awaitable[T]) -> list[T]:
         """Let time pass until all of these are done, and return what came of them."""
         results: list[T] = []
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from nebula.broker.process.jobs import Job, JobCallback, R
 from tests.support.simulator.file_system import PowerLost
@@ -17,7 +17,6 @@ from tests.support.simulator.threads import check_job
 if TYPE_CHECKING:
     from tests.support.simulator.cluster.machine import Process
 
-W = TypeVar("W")
 HAND_OVER_S = 0.00005
 """How long a thread takes to notice that it has work, about."""
 STEP_S = 0.001
@@ -28,7 +27,7 @@ class Ended(BaseException):
     """The process ended while one of its threads slept."""
 
 
-class SimulatedThread(Generic[W]):
+class SimulatedThread[W]:
     """A `nebula.broker.process.jobs.WorkThread`."""
 
     def __init__(self, process: Process, run: Callable[[W], object], over: Callable[[W], object]) -> None:
@@ -97,7 +96,7 @@ class SimulatedJobs:
         self._queue: deque[GivenJob] = deque()
         self._stopped = False
 
-    def run(self, job: Job[R], done: JobCallback[R]) -> Callable[[], None]:
+    def run[R](self, job: Job[R], done: JobCallback[R]) -> Callable[[], None]:
         check_job(job)
         given = GivenJob(job, done)
         if not self._stopped:

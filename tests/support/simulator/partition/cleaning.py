@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from nebula.broker.process.jobs import Job, JobCallback
 from nebula.broker.upkeep.cleaner import Cleaner
@@ -16,8 +16,6 @@ if TYPE_CHECKING:
     from nebula.broker.replicas.replica import Replica
     from tests.support.simulator.partition.node import SimulatedNode
     from tests.support.simulator.partition.world import World
-
-R = TypeVar("R")
 
 
 class SteppedJobs:
@@ -33,16 +31,16 @@ class SteppedJobs:
         self.deadly = 0.0
         """Part of all steps that are a node's last."""
 
-    def run(self, job: Job[R], done: JobCallback[R]) -> Callable[[], None]:
+    def run[R](self, job: Job[R], done: JobCallback[R]) -> Callable[[], None]:
         """Begin with the first step in a moment."""
         check_job(job)
         self._soon(job, done)
         return lambda: None
 
-    def _soon(self, job: Job[R], done: JobCallback[R]) -> None:
+    def _soon[R](self, job: Job[R], done: JobCallback[R]) -> None:
         self._later(self._rng.expovariate(1 / 0.002), lambda: self._step(job, done))
 
-    def _step(self, job: Job[R], done: JobCallback[R]) -> None:
+    def _step[R](self, job: Job[R], done: JobCallback[R]) -> None:
         try:
             next(job)
         except StopIteration as over:

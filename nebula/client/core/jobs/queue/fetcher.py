@@ -321,7 +321,7 @@ class JobFetcher(ShareFetcher):
             self._leaders_accept_late = response.get("accepts_late", False)
             self._confirm(accepted, _error_codes(response, "acknowledge_error_code"))
             usable = not any(row["error_code"] for row in rows)
-        except (CancelledByCaller, ClientClosed):
+        except CancelledByCaller, ClientClosed:
             raise
         except ClientError as failed:
             usable = False

@@ -51,7 +51,7 @@ class HandlerPause:
                 self.is_storing = False
                 await cluster.loop.sleep(PROPAGATION_S)
             self.until_ms = 0  # so an operator can resume the queue
-        except (CancelledByCaller, ClientClosed):
+        except CancelledByCaller, ClientClosed:
             raise
         except ClientError as error:
             self._warn(error)

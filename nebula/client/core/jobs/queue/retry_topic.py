@@ -114,7 +114,7 @@ class RetryTopic:
                         await self.set_up()
                 elif all(tp.topic != self.name for tp in self._consumer.positions):
                     await self._warn_if_denied()
-            except (CancelledByCaller, ClientClosed):
+            except CancelledByCaller, ClientClosed:
                 raise
             except NotAuthorised:
                 may_ask_for_topic = False  # each further refusal would be in the broker's log
@@ -240,7 +240,7 @@ class RetryTopic:
             await self._publisher.one(self._schedules, self._publisher.prepared(*stored))
             if (known := metadata.topics.get(self._schedules)) is not None and known.id != identity:
                 raise NoSuchTopic(f"{self.name} was deleted")
-        except (NoSuchTopic, NotAuthorised):  # the group's permissions end with the topic
+        except NoSuchTopic, NotAuthorised:  # the group's permissions end with the topic
             if self._set_up is set_up:
                 self._set_up = None
             raise
@@ -310,7 +310,7 @@ class RetryTopic:
             if any(tp.topic == topic for member in members for tp in member.assignment):
                 return True
             is_missing = await cluster.missing_topics([topic], deadline)
-        except (CancelledByCaller, ClientClosed):
+        except CancelledByCaller, ClientClosed:
             raise
         except ClientError:
             return None

@@ -337,7 +337,7 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
                 return self.pump_soon()
             try:
                 await self._retry_topic.schedule(job.message, state, due_ms)
-            except (CancelledByCaller, ClientClosed):
+            except CancelledByCaller, ClientClosed:
                 raise
             except ClientError as error:
                 self._warn_unusable(error)

@@ -51,8 +51,7 @@ func main() {
 }
 
 func name(err error) string {
-	var told *kerr.Error
-	if errors.As(err, &told) {
+	if told, ok := errors.AsType[*kerr.Error](err); ok {
 		return told.Message
 	} else if err != nil {
 		return err.Error()
