@@ -75,7 +75,7 @@ def queries() -> Iterator[tuple[str, type, Mapping[str, str]]]:
 def _signature(hint: Any) -> tuple[type, Mapping[str, str]]:
     """The response type and the parameters of a handler."""
     handler, parameters = get_args(hint) if get_origin(hint) is Annotated else (hint, {})
-    return get_args(get_args(handler)[-1])[0], parameters
+    return get_args(handler)[0], parameters
 
 
 class ReferencePage:

@@ -133,4 +133,4 @@ class DumpTests(SynchronousTestCase):
             self.refused(holding(Any, value), "which JSON does not have")
         circle = []
         circle.append(circle)
-        self.refused(circle, "recursion")
+        self.refused(circle, "it contains itself")

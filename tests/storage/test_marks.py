@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import random
 from cProfile import Profile
+from types import CodeType
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -204,9 +205,9 @@ class MarksTests(SynchronousTestCase):
         """If this failed, writing the marks would call Python code for each log, and stall a large node."""
         for group in range(1000):
             self.marks.move(group, 1, Position(1, group))
-        with Profile(builtins=False) as profile:
+        with Profile() as profile:
             self.marks.write_moved()
-        self.assertLess(sum(each.callcount for each in profile.getstats()), 300)
+        self.assertLess(sum(each.callcount for each in profile.getstats() if isinstance(each.code, CodeType)), 300)
         self.assertEqual([self.marks.read(group)[1].offset for group in range(1000)], list(range(1000)))
 
     def test_moved_marks_keep_their_neighbours(self):

@@ -8,7 +8,7 @@ from functools import partial
 from types import FunctionType, GeneratorType, MethodType
 from typing import Any
 
-from nebula.broker.process.jobs import Job, JobCallback, R
+from nebula.broker.process.jobs import Job, JobCallback
 from nebula.broker.replicas.appends import ReplicaProducers
 from nebula.broker.replicas.members import Members
 from nebula.broker.replicas.replica_state import ReplicaState
@@ -43,7 +43,7 @@ def check_job(job: object, depth: int = 5) -> None:
 class JobsAtOnce:
     """A `nebula.broker.process.jobs.JobRunner`: each job is over when `run` returns."""
 
-    def run(self, job: Job[R], done: JobCallback[R]) -> Callable[[], None]:
+    def run[R](self, job: Job[R], done: JobCallback[R]) -> Callable[[], None]:
         check_job(job)
         try:
             while True:

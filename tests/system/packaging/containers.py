@@ -55,7 +55,8 @@ def debian() -> Path:
     if not (tree / "complete").exists():
         shutil.rmtree(tree, ignore_errors=True)
         packages = "python3-venv,python3-pip,ca-certificates"
-        subprocess.run(["debootstrap", "--variant=minbase", f"--include={packages}", "stable", str(tree)], check=True)
+        suite = "testing"  # the Python of "stable" is too old
+        subprocess.run(["debootstrap", "--variant=minbase", f"--include={packages}", suite, str(tree)], check=True)
         (tree / "complete").touch()
     return tree
 

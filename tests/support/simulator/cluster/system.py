@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from nebula.broker.process.jobs import Job, JobCallback, R
+from nebula.broker.process.jobs import Job, JobCallback
 from tests.support.simulator.file_system import PowerLost
 from tests.support.simulator.threads import check_job
 

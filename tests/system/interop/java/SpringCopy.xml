@@ -6,6 +6,6 @@
   <artifactId>SpringCopy</artifactId>
   <version>1</version>
   <dependencies>
-    <dependency><groupId>org.springframework.boot</groupId><artifactId>spring-boot-starter-kafka</artifactId><version>4.2.0</version></dependency>
+    <dependency><groupId>org.springframework.boot</groupId><artifactId>spring-boot-starter-kafka</artifactId><version>4.2.1</version></dependency>
   </dependencies>
 </project>
