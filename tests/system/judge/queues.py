@@ -116,7 +116,10 @@ async def answer(
             batches[-1]["acknowledge_types"].append(ANSWERS.get(hows[turn % len(hows)], 1))
     if not batches:
         return None
-    return (await _send(stage, worker, "ShareAcknowledge", batches, is_renew_ack="renew" in hows))[0]
+    failed = (await _send(stage, worker, "ShareAcknowledge", batches, is_renew_ack="renew" in hows))[0]
+    if "reject" in hows:
+        await stage.pause()  # in Nebula, a rejected record stays unsettled until its dead letter is written
+    return failed
 
 
 @step
