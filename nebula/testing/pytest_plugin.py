@@ -1,6 +1,6 @@
 """Nebula's pytest plugin, with the fixture `nebula`. It costs nothing until it is used.
 
-Once Nebula is installed, every pytest run loads this module. So it uses only what pytest 7.0 and pluggy 0.12 have.
+Once Nebula is installed, every pytest run loads this module. So it uses only what pytest 7.3 and pluggy 0.12 have.
 """
 
 from __future__ import annotations

@@ -14,7 +14,7 @@ from tests.support.tools import run
 
 TIER = "full"
 
-OLDEST = "pytest==7.0.0", "pluggy==0.12.0"
+OLDEST = "pytest==7.3.2", "pluggy==0.12.0"
 SUITE = """
 import uuid, pytest
 setups, runs = [], []
@@ -406,7 +406,7 @@ class PytestTests(SynchronousTestCase):
         folder = self.folder_with(SUITE)
         packages = (folder / "packages").resolve()
         run([sys.executable, "-m", "pip", "install", "-q", f"--target={packages}", *OLDEST], seconds=300)
-        self.assertIn("pytest 7.0.0", pytest(folder, "--version", packages=packages))
+        self.assertIn("pytest 7.3.2", pytest(folder, "--version", packages=packages))
         self.assertIn("1 passed", pytest(folder, "test_orders.py::test_duplicates", packages=packages))
         printed = pytest(
             folder, "test_orders.py", "--nebula-faults=1", "-k", "duplicates or idempotent", packages=packages
