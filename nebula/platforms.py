@@ -99,9 +99,12 @@ FILES: Any = os if hasattr(os, "fdatasync") and hasattr(os, "posix_fallocate") e
 
 def is_cached(fd: int, offset: int) -> bool:
     """Whether the byte at `offset` can be read without waiting for the disk. True where the system cannot tell."""
+    if not LINUX:
+        return True
+    if not hasattr(os, "RWF_NOWAIT"):  # as in portable builds of Python
+        return _is_resident(fd, offset)
     try:
-        if LINUX and hasattr(os, "RWF_NOWAIT"):
-            os.preadv(fd, [bytearray(1)], offset, os.RWF_NOWAIT)
+        os.preadv(fd, [bytearray(1)], offset, os.RWF_NOWAIT)
     except OSError as error:
         if error.errno == errno.EOPNOTSUPP:  # as on overlayfs
             return _is_resident(fd, offset)

@@ -78,12 +78,14 @@ class FileTests(SynchronousTestCase):
         self.assertEqual([platforms.is_cached(-1, 0) for _ in range(3)], [True, False, True])
 
     def test_a_file_system_without_nonblocking_reads(self):
-        """If this failed, the event loop would wait for the disk on overlayfs."""
+        """If this failed, the event loop would wait for the disk on overlayfs, or with conda's Python."""
         self.patch(platforms, "LINUX", True)
         self.os.RWF_NOWAIT, self.os.preadv = 8, Mock(side_effect=OSError(errno.EOPNOTSUPP, ""))
         self.path.write_bytes(b"x")
         os.truncate(self.path, 64 << 20)  # nothing has loaded the pages of the hole
         fd = self.open(self.path, os.O_RDWR)
+        self.assertEqual([platforms.is_cached(fd, offset) for offset in (0, 50 << 20, 1 << 30)], [True, False, True])
+        del self.os.RWF_NOWAIT
         self.assertEqual([platforms.is_cached(fd, offset) for offset in (0, 50 << 20, 1 << 30)], [True, False, True])
 
     def test_a_long_socket_path_gets_an_alias(self):
