@@ -1,12 +1,14 @@
 """`ProcessCluster` in other programs: its nodes end with their owner."""
 
 import os
-import select
 import signal
 import subprocess
 import sys
+from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.testing.processes import eventually
 
 TIER = "full"
 
@@ -25,6 +27,13 @@ sys.stdin.read()
 """
 
 
+def has_ended(pid):
+    try:
+        return "\nState:\tZ" in Path(f"/proc/{pid}/status").read_text()
+    except FileNotFoundError, ProcessLookupError:
+        return True
+
+
 class ProcessClusterTests(SynchronousTestCase):
     def test_nodes_end_with_their_owner(self):
         """If this failed, a test run that is killed would leave its nodes running,
@@ -41,8 +50,7 @@ class ProcessClusterTests(SynchronousTestCase):
         with subprocess.Popen(
             [sys.executable, "-c", OWNER, folder, str(forked)], stdin=subprocess.PIPE, stdout=subprocess.PIPE
         ) as owner:
-            node = os.pidfd_open(int(owner.stdout.readline()))
-            self.addCleanup(os.close, node)
-            self.assertEqual(select.select([node], [], [], 0)[0], [])
+            node = int(owner.stdout.readline())
+            self.assertFalse(has_ended(node))
             owner.send_signal(signum)
-        self.assertEqual(select.select([node], [], [], 60)[0], [node])
+        eventually("the node has ended", lambda: has_ended(node), 60)

@@ -19,6 +19,10 @@ if TYPE_CHECKING:
         Assign a request to an annotated variable before you pass it, because mypy cannot infer a literal's type.
         """
 
+        # These make both types invariant, so that the key alone determines them.
+        request: RequestT
+        response: ResponseT
+
 else:
     ApiKey = int
 
