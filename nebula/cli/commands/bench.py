@@ -44,7 +44,7 @@ def bench() -> None:
 @output_option
 def publish(topic: str, count: int, size: int, compression: str | None, brokers: BrokerList, output: str) -> None:
     """Publish to TOPIC as fast as possible. TOPIC defaults to bench, and is created if needed.
-    A quorum acknowledges every record."""
+    A quorum acknowledges every record. One more is published first, as a warm-up."""
     value = os.urandom(size)
     with connect(brokers, compression=compression, timeout=60.0) as client, progress("publishing", count) as advance:
         _warm_up(client, topic, value)
@@ -123,7 +123,7 @@ def latency(topic: str, rate: int, seconds: float, size: int, brokers: BrokerLis
     """Publish at a fixed rate, and print percentiles of the time until each record is acknowledged.
 
     Latency is measured from the time when a record is due, not when it is sent,
-    so a stall counts for every record that it delays.
+    so a stall counts for every record that it delays. Ten more records are published first, as a warm-up.
     """
     value, latencies = os.urandom(size), []
     with connect(brokers, linger=0.0) as client, progress("measuring", int(rate * seconds)) as advance:
