@@ -139,7 +139,7 @@ _PARSERS: dict[str, Callable[[Definition, str], ConfigValue]] = {
 # `since` are required.
 _TABLE = f"""
 segment.bytes int default=8388608 low=1024 fast_path=true broker=log.segment.bytes
-  Size at which the log rolls to a new segment file. Retention deletes whole segments. If this size is 1 MiB or more, the first segment that a partition ever writes rolls at 50 to 100 % of it, so that partitions do not all roll at once.
+  Size at which the log rolls to a new segment file. Retention deletes whole segments. If this size is 1 MiB or more, the first segment that a partition ever writes rolls at 6 to 100 % of it, so that partitions do not all roll at once.
 segment.ms long default=604800000 low=1 fast_path=true broker=log.roll.ms
   Age at which the log rolls to a new segment file, even if the current one is not full.
 retention.ms long default=604800000 low=-1 fast_path=true broker=log.retention.ms copied=true deletes=delete

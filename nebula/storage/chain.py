@@ -56,6 +56,8 @@ MAX_SLACK_BYTES = 1 << 20
 Releasing it is a metadata update, which the next sync has to wait for."""
 MIN_STAGGERED_BYTES = 1 << 20
 """Segments below Kafka's minimum size are not staggered: tests choose such sizes to get exact boundaries."""
+MAX_STAGGER = 15 / 16
+"""The largest share by which a first segment is smaller. Nearly 1, so that the rolls are spread over all the time."""
 GOLDEN_RATIO = (1 + 5**0.5) / 2
 """The fractional parts of its multiples are spread evenly, however many there are."""
 CURSORS = 32
@@ -220,12 +222,13 @@ class Chain:
     # ── writing ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def stagger(self, partition: int) -> None:
-        """Let the log's first segment end early, by up to half of its size, and alike on all replicas.
+        """Let the first segment of a log without records end early, at a size that depends on the partition.
 
         Evenly loaded partitions would otherwise roll together each time. A roll is handled outside the fast path,
-        so many at once delay all writes.
+        so many at once delay all writes. Stored records are left alone, or a start would let compaction reach them.
         """
-        self._first_segment_share = 1 - partition * GOLDEN_RATIO % 1 / 2
+        if not self.end.offset:
+            self._first_segment_share = 1 - partition * GOLDEN_RATIO % 1 * MAX_STAGGER
 
     @property
     def room(self) -> int:

@@ -119,19 +119,31 @@ class StaggerTests(SynchronousTestCase):
         """If this failed, evenly loaded partitions would roll together, and delay all writes."""
         for count in (3, 16, 100):
             sizes = sorted(self.staggered(partition).chain.room for partition in range(count))
-            self.assertGreater(sizes[0], MIB // 2)
+            self.assertGreater(sizes[0], MIB // 16)
             self.assertEqual(sizes[-1], MIB)
-            self.assertGreater(min(larger - smaller for smaller, larger in pairwise(sizes)), MIB / count / 6)
+            self.assertGreater(min(larger - smaller for smaller, larger in pairwise(sizes)), MIB / count / 3)
+        self.assertEqual(sum(size < MIB // 2 for size in sizes), count * 7 // 15)
 
     def test_small_segments_keep_their_size(self):
         """If this failed, users' tests of retention and compaction would find other records."""
         self.assertEqual(self.staggered(1, MIB - 1).chain.room, MIB - 1)
 
-    def test_a_first_segment_that_is_larger_already(self):
+    def test_only_logs_without_records_are_staggered(self):
+        """If this failed, a restart or an upgrade would expose stored records to compaction and retention sooner."""
+        log = create(StoppableDisk(), MIB)
+        log.append([mark(1, log.end())])
+        log.chain.stagger(1)
+        self.assertLess(log.chain.room, MIB // 2)
+        log = create(StoppableDisk(), MIB)
+        log.append([first := mark(1, log.end()), data(first.end, 1, 10)])
+        log.chain.stagger(1)
+        self.assertEqual(log.chain.room, MIB - log.size_bytes)
+
+    def test_a_first_segment_that_is_full_already(self):
         """If this failed, a log of an earlier release would lose records, or its segment would never end."""
         log = create(StoppableDisk(), MIB)
         entries = [mark(1, log.end())]
-        for size in (MIB - 1000, 10):
+        for size in (MIB - 1000, 1000):
             entries.append(data(entries[-1].end, 1, size))
         log.append(entries[:2])
         log.chain.stagger(1)

@@ -302,7 +302,7 @@ class AssignmentTests(Beside):
         """If this failed, evenly loaded partitions would roll together, and delay all writes."""
         self.create("t", 3)
         logs = [self.node.replicas.by_name["t", partition].log for partition in range(3)]
-        self.assertEqual([round(log.chain.room / log.segment_bytes, 2) for log in logs], [1.0, 0.69, 0.88])
+        self.assertEqual([round(log.chain.room / log.segment_bytes, 2) for log in logs], [1.0, 0.42, 0.78])
 
     def test_min_insync_replicas_of_few_replicas(self) -> None:
         """If this failed, min.insync.replicas=2 would stop all publishes and commits on one node,
