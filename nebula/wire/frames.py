@@ -20,8 +20,8 @@ LARGE = 16 << 10
 
 INITIAL_BUFFER_BYTES = 64 << 10
 """The initial buffer size for a connection's first large frame."""
-MAX_INITIAL_BUFFER_BYTES = 4 << 20
-"""The maximum initial buffer size. Nearly all frames are smaller: clients send up to 1 MiB."""
+MAX_INITIAL_BUFFER_BYTES = 16 << 20
+"""The maximum initial buffer size: enough for a produce request or a burst of appends to many partitions."""
 GROWTH = 16
 """The growth factor of a full buffer. Growing copies at most a fifteenth of the frame."""
 
@@ -57,8 +57,6 @@ class FrameReader:
         """
         self.max = max_frame
         """The maximum frame size, to be raised once the sender has authenticated."""
-        self.max_buffer_bytes = MAX_INITIAL_BUFFER_BYTES
-        """The maximum initial buffer size, which may be raised for a trusted sender."""
         self._initial_size = INITIAL_BUFFER_BYTES
         """The initial buffer size: that of the largest complete frame so far."""
         self._admit = admit
@@ -140,7 +138,7 @@ class FrameReader:
             self._large_frame = grown
             return []
         frame, self._large_frame = self._large_frame, None
-        self._initial_size = min(max(self._initial_size, self._size), self.max_buffer_bytes)
+        self._initial_size = min(max(self._initial_size, self._size), MAX_INITIAL_BUFFER_BYTES)
         return [frame]
 
     def feed(self, data: Buffer) -> list[memoryview]:
@@ -151,7 +149,10 @@ class FrameReader:
         frames: list[memoryview] = []
         view = memoryview(data)
         while view:
-            self.begin()  # these bytes are in memory already
+            if len(self._rest) + len(view) < self._unadmitted_size:  # TLS delivers the rest of a read despite a pause
+                self._rest += view
+                break
+            self.begin()  # the whole frame is in memory already
             free_space = self.buffer()
             count = min(len(free_space), len(view))
             free_space[:count] = view[:count]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 import struct
+import tracemalloc
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -119,6 +120,18 @@ class FrameTests(SynchronousTestCase):
         self.assertEqual([bytes(frame) for frame in complete] == [piece * 40], True)
         reader.feed(struct.pack(">i", size))
         self.assertEqual(len(reader.buffer()), MAX_INITIAL_BUFFER_BYTES, "who has sent much is trusted with as much")
+
+    def test_a_frame_that_waits_gets_no_buffer(self) -> None:
+        """If this failed, each TLS producer that waits for memory would take as much as its request has."""
+        answers, frame = [True, False], struct.pack(">i", 1 << 20) + bytes(range(256)) * 4096
+        reader = FrameReader(100 << 20, admit=lambda _size: answers.pop(0))
+        reader.feed(frame)
+        tracemalloc.start()
+        self.addCleanup(tracemalloc.stop)
+        self.assertEqual([reader.feed(frame[at : at + 16_000]) for at in (0, 16_000, 32_000)], [[], [], []])
+        self.assertLess(tracemalloc.get_traced_memory()[0], BLOCK)
+        reader.begin()
+        self.assertEqual(list(map(bytes, reader.feed(frame[48_000:]))), [frame[4:]])
 
     def test_bad_lengths(self) -> None:
         """If this failed, a length of 2 GiB would be allocated."""

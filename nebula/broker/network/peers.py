@@ -423,10 +423,6 @@ UNACKNOWLEDGED_MS = 10_000
 """The TCP user timeout of peer links. Heartbeats flow constantly, so this detects a vanished host."""
 MAX_HELLO = 256 << 10
 """The maximum frame size up to and including the hello: enough for the names of a thousand nodes."""
-MAX_PREALLOCATED_BYTES = 16 << 20
-"""Bytes that may be allocated for a peer's frame before it arrives: enough for one burst of appends to many partitions,
-without copying.
-"""
 HELLO_S = 10.0
 """Seconds allowed for an incoming connection's TLS handshake and hello."""
 
@@ -578,7 +574,7 @@ class PeerProtocol(FramedProtocol):
         self._sender = Voter(hello["node"], hello["incarnation"])
         self._over(self._deadline)
         self.join_socket_class(SocketClass.PEERS)
-        self._frames.max, self._frames.max_buffer_bytes = MAX_FRAME, MAX_PREALLOCATED_BYTES
+        self._frames.max = MAX_FRAME
         if self.link is None:
             self._send_hello(self.peers.hello())
         else:
