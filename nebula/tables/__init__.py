@@ -12,6 +12,10 @@ These modules require the extra `tables`. Call `need` before importing them.
 
 from __future__ import annotations
 
+import atexit
+import gc
+import os
+import sys
 from importlib.util import find_spec
 
 from nebula.errors.client import TablesMissing
@@ -31,3 +35,12 @@ def need(*packages: str) -> None:
     for package in ("pyarrow", *packages):
         if find_spec(package) is None:
             raise TablesMissing(f"the package {package} is not installed (to install it: {install_hint('tables')})")
+
+
+def dedicate_process() -> None:
+    """Tune a process that only makes tables, and runs no code of a user. Call this before importing pyarrow."""
+    os.environ["ARROW_DEFAULT_MEMORY_POOL"] = "system"  # other pools reserve and clear far more memory than they use
+    for package in "numpy", "pandas":  # pyarrow imports them if they are installed, which takes 0.3 s
+        sys.modules.setdefault(package, None)  # type: ignore[arg-type]
+    gc.set_threshold(50_000)  # most objects come from imports, and are never garbage
+    atexit.register(gc.freeze)

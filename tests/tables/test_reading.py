@@ -460,6 +460,14 @@ class ReadingTests(SynchronousTestCase):
         result = subprocess.run(words, capture_output=True, text=True, timeout=120)
         self.assertEqual((result.returncode, len(result.stdout.split()), result.stderr), (0, 2, ""))
 
+    def test_the_command_imports_no_pandas(self) -> None:
+        """If this failed, each query would start 0.3 s later where pandas is installed."""
+        words = ["-X", "importtime", "-m", "nebula", "sql", "from orders", "-o", "csv", "-b", self.broker.bootstrap]
+        result = subprocess.run([sys.executable, *words], capture_output=True, text=True, timeout=120, check=True)
+        self.assertEqual(result.stdout.count("\n"), ORDERS + 1)
+        self.assertIn("pyarrow.lib", result.stderr)
+        self.assertNotRegex(result.stderr, r"(numpy|pandas)\._")
+
     def test_without_the_extra(self) -> None:
         """If this failed, a plain installation would end with an ImportError, and not say what to install."""
         with mock.patch("nebula.tables.find_spec", return_value=None):

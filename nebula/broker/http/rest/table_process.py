@@ -9,8 +9,6 @@ from __future__ import annotations
 
 import base64
 import math
-import os
-import sys
 from collections.abc import Iterable, Iterator
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
@@ -20,7 +18,7 @@ from nebula.model import NebulaError, TopicPartition
 from nebula.records.aborted import AbortedBatches
 from nebula.schemas import ParsedSchema, RegistryRefusal, SchemaText, parsed
 from nebula.schemas.__main__ import serve
-from nebula.tables import need
+from nebula.tables import dedicate_process, need
 
 if TYPE_CHECKING:
     from pyarrow import RecordBatch
@@ -173,7 +171,5 @@ class TableResponse:
 
 
 if __name__ == "__main__":
-    os.environ["ARROW_DEFAULT_MEMORY_POOL"] = "system"  # other pools reserve more memory than the limit allows
-    # pyarrow imports these if they are installed, which would double the time of a small response.
-    sys.modules |= dict.fromkeys(("numpy", "pandas"))  # type: ignore[arg-type]
+    dedicate_process()  # with Arrow's own memory pool, the process would exceed this limit
     serve(TableTasks().do, memory=2 << 30, task_s=60.0, idle_s=None)
