@@ -134,7 +134,9 @@ def _floats_are_exact(table: pa.Table, stated: Container[str], lines: bytes) -> 
 
 def _has_tiny_exponent(lines: bytes) -> bool:
     text = pa.array([lines], pa.large_binary())
-    return b"-" in lines and bool(pc.match_substring_regex(text, r"[0-9][eE]-0*[1-9][0-9]{2,}\s*[,}\]]")[0].as_py())
+    exponent = r"-0*[1-9][0-9]{2,}\s*[,}\]]"
+    # A pattern that begins with a fixed character is searched eight times as fast, and this one seldom matches.
+    return all(pc.match_substring_regex(text, each).true_count for each in (exponent, f"[0-9][eE]{exponent}"))
 
 
 def _long_fractions_fit(lines: bytes) -> bool:
