@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from functools import partial
-from itertools import count, islice
+from itertools import count, groupby, islice
 from typing import Any
 
 import pyarrow as pa
@@ -34,7 +34,9 @@ _encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
 _encode_as_lines = json.JSONEncoder(ensure_ascii=False, separators=("\n", ":")).encode
 """Writes a list of scalars with a line for each."""
 TEXT = pa.large_string()
-ESCAPED_IN_JSON = r'["\\\x00-\x1f]'
+TextParts = list[Any]
+"""The text of each row in parts: a `str` is the same in all rows, and an array of `TEXT` has a cell for each."""
+UNESCAPED_IN_JSON = bytes(each for each in range(0x20, 0x100) if each not in b'"\\')
 PLAIN_FRACTION = r"^-?([1-9][0-9]*\.|0\.0{0,3}[1-9])[0-9]*$"
 """The floats that Arrow and Python write alike. They differ in whole numbers, and in when they use an exponent."""
 
@@ -94,54 +96,68 @@ def _nested_cells(column: pa.Array) -> list[Any]:
 
 def json_cells(column: pa.Array | pa.ChunkedArray) -> pa.Array:
     """The JSON text of each of `plain_cells`. Arrow assembles objects and arrays from the texts of their members."""
-    kind = column.type
     if not len(column):
         return pa.array([], TEXT)
     if isinstance(column, pa.ChunkedArray):
         return pa.concat_arrays(list(map(json_cells, column.chunks)))
+    return _concatenated(_json_parts(column), len(column))
+
+
+def _json_parts(column: pa.Array) -> TextParts:
+    kind = column.type
     if pa.types.is_struct(kind):
-        texts = _json_objects([each.name for each in kind], column.flatten(), len(column))
+        parts = _object_parts([each.name for each in kind], column.flatten())
     elif pa.types.is_nested(kind) and not pa.types.is_map(kind) and not pa.types.is_union(kind):
         ends = pc.cumulative_sum(pc.list_value_length(column).cast(pa.int64()).fill_null(0))
         items = pa.LargeListArray.from_arrays(pa.concat_arrays([pa.array([0]), ends]), json_cells(column.flatten()))
-        texts = _concatenated("[", pc.binary_join(items, pa.scalar(",", TEXT)), "]")
+        parts = ["[", pc.binary_join(items, pa.scalar(",", TEXT)), "]"]
     elif pa.types.is_nested(kind) or pa.types.is_dictionary(kind):
-        return pa.array(map(_encode, plain_cells(column)), TEXT)
+        return [pa.array(map(_encode, plain_cells(column)), TEXT)]
     else:
-        texts = _json_scalars(column)
-    return pc.if_else(column.is_valid(), texts, pa.scalar("null", TEXT)) if column.null_count else texts
+        parts = _scalar_parts(column)
+    if not column.null_count:
+        return parts
+    return [pc.if_else(column.is_valid(), _concatenated(parts, len(column)), pa.scalar("null", TEXT))]
 
 
-def _json_scalars(column: pa.Array) -> pa.Array:
-    """Arrow's text of each cell or, where JSON has another, that of `json`."""
+def _scalar_parts(column: pa.Array) -> TextParts:
+    """Arrow's text of the cells or, where JSON has another, that of `json`."""
     if pa.types.is_integer(column.type) or pa.types.is_boolean(column.type):
-        return column.cast(TEXT)
-    if pa.types.is_string(column.type):
-        texts, differs = _concatenated('"', column.cast(TEXT), '"'), pc.match_substring_regex(column, ESCAPED_IN_JSON)
-    elif pa.types.is_float64(column.type):
-        differs = pc.invert(pc.match_substring_regex(texts := column.cast(TEXT), PLAIN_FRACTION))
-    else:
-        return _encoded_cells(column)
-    if not (differs := differs.fill_null(False)).true_count:
-        return texts
-    return pc.replace_with_mask(texts, differs, _encoded_cells(column.filter(differs)))
+        return [column.cast(TEXT)]
+    if pa.types.is_string(column.type) and not bytes(column.buffers()[2] or b"").translate(None, UNESCAPED_IN_JSON):
+        return ['"', column.cast(TEXT), '"']
+    if not pa.types.is_float64(column.type):
+        return [_encoded_cells(column)]
+    differs = pc.invert(pc.match_substring_regex(texts := column.cast(TEXT), PLAIN_FRACTION)).fill_null(False)
+    return [
+        pc.replace_with_mask(texts, differs, _encoded_cells(column.filter(differs))) if differs.true_count else texts
+    ]
 
 
 def _encoded_cells(column: pa.Array) -> pa.Array:
     return pc.split_pattern(pa.array([_encode_as_lines(plain_cells(column))[1:-1]], TEXT), "\n").flatten()
 
 
-def _json_objects(names: Sequence[str], columns: Sequence[Any], count: int, end: str = "") -> pa.Array:
-    """A JSON object for each of `count` rows, followed by `end`."""
-    parts: list[Any] = [pa.repeat(pa.scalar("{", TEXT), count)]
+def _object_parts(names: Sequence[str], columns: Sequence[pa.Array]) -> TextParts:
+    parts: TextParts = ["{"]
     for at, (name, column) in enumerate(dict(zip(names, columns, strict=True)).items()):
-        parts += f"{',' if at else ''}{_encode(name)}:", json_cells(column)
-    return _concatenated(*parts, "}" + end)
+        parts += f"{',' if at else ''}{_encode(name)}:", *_json_parts(column)
+    return [*parts, "}"]
 
 
-def _concatenated(*parts: str | pa.Array) -> pa.Array:
-    texts = [pa.scalar(each, TEXT) if isinstance(each, str) else each for each in (*parts, "")]
-    return pc.binary_join_element_wise(*texts)
+def _concatenated(parts: TextParts, count: int) -> pa.Array:
+    """The text of each of `count` rows. Adjacent constants are merged, because Arrow's time grows with the parts."""
+    texts: list[Any] = []
+    for is_constant, group in groupby(parts, lambda each: isinstance(each, str)):
+        texts += [pa.scalar("".join(group), TEXT)] if is_constant else group
+    if len(texts) > 1:
+        return pc.binary_join_element_wise(*texts, pa.scalar("", TEXT))
+    return pa.repeat(*texts, count) if isinstance(parts[0], str) else texts[0]
+
+
+def _json_lines(rows: pa.RecordBatch) -> bytes:
+    lines = _concatenated([*_object_parts(rows.column_names, rows.columns), "\n"], len(rows))
+    return b"".join(lines.cast(pa.large_binary()).to_pylist())
 
 
 def _time_format(kind: pa.DataType) -> Callable[[int], str]:
@@ -249,8 +265,7 @@ class TableWriter:
     def write(self, table: pa.Table) -> bytes:
         """Add a table, and return the file's next bytes. Some of the table may be buffered for a later call."""
         if self._form == "ndjson":
-            lines = _json_objects(table.column_names, table.columns, len(table), "\n")
-            return b"".join(lines.cast(pa.large_binary()).to_pylist())
+            return b"".join(map(_json_lines, filter(len, table.to_batches())))
         if self._form == "csv":
             self._write_csv(pa.table(list(map(self._csv_column, table.columns)), table.column_names), header=False)
             return self._take_output()
@@ -271,6 +286,8 @@ class TableWriter:
         from pyarrow import csv
 
         buffer = pa.BufferOutputStream()
+        # For an empty first chunk, Arrow would write uninitialized memory.
+        table = pa.Table.from_batches(filter(len, table.to_batches()), table.schema)
         csv.write_csv(table, buffer, csv.WriteOptions(include_header=header))
         self._file.write(buffer.getvalue())
 

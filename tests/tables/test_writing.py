@@ -28,7 +28,7 @@ class NestedCellTests(SynchronousTestCase):
     def test_scalars_are_what_json_writes(self):
         """If this failed, a whole float would become an integer in an export, or a string would lack an escape."""
         floats = [sign * digits * 10.0**power for sign in (1, -1) for digits in (0, 1, 1.25) for power in range(-9, 23)]
-        for cells in floats, [f"a{chr(code)}" for code in range(256)], [True, False], [0, -(2**63)]:
+        for cells in floats, *([f"a{chr(code)}"] for code in range(256)), [""], [True, False], [0, -(2**63)]:
             expected = [json.dumps(each, ensure_ascii=False) for each in (*cells, None)]
             self.assertEqual(json_cells(pa.array([*cells, None])).to_pylist(), expected)
 
@@ -39,3 +39,20 @@ class NestedCellTests(SynchronousTestCase):
             [TableWriter(form, table.schema).write(table) for form in ("csv", "ndjson")],
             [b'"n","tags"\n1,"[""=a""]"\n2,\n', b'{"n":1,"tags":["=a"]}\n{"n":2,"tags":null}\n'],
         )
+
+    def test_columns_without_nulls(self):
+        """If this failed, text that is the same in all rows would be lost, or be written only once."""
+        for rows in (
+            [{"a": {}, "b": {"c": {}}}] * 3,
+            [{"a": "x", "b": {"c": ["y", ""], "d": 1.5}}, {"a": "", "b": {"c": [], "d": 2.0}}],
+            [{"a": [{}, {}]}, {"a": []}],
+        ):
+            table = pa.concat_tables([pa.Table.from_pylist(rows)] * 2).slice(1)
+            lines = TableWriter("ndjson", table.schema).write(table).decode().splitlines()
+            self.assertEqual(lines, [json.dumps(row, separators=(",", ":")) for row in table.to_pylist()])
+            self.assertEqual(list(map(json.loads, json_cells(table["a"]).to_pylist())), table["a"].to_pylist())
+
+    def test_an_empty_chunk(self):
+        """If this failed, a CSV file could contain arbitrary bytes of the process's memory."""
+        table = pa.table({"n": pa.chunked_array([[], [1]], pa.int64())})
+        self.assertEqual(TableWriter("csv", table.schema).write(table), b'"n"\n1\n')
