@@ -149,7 +149,8 @@ def _concatenated(parts: TextParts, count: int) -> pa.Array:
     """The text of each of `count` rows. Adjacent constants are merged, because Arrow's time grows with the parts."""
     texts: list[Any] = []
     for is_constant, group in groupby(parts, lambda each: isinstance(each, str)):
-        texts += [pa.scalar("".join(group), TEXT)] if is_constant else group
+        run = list(group)
+        texts += [pa.scalar("".join(run), TEXT)] if is_constant else run
     if len(texts) > 1:
         return pc.binary_join_element_wise(*texts, pa.scalar("", TEXT))
     return pa.repeat(*texts, count) if isinstance(parts[0], str) else texts[0]
