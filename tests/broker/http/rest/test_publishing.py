@@ -367,6 +367,11 @@ class PermissionTests(RestCase):
 class ScheduleTests(PublishingCase):
     settings = {"auto_create": False}
 
+    def test_cancelling_can_be_repeated(self):
+        """If this failed, a client that repeats a DELETE after a lost response would take it for a failure."""
+        self.json(f"POST {SCHEDULED}?at=10m&id=a", b"v")
+        self.assertEqual([self.status(f"DELETE {SCHEDULED}?id={each}") for each in "aab"], [200] * 3)
+
     def test_scheduling_and_cancelling(self):
         """If this failed, a record would be due at another time, replace another one, or not be cancelled."""
         self.patch(self.node.clock, "wall_ms", lambda: 1_800_000_000_000)
