@@ -149,8 +149,7 @@ class RestService(NodeService):
         super().stopService()
         self._cores.stop()
         self.registry.end_processes()
-        for worker in self._records.tables:
-            worker.stop()
+        self._records.stop()
         for thread in self._threads:
             thread.stop()
 

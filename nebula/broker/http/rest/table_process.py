@@ -1,5 +1,5 @@
-"""The subprocess that produces one response in Arrow, Parquet, CSV or NDJSON. pyarrow is large and slow to import, so
-nodes do not load it.
+"""The subprocess that produces responses in Arrow, Parquet, CSV or NDJSON, one after another. pyarrow is large and slow
+to import, so nodes do not load it.
 
 A first pass over the batches infers types that fit all records. If the batches are few, the process keeps them;
 otherwise they are sent again.
@@ -8,6 +8,7 @@ otherwise they are sent again.
 from __future__ import annotations
 
 import base64
+import gc
 import math
 from collections.abc import Iterable, Iterator
 from functools import cached_property
@@ -42,10 +43,14 @@ class TableTasks:
 
     def do(self, task: str, *arguments: Any) -> Any:
         try:
-            if task != "begin":
-                return getattr(self._response, task)(*arguments)
-            self._response = TableResponse(*arguments)
-            return None
+            if task == "begin":
+                self._response = TableResponse(*arguments)
+                return None
+            result = getattr(self._response, task)(*arguments)
+            if task == "close":  # the process may wait for another response, and should hold no records meanwhile
+                self._response = None
+                gc.collect()
+            return result
         except RegistryRefusal:
             raise
         except NebulaError as refused:

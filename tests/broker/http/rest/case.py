@@ -34,6 +34,9 @@ class LocalTasks:
     def do(self, *task):
         return json.loads(json.dumps(self.run(*json.loads(json.dumps(task)))))
 
+    def tick(self):
+        pass
+
     def stop(self):
         self.stopped = True
 

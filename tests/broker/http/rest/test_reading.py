@@ -141,7 +141,7 @@ class RangeTests(ReadingCase):
             self.body_of(first)
             second = self.reply(line)
             self.assertEqual(second.status, 200)
-        self.assertEqual([process.stopped for process in self.processes[-2:]], [True, False])
+        self.assertFalse(self.processes[-1].stopped)
         self.rest.stopService()
         self.assertTrue(self.processes[-1].stopped)
 
@@ -250,6 +250,36 @@ class StreamTests(ReadingCase):
 
 
 class TableTests(ReadingCase):
+    def test_one_process_waits_for_the_next_table(self):
+        """If this failed, each table would start a process, get another's columns, or leave its process behind."""
+        for name in "ab":
+            self.node.create(name)
+            append(self.node, name, b'{"%s": 1}' % name.encode())
+        self.processes.clear()
+        self.assertEqual([list(self.rows("format=ndjson", name)[0])[5:] for name in "ab"], [["a"], ["b"]])
+        self.assertEqual([each.stopped for each in self.processes], [False])
+        for response in [self.reply("GET /topics/a/records?format=csv") for _ in range(2)]:
+            self.body_of(response)
+        self.assertEqual([each.stopped for each in self.processes], [False, True])
+        self.node.step_on(records.SPARE_S + 1)
+        self.assertTrue(self.processes[0].stopped)
+        self.rows("format=ndjson", "a")
+        self.rest.stopService()
+        self.assertEqual([each.stopped for each in self.processes], [True] * 3)
+
+    def test_an_unfinished_table_ends_its_process(self):
+        """If this failed, a table could get a process that still has a task or the records of another."""
+        self.node.create("t")
+        append(self.node, "t", b'{"n": 1}')
+        self.processes.clear()
+        self.assertEqual(self.status("GET /topics/t/records?format=csv&type=n=bool"), 422)
+
+        async def leave(response):
+            await response.body.aclose()
+
+        finish(self.node, leave(self.reply("GET /topics/t/records?format=csv")))
+        self.assertEqual([each.stopped for each in self.processes], [True, True])
+
     def test_types_hold_all_records(self):
         """If this failed, a late record would be truncated, or a table would fail after its status was sent."""
         self.node.create("t")
