@@ -19,7 +19,7 @@ from io import BytesIO
 from ipaddress import IPv4Address
 from itertools import count
 from operator import or_
-from typing import Any, Final, Literal, NamedTuple, Self, TypeAliasType, TypeVar
+from typing import Any, Final, Generic, Literal, NamedTuple, Self, TypeAliasType, TypeVar
 from uuid import UUID, uuid4
 
 import attrs
@@ -182,6 +182,11 @@ class Envelope[T]:
 
 
 @dataclass
+class Parcel(Generic[T]):  # noqa: UP046  # programs have both forms
+    body: T
+
+
+@dataclass
 class Batch(Envelope[list[T]]):
     first: T | None
 
@@ -241,11 +246,12 @@ class AnnotationTests(SynchronousTestCase):
     def test_generic_classes(self):
         """If this failed, the body of an `Envelope[Event]` would be a dict, and a date in it a string."""
         day = date(2026, 3, 1)
-        self.check(Envelope[Event], Envelope(Event(1)))
-        self.check(Envelope[Envelope[date]], Envelope(Envelope(day)))
+        for cls in Envelope, Parcel:
+            self.check(cls[Event], cls(Event(1)))
+            self.check(cls[cls[date]], cls(cls(day)))
+            self.check(cls, cls({"a": 1}))
         self.check(Batch[date], Batch([day], day))
         self.check(Days, Days([day], None))
-        self.check(Envelope, Envelope({"a": 1}))
 
     def test_other_annotations(self):
         """If this failed, a published value could not be read, or a date would become a datetime."""
