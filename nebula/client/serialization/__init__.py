@@ -1,6 +1,7 @@
 """A program's values as records: plain JSON, or Avro, JSON Schema and Protobuf in Confluent's wire format.
 
     `models`        converts dataclasses and models to plain values; `instances` does the reverse
+    `compiled_reads`    the function that fills a dataclass
     `dump_checks`   refuses a value whose dump lacks a part of it
     `pydantic_models`   hands a record to pydantic
     `text_forms`    dates, decimals and the like as text

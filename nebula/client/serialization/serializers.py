@@ -11,18 +11,12 @@ from typing import TYPE_CHECKING, Any, overload
 
 from nebula.client.core.records.building import Message
 from nebula.client.core.values import invalid_argument
-from nebula.client.serialization.instances import (
-    FROM_BINARY,
-    FROM_JSON,
-    classes_of,
-    instance_of,
-    parsed_json,
-    plain_model,
-)
+from nebula.client.serialization.instances import FROM_BINARY, FROM_JSON, classes_of, json_steps
 from nebula.client.serialization.model_schemas import with_optional_computed, with_types, with_untyped_additions
 from nebula.client.serialization.models import computed_names
 from nebula.errors.client import InvalidRecord, SchemaRefused, UndecodableRecord
 from nebula.records.branches import BRANCH_KEY, BranchName
+from nebula.records.json_text import parse_bytes
 
 if TYPE_CHECKING:
     from nebula.client.serialization.registry import Reference, RegistryClient
@@ -244,13 +238,14 @@ def decode(record: Message, part: str, schema: Any, payload: bytes, into: Any, r
     :raises UndecodableRecord: the payload does not fit the schema, or the value does not fit `into`.
     """
     is_json = schema is None or schema.kind == "JSON"
-    if is_json and reader is None and (model := plain_model(payload, into)) is not None:
+    read_plain, keeps_digits, read = json_steps(into)
+    if read_plain is not None and is_json and reader is None and (model := read_plain(payload)) is not None:
         return model
     classes = [] if into is None else classes_of(into)
     try:
         if classes and hasattr(classes[0], "DESCRIPTOR"):
             return _protobuf_message(schema, payload, classes)
-        plain = parsed_json(payload, into) if schema is None else schema.decode(payload)
+        plain = parse_bytes(payload, keeps_digits) if schema is None else schema.decode(payload)
         if schema is not None and isinstance(plain, dict) and classes[1:] and (name := schema.type_name(payload)):
             plain = {BRANCH_KEY: BranchName(name)} | plain
     except Exception as error:  # each library raises its own errors as well as Python's
@@ -260,7 +255,7 @@ def decode(record: Message, part: str, schema: Any, payload: bytes, into: Any, r
         plain = plain if reader is None else reader.resolved(plain)
         if into is None:
             return plain
-        return instance_of(into, plain, part, FROM_JSON if is_json else FROM_BINARY)
+        return read(plain, part, FROM_JSON if is_json else FROM_BINARY)
     except ValueError as error:
         raise undecodable(record, str(error)) from error
 

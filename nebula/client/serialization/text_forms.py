@@ -8,6 +8,7 @@ from contextlib import suppress
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
+from functools import lru_cache
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Address, IPv6Interface, IPv6Network
 from pathlib import PurePath
 from typing import Any
@@ -40,6 +41,7 @@ def _is_pydantic_text(value: Any) -> bool:
     )
 
 
+@lru_cache
 def parser_of(cls: type) -> Callable[[str], Any] | None:
     """The function that makes an instance of `cls` from its text form. None if it has none."""
     if cls in (datetime, date, time):

@@ -1,0 +1,97 @@
+"""What the client prepares once for a class or a message type: it is reused, and changes no result."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field, make_dataclass
+from datetime import date
+from decimal import Decimal
+
+from pydantic import BaseModel
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.client.core.records.building import encoded
+from nebula.client.serialization.compiled_reads import compile_read
+from tests.client.test_round_trips import Envelope
+from tests.client.test_serialization import Line, record_of
+
+TIER = "quick"
+
+
+@dataclass
+class Basket:
+    lines: list[Line] = field(default_factory=list)
+    parts: Mapping[str, list[Basket] | None] = field(default_factory=dict)
+    note: str = field(default="", kw_only=True)
+
+
+def read(cls, value):
+    return record_of(encoded(value, "value")).json(cls)
+
+
+class ReadingTests(SynchronousTestCase):
+    def test_a_class_is_compiled_once(self):
+        """If this failed, each record of a generic class would wait for Python's compiler."""
+        read(Envelope[int], {"body": 1})
+        compiled = compile_read.cache_info().misses
+        self.assertEqual(read(Envelope[date] | None, {"body": "2026-03-01"}), Envelope(date(2026, 3, 1)))
+        self.assertEqual(compile_read.cache_info().misses, compiled)
+
+    def test_defaults(self):
+        """If this failed, records would share a default list, or a keyword-only field would be lost."""
+        first, second = read(Basket, {}), read(Basket, {"note": "a"})
+        self.assertEqual((first, second), (Basket(), Basket(note="a")))
+        self.assertIsNot(first.lines, second.lines)
+
+    def test_constructors_of_the_program(self):
+        """If this failed, a class with its own constructor would get a field as another argument."""
+
+        class Swapped(Line):
+            def __init__(self, count=5, sku=""):
+                super().__init__(sku, count)
+
+        class Open(Line):
+            def __init__(self, sku, count=1, **others):
+                super().__init__(sku, count)
+
+        class Replaced(Line):
+            def __new__(cls, *positional, **keywords):
+                return positional, keywords
+
+        self.assertEqual(vars(read(Swapped, {"sku": "a"})), {"sku": "a", "count": 5})
+        self.assertEqual(vars(read(Open, {"sku": "a", "count": 2})), {"sku": "a", "count": 2})
+        self.assertEqual(read(Replaced, {"sku": "a"}), ((), {"sku": "a"}))
+
+    def test_names_of_fields(self):
+        """If this failed, a field would be mistaken for a variable of the compiled function."""
+        values = {"plain": 1, "path": 2, "cls": 3, "v1": 4, "größe": 5}
+        self.assertEqual(vars(read(make_dataclass("Names", dict.fromkeys(values, int).items()), values)), values)
+
+    def test_paths_in_errors(self):
+        """If this failed, an error would not say where the wrong value is."""
+        for line, reason in ({"sku": 1}, ".sku is 1, and should be"), ({}, " does not match Line: .* 'sku'"):
+            with self.assertRaisesRegex(ValueError, rf": value.parts\['a'\]\[0\].lines\[1\]{reason}"):
+                read(Basket, {"parts": {"a": [{"lines": [{"sku": ""}, line]}]}})
+
+    def test_validation_of_a_model(self):
+        """If this failed, a model's own `model_validate` would be skipped, or its result would depend on the parser."""
+
+        class Own(BaseModel):
+            @classmethod
+            def model_validate(cls, plain):
+                return "own"
+
+        class Coerced(BaseModel, coerce_numbers_to_str=True):
+            text: str
+
+        class Either(BaseModel):
+            day: date | str
+
+        self.assertEqual(read(Own, {}), "own")
+        self.assertEqual(read(Coerced, {"text": 1.0}).text, "1.0")
+        self.assertEqual(read(Either, {"day": "2026-03-01"}).day, "2026-03-01")
+
+    def test_other_forms_of_json(self):
+        """If this failed, valid JSON would be refused, or what follows a value would be ignored."""
+        for data in b" [1.10]", b"[1.10]\r\n", *map("[1.10]".encode, ("utf-8-sig", "utf-16", "utf-16-le")):
+            self.assertEqual(repr(record_of(data).json(list[Decimal])), "[Decimal('1.10')]")
+        for data in b"[1] 2", b"[1]\x0c":
+            self.assertRaisesRegex(ValueError, "Extra data", record_of(data).json)
