@@ -5,11 +5,12 @@ from dataclasses import dataclass, field, make_dataclass
 from datetime import date
 from decimal import Decimal
 
-from pydantic import BaseModel
+from pydantic import BaseModel, create_model
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client.core.records.building import encoded
 from nebula.client.serialization.compiled_reads import compile_read
+from nebula.client.serialization.pydantic_models import reader_of
 from tests.client.test_round_trips import Envelope
 from tests.client.test_serialization import Line, record_of
 
@@ -88,6 +89,12 @@ class ReadingTests(SynchronousTestCase):
         self.assertEqual(read(Own, {}), "own")
         self.assertEqual(read(Coerced, {"text": 1.0}).text, "1.0")
         self.assertEqual(read(Either, {"day": "2026-03-01"}).day, "2026-03-01")
+
+    def test_pydantic_parses_for_a_simple_model(self):
+        """If this failed, each record would become dicts before it becomes a model."""
+        cls = create_model("Order", lines=list[create_model("Line", count=int | None)])
+        self.patch(reader_of(cls), "_parse", lambda _data: self.fail("it is parsed separately"))
+        self.assertEqual(read(cls, {"lines": [{"count": 1}]}).lines[0].count, 1)
 
     def test_other_forms_of_json(self):
         """If this failed, valid JSON would be refused, or what follows a value would be ignored."""
