@@ -9,6 +9,7 @@ from pydantic import BaseModel, create_model
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client.core.records.building import encoded
+from nebula.client.serialization import dump_checks
 from nebula.client.serialization.compiled_reads import compile_read
 from nebula.client.serialization.pydantic_models import reader_of
 from tests.client.test_round_trips import Envelope
@@ -102,3 +103,13 @@ class ReadingTests(SynchronousTestCase):
             self.assertEqual(repr(record_of(data).json(list[Decimal])), "[Decimal('1.10')]")
         for data in b"[1] 2", b"[1]\x0c":
             self.assertRaisesRegex(ValueError, "Extra data", record_of(data).json)
+
+
+class PublishingTests(SynchronousTestCase):
+    def test_names_that_end_in_a_digit(self):
+        """If this failed, each value with a field such as `line2` would be parsed again when it is published."""
+        parsed_again = []
+        self.patch(dump_checks, "_decode_names", parsed_again.append)
+        for key in "line2", -2, 1e22:
+            encoded({key: "1"}, "value")
+        self.assertEqual(parsed_again, ['{"-2":"1"}', '{"1e+22":"1"}'])

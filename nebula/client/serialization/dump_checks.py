@@ -28,7 +28,7 @@ ROOT_MODEL = "pydantic.root_model", "RootModel"
 NUMBERS = frozenset((int, float, bool))
 ARRAYS = list, tuple
 PLAIN_TYPES = *NUMBERS, str, NoneType, Decimal, UUID, date, datetime
-_find_converted_key = re.compile(r'":(?:(?<=[0-9]":)|(?<="true":)|(?<="false":)|(?<="null":))').search
+_find_converted_key = re.compile(r'"(?:[-0-9][-+.e0-9]*+|true|false|null)":').search
 """Finds a name in compact JSON that may have been a number, a bool or None."""
 
 
