@@ -46,6 +46,10 @@ RESERVED_NUMBERS = range(19000, 20000)
 FIRST_TAG = 8
 """The lowest byte with which a message can begin."""
 EPOCH = datetime.fromtimestamp(0, UTC)
+type FieldLayout = tuple[str, str, bool, Any]
+"""A field's decoded name, its attribute, whether it can be absent, and its descriptor unless it is a plain scalar."""
+type MessageLayout = tuple[bool, bool, list[FieldLayout]]
+"""Whether a message type is a well-known one, whether it can have extensions, and its fields."""
 
 
 class ProtobufSchema:
@@ -62,6 +66,10 @@ class ProtobufSchema:
                 self._files.add(name, each)
         self._source, self._builder = self._files.add(OWN_FILE, text)
         self._file = self._builder.file
+        self._indexed: dict[tuple[Any, int], Any] = {}
+        """The message types that records have named, by their file or enclosing type and their index."""
+        self._layouts: dict[Any, MessageLayout] = {}
+        """By descriptor. Reading a descriptor's attributes takes longer than reading the message."""
 
     @cached_property
     def _loaded(self) -> ProtoPool:
@@ -130,13 +138,16 @@ class ProtobufSchema:
         found = self.descriptor
         for _ in range(max(1, count)):
             index, at = read_varint(payload, at) if count else (0, at)
-            types = self._nested_types(found)
-            if 0 <= index < len(types) and types[index].GetOptions().map_entry:
-                types = [each for each in types if not each.GetOptions().map_entry]  # Java does not count a `map<>`
-            if not 0 <= index < len(types):
-                raise ValueError("the schema has no such message")
-            found = types[index]
+            found = self._indexed.get((found, index)) or self._add_indexed(found, index)
         return found, at
+
+    def _add_indexed(self, owner: Any, index: int) -> Any:
+        types = self._nested_types(owner)
+        if 0 <= index < len(types) and types[index].GetOptions().map_entry:
+            types = [each for each in types if not each.GetOptions().map_entry]  # Java does not count a `map<>`
+        if not 0 <= index < len(types):
+            raise ValueError("the schema has no such message")
+        return self._indexed.setdefault((owner, index), types[index])
 
     def _nested_types(self, owner: Any) -> Sequence[Any]:
         return self._top_level_types if owner is self.descriptor else owner.nested_types  # type: ignore[no-any-return]
@@ -160,23 +171,35 @@ class ProtobufSchema:
     def _decode_message(self, message: Any) -> Any:
         """Convert a message to a dict, in which an absent optional field is None, or to a well-known type's value."""
         descriptor = message.DESCRIPTOR
-        if descriptor.full_name.startswith(("google.protobuf.", "confluent.type.")):
+        is_well_known, has_extensions, fields = self._layouts.get(descriptor) or self._add_layout(descriptor)
+        if is_well_known:
             with suppress(KeyError, ValueError, OverflowError, DecodeError):  # then its fields are shown
                 return self._decode_well_known(message)
         found: dict[str, Any] = {}
-        for field in descriptor.fields:
-            absent = field.has_presence and not message.HasField(field.name)
-            name = self._loaded.original_names.get((descriptor.full_name, field.name), field.name)
-            found[field.name if name in found else name] = (
-                None if absent else self._decode_field(field, getattr(message, field.name))
-            )
-        if descriptor.extension_ranges:
+        for key, name, has_presence, converted in fields:
+            if has_presence and not message.HasField(name):
+                found[key] = None
+            else:
+                value = getattr(message, name)
+                found[key] = value if converted is None else self._decode_field(converted, value)
+        if has_extensions:
             found |= {
                 f"[{each.full_name}]": self._decode_field(each, value)
                 for each, value in message.ListFields()
                 if each.is_extension
             }
         return found
+
+    def _add_layout(self, descriptor: Any) -> MessageLayout:
+        fields: dict[str, FieldLayout] = {}
+        for field in descriptor.fields:
+            original = self._loaded.original_names.get((descriptor.full_name, field.name), field.name)
+            key = field.name if original in fields else original
+            is_scalar = field.message_type is None and field.enum_type is None and not is_repeated(field)
+            fields[key] = key, field.name, field.has_presence, None if is_scalar else field
+        is_well_known = descriptor.full_name.startswith(("google.protobuf.", "confluent.type."))
+        self._layouts[descriptor] = layout = is_well_known, bool(descriptor.extension_ranges), list(fields.values())
+        return layout
 
     def _decode_well_known(self, message: Any) -> Any:
         """Convert a well-known type, such as Timestamp, to a Python value.
@@ -209,11 +232,11 @@ class ProtobufSchema:
         raise KeyError(name)
 
     def _decode_field(self, field: Any, value: Any) -> Any:
-        if isinstance(value, Mapping) and is_repeated(field):
+        if not is_repeated(field):
+            return self._decode_value(field, value)
+        if isinstance(value, Mapping):
             return {key: self._decode_value(field.message_type.fields[1], value[key]) for key in sorted(value)}
-        if is_repeated(field):
-            return [self._decode_value(field, each) for each in value]
-        return self._decode_value(field, value)
+        return [self._decode_value(field, each) for each in value]
 
     def _decode_value(self, field: Any, value: Any) -> Any:
         if field.enum_type is None:

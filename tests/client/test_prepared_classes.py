@@ -12,8 +12,10 @@ from nebula.client.core.records.building import encoded
 from nebula.client.serialization import dump_checks
 from nebula.client.serialization.compiled_reads import compile_read
 from nebula.client.serialization.pydantic_models import reader_of
-from tests.client.test_round_trips import Envelope
-from tests.client.test_serialization import Line, record_of
+from nebula.schemas import SchemaText, parsed
+from nebula.schemas.values import declared_form
+from tests.client.test_round_trips import PROTO_HEAD, Envelope
+from tests.client.test_serialization import Codec, Line, record_of
 
 TIER = "quick"
 
@@ -113,3 +115,21 @@ class PublishingTests(SynchronousTestCase):
         for key in "line2", -2, 1e22:
             encoded({key: "1"}, "value")
         self.assertEqual(parsed_again, ['{"-2":"1"}', '{"1e+22":"1"}'])
+
+
+class ProtobufTests(SynchronousTestCase):
+    SCHEMA = f"""{PROTO_HEAD} message M {{ Status status = 1; map<string, int32> counts = 2; repeated int32 ids = 3;
+        float share = 4; google.protobuf.Timestamp at = 5; oneof to {{ string name = 6; M inner = 7; }}
+        repeated M others = 8; }}"""
+
+    def setUp(self):
+        self.codec = Codec("PROTOBUF", self.SCHEMA)
+
+    def test_a_type_is_inspected_once(self):
+        """If this failed, each record would be decoded slowly, or `as_declared` would depend on earlier records."""
+        text = 'syntax = "proto3"; import "google/protobuf/struct.proto"; message M { google.protobuf.Struct s = 1; }'
+        schema, payload = parsed(SchemaText("PROTOBUF", text, ())), b"\0\x0a\0"
+        self.assertEqual(schema.decode(payload), {"s": {}})
+        for name in "_add_layout", "_add_indexed":
+            self.patch(type(schema), name, None)
+        self.assertEqual(declared_form(schema).decode(payload), {"s": {"fields": {}}})
