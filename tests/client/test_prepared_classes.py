@@ -2,9 +2,10 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, make_dataclass
-from datetime import date
+from datetime import UTC, date, datetime
 from decimal import Decimal
 
+from google.protobuf import json_format
 from pydantic import BaseModel, create_model
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -12,8 +13,9 @@ from nebula.client.core.records.building import encoded
 from nebula.client.serialization import dump_checks
 from nebula.client.serialization.compiled_reads import compile_read
 from nebula.client.serialization.pydantic_models import reader_of
+from nebula.errors import InvalidRecord
 from nebula.schemas import SchemaText, parsed
-from nebula.schemas.values import declared_form
+from nebula.schemas.values import declared_form, exact_time
 from tests.client.test_round_trips import PROTO_HEAD, Envelope
 from tests.client.test_serialization import Codec, Line, record_of
 
@@ -124,6 +126,28 @@ class ProtobufTests(SynchronousTestCase):
 
     def setUp(self):
         self.codec = Codec("PROTOBUF", self.SCHEMA)
+
+    def test_exact_types_need_no_json_mapping(self):
+        """If this failed, a message with such a field would take ten times as long to write."""
+        self.patch(json_format, "ParseDict", lambda *_given, **_options: self.fail("the JSON mapping is used"))
+        value = {"status": "PAID", "counts": {"a": 1}, "ids": [], "share": 0.5, "at": datetime(1969, 1, 1, tzinfo=UTC)}
+        value |= {"name": "a", "inner": None, "others": []}
+        self.assertEqual(self.codec.round_trip({"others": [value]})["others"], [value])
+
+    def test_what_the_constructor_would_change(self):
+        """If this failed, a value would silently be stored as another, or not at all."""
+        for value in {"share": 1e39}, {"name": "a", "inner": {}}, {"counts": {b"a": 1}}, {"ids": [True]}:
+            self.assertRaises(InvalidRecord, self.codec.encode, {"others": [{}, value]})
+        self.assertRaises(InvalidRecord, self.codec.encode, {"counts": {"\ud800": 1}})
+        exact = exact_time(datetime(2026, 1, 1, tzinfo=UTC), 1)
+        self.assertEqual(self.codec.round_trip({"at": exact})["at"].nanosecond, 1)
+
+    def test_the_value_is_not_changed(self):
+        """If this failed, publishing would replace the items of a program's list."""
+        value = {"others": [{}, {"ids": (1,)}, {"inner": {"share": 1}}]}
+        before = repr(value)
+        others = self.codec.round_trip(value)["others"]
+        self.assertEqual((repr(value), others[1]["ids"], others[2]["inner"]["share"]), (before, [1], 1.0))
 
     def test_a_type_is_inspected_once(self):
         """If this failed, each record would be decoded slowly, or `as_declared` would depend on earlier records."""
