@@ -215,6 +215,22 @@ class CompletenessTests(ScriptedCase):
         self.assertEqual(self.result(self.read(offset=1, until_end=True)), [])
         self.fails(raised.OffsetOutOfRange, self.read(offset=2, until_end=True))
 
+    def test_an_empty_range_needs_the_permission_to_read(self):
+        """If this failed, a user who may only describe a topic would seem able to read it, until it has records."""
+        for records, options in (
+            (0, {"until_end": True}),
+            (0, {"until_end": True, "offset": -10}),
+            (1, {"until_end": True, "offset": 1}),
+            (1, {"until_end": True, "offset": "latest"}),
+            (1, {"until": 0}),
+        ):
+            self.begin()
+            for _ in range(records):
+                self.append(b"0")
+            self.assertEqual(self.result(self.read(**options)), [])
+            self.always(apis.FETCH, one_partition(errors.TOPIC_AUTHORIZATION_FAILED))
+            self.fails(raised.NotAuthorised, self.read(**options))
+
     def test_spurious_range_error_does_not_reset(self):
         """If this failed, a new leader that is briefly behind would make a consumer skip records."""
         self.append(b"0", b"1")

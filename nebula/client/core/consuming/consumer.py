@@ -7,7 +7,7 @@ from typing import Any
 
 from nebula.client.core.connections.cluster import Cluster
 from nebula.client.core.consuming.fetcher import Fetcher
-from nebula.client.core.consuming.offsets import EARLIEST, LATEST, list_offsets, offsets_at
+from nebula.client.core.consuming.offsets import EARLIEST, LATEST, list_offsets, offsets_at, require_read
 from nebula.client.core.consuming.outage import Outage
 from nebula.client.core.consuming.positions import ReadPosition, Unconfirmed
 from nebula.client.core.consuming.starts import Start, partition_offsets, time_hint, time_range
@@ -320,6 +320,7 @@ class Consumer:
 
         :param until: the position that `ends` stand for. If it or the start is a time, timestamps select the records.
         :raises OffsetOutOfRange: reading would begin after the present end.
+        :raises NotAuthorised: the user may not read a topic, even if its range is empty.
         """
         isolation = 1 if self._cluster.settings.isolation == "read_committed" else 0
         found = await offsets_at(self._cluster, ends, deadline, isolation)
@@ -327,6 +328,9 @@ class Consumer:
         for tp, offset in found.items():
             position = self.positions[tp]
             position.stop, position.times = offset, time_range(position.start, until)
+        fetched = {tp.topic for tp, stop in found.items() if 0 <= self.positions[tp].fetch_at < stop}
+        for tp in {tp.topic: tp for tp in found if tp.topic not in fetched}.values():
+            await require_read(self._cluster, tp, found[tp], deadline, isolation)
         beyond = [tp for tp, stop in found.items() if self.positions[tp].fetch_at > stop]
         if not beyond or self._fetcher.reset is not None:
             return

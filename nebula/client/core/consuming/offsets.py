@@ -18,7 +18,7 @@ from nebula.client.core.records.building import read
 from nebula.errors.client import ClientError, OffsetOutOfRange, TimedOut, from_kafka
 from nebula.model import InvalidBatch, Offset, TopicPartition
 from nebula.records.batch import walk
-from nebula.wire.errors import UNKNOWN_TOPIC_OR_PARTITION
+from nebula.wire.errors import TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION
 
 if TYPE_CHECKING:
     from nebula.wire import bodies
@@ -112,6 +112,23 @@ async def unblock_ends(cluster: Cluster, ends: Mapping[TopicPartition, Start], d
     loop = cluster.loop
     committed, uncommitted = (ClusterLookup(cluster, deadline, isolation) for isolation in (COMMITTED, 0))
     await wait_for_transactions(committed, uncommitted, ends, loop.sleep, lambda: loop.now, 0.9 * (deadline - loop.now))
+
+
+async def require_read(cluster: Cluster, tp: TopicPartition, end: Offset, deadline: float, isolation: int) -> None:
+    """Fetch at the end of a range that may be empty. Listing its offsets has needed only the permission DESCRIBE.
+
+    Asking for the authorized operations instead would make the user's other ACLs count as used.
+
+    :raises NotAuthorised: the user may not read the topic.
+    """
+
+    async def ask(connection: Connection) -> None:
+        response = await connection.call(FETCH, fetch_body({tp: end}, 1, 1, isolation), cluster.timeout(deadline))
+        for topic in response.body["responses"]:
+            if (code := topic["partitions"][0]["error_code"]) == TOPIC_AUTHORIZATION_FAILED:
+                raise cluster.refusal(code, f"reading {tp}", "READ", "TOPIC", tp.topic)
+
+    await cluster.leader_call(tp, ask, deadline)
 
 
 class ClusterLookup:
