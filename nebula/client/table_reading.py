@@ -11,7 +11,14 @@ from typing import TYPE_CHECKING, Any
 import pyarrow as pa
 
 from nebula.client.checked_calls import at_once
-from nebula.client.core.consuming.offsets import COMMITTED, Fetched, fetch_batches, offsets_at, unblock_ends
+from nebula.client.core.consuming.offsets import (
+    COMMITTED,
+    Fetched,
+    fetch_batches,
+    offsets_at,
+    require_read,
+    unblock_ends,
+)
 from nebula.client.core.consuming.starts import Start, is_time, scan_end, starts_by_partition, time_range
 from nebula.errors.client import ClientError, CorruptRecords, InvalidArgument, NotAuthorised, OffsetOutOfRange
 from nebula.errors.words import format_count
@@ -98,7 +105,8 @@ class TableBatches:
     async def _range(
         self, topic: str, since: Start, until: Start, partitions: Sequence[int] | None = None, waits: bool = False
     ) -> Spans:
-        """:param waits: wait for open transactions that hide committed records of the range."""
+        """:param waits: the range is the table's own. Wait for open transactions that hide its committed records,
+        and require the permission to read it even if it is empty."""
         cluster = self._host.core.cluster
 
         async def ask(deadline: float) -> Spans:
@@ -116,7 +124,10 @@ class TableBatches:
                 await offsets_at(cluster, starts_by_partition(at, topic, count, numbers, default), deadline, COMMITTED)
                 for at, default in ((since, "earliest"), (until, "latest"), ("latest", "latest"))
             ]
-            return {tp: (first[tp], end) for tp in sorted(first) if first[tp] < (end := min(last[tp], stable[tp]))}
+            spans = {tp: (first[tp], end) for tp in sorted(first) if first[tp] < (end := min(last[tp], stable[tp]))}
+            if waits and not spans:
+                await require_read(cluster, min(stable), stable[min(stable)], deadline, COMMITTED)
+            return spans
 
         return await self._host.run(ask, self._timeout)
 

@@ -38,6 +38,11 @@ class TableRangeTests(ScriptedCase):
         self.assertEqual((self.offsets(3, 3), self.offsets(partitions=1)), ([], []))
         self.fails(InvalidArgument, self.client.table("stars", partitions=[0, 2]))
 
+    def test_an_empty_topic_needs_the_permission_to_read(self):
+        """If this failed, a user who may only describe a topic would seem able to read it, until it has records."""
+        self.always(apis.FETCH, one_partition(errors.TOPIC_AUTHORIZATION_FAILED))
+        self.fails(NotAuthorised, self.client.table("stars", partitions=1))
+
     def test_only_committed_records(self):
         """If this failed, a table would have records of open or aborted transactions."""
         self.respond(apis.LIST_OFFSETS, *[USUAL] * 4, one_partition(offset=2))
