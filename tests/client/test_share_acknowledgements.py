@@ -89,6 +89,19 @@ class AcknowledgementTests(QueueCase):
             self.fails(ClientClosed, call())
             self.assertEqual(self.acknowledged(), [(0, *expected)])
 
+    def test_closing_warns_only_of_unacknowledged_jobs(self):
+        """If this failed, a program that has released or rejected its last job would be told to commit it."""
+        for call, kind, _fields in self.calls():
+            for other_jobs in 0, 1:
+                self.begin()
+                self.leaders.offered += [(offset, 1) for offset in range(1, 2 + other_jobs)]
+                self.job, *others = self.result(self.records.poll(1.0))
+                self.assertEqual(len(others), other_jobs)
+                self.result(call())
+                self.result(self.records.close())
+                is_unfinished = other_jobs and kind != ACCEPT
+                self.assertEqual(self.warnings("not committed before closing"), is_unfinished)
+
     def test_refusals_are_raised(self):
         """If this failed, a call would report an acknowledgement that the leader has not applied."""
         for call, *_expected in self.calls()[:3]:

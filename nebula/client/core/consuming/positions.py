@@ -220,6 +220,11 @@ class ReadPosition:
         """Whether the program has a record from an iterator, and has not committed it."""
         return self.given is not None and max(self.done, self.base) <= self.given.offset < self.taken
 
+    @property
+    def has_unprocessed(self) -> bool:
+        """Whether the program has received records that do not count as processed yet."""
+        return self.handed > self.done
+
     def resolved(self, offset: int) -> None:
         """Set the offset that a start given by name or time stands for."""
         self.fetch_at = self.handed = self.done = self.taken = self.base = offset

@@ -568,7 +568,7 @@ class GroupConsumer(Consumer):
 
         :param may_run: whether another thread has read them, and may still be working on them.
         """
-        last = [each for each in self.positions.values() if each.handed > each.done and not each.again]
+        last = [each for each in self.positions.values() if each.has_unprocessed and not each.again]
         if not last or not self._auto_commit or self.closed is not None:
             return
         # A loop that has let go of its consumer may have ended with an exception, which the program has caught since.

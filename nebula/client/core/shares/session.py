@@ -114,6 +114,11 @@ class SharePosition(ReadPosition):
         is_held = given is not None and any(low <= given.offset < high for low, high in self.out)
         return is_held and super().has_unfinished_record
 
+    @property
+    def has_unprocessed(self) -> bool:
+        """Like `ReadPosition.has_unprocessed`, without the records that the program has released or rejected."""
+        return any(max(low, self.done) < min(high, self.handed) for low, high in self.out)
+
     def put_aside(self, start: Offset, end: Offset) -> list[tuple[Offset, Offset]]:
         """Remove records that the program has received, to acknowledge them separately. Return those that were held."""
         end = min(end, self.handed)
