@@ -7,6 +7,7 @@ from crc32c import crc32c
 from nebula import errors as raised
 from nebula.client.core.connections import apis
 from nebula.client.core.consuming.offsets import LATEST, list_offsets
+from nebula.client.core.membership.commits import LEAVING_S
 from nebula.client.core.membership.group import REST_S
 from nebula.client.core.settings import CODECS
 from nebula.model import TopicPartition
@@ -14,9 +15,12 @@ from nebula.records.batch import CRC_FROM
 from nebula.wire import errors
 from tests.client.assigning_coordinator import AssigningCoordinator
 from tests.client.coordinator import Coordinator
-from tests.client.scripted import SILENCE, ScriptedCase, one_partition
+from tests.client.scripted import DISCONNECT, SILENCE, ScriptedCase, one_partition
 
 TIER = "quick"
+
+LEAVES = ("classic", apis.LEAVE_GROUP), ("consumer", apis.GROUP_HEARTBEAT)
+"""Each protocol, and the API with which its members leave."""
 
 
 class CommitTests(ScriptedCase):
@@ -257,16 +261,61 @@ class CompletenessTests(ScriptedCase):
 
     def test_a_member_leaves_at_a_coordinator_that_has_moved(self):
         """If this failed, a closed member would keep its partitions, and prevent resets, for its session timeout."""
-        for protocol, api in ("classic", apis.LEAVE_GROUP), ("consumer", apis.GROUP_HEARTBEAT):
-            self.begin()
-            AssigningCoordinator(self.world)
-            self.append(b"0")
-            records = self.result(self.client.consume("stars", group="g", protocol=protocol))
-            self.result(records.poll())
+        for protocol, api in LEAVES:
+            records = self.member(protocol)
             before = len(self.sent(api))
             self.respond(api, {"error_code": errors.NOT_COORDINATOR}, {"error_code": errors.NOT_COORDINATOR})
             self.result(records.close())
             self.assertEqual(len(self.sent(api)) - before, 3, protocol)
+
+    def member(self, protocol, **settings):
+        """A consumer that has joined its group in a new cluster."""
+        self.begin(**settings)
+        AssigningCoordinator(self.world)
+        self.append(b"0")
+        records = self.result(self.client.consume("stars", group="g", protocol=protocol))
+        self.result(records.poll())
+        return records
+
+    def test_a_member_leaves_after_its_connection_has_failed(self):
+        """If this failed, one lost connection would make the group wait for the session timeout."""
+        for protocol, api in LEAVES:
+            records = self.member(protocol)
+            before = len(self.sent(api))
+            self.respond(api, DISCONNECT, {"error_code": errors.COORDINATOR_LOAD_IN_PROGRESS}, DISCONNECT)
+            self.result(records.close())
+            self.assertEqual(len(self.sent(api)) - before, 4, protocol)
+
+    def test_leaving_is_bounded(self):
+        """If this failed, closing would wait for a coordinator that fails, or repeat a request that is refused."""
+        refusal = {"error_code": errors.GROUP_AUTHORIZATION_FAILED}
+        for protocol, api in LEAVES:
+            for response, timeout, max_s in (
+                (DISCONNECT, None, LEAVING_S),
+                (DISCONNECT, 0.5, 0.5),
+                (SILENCE, None, LEAVING_S),
+                (refusal, None, 0),
+            ):
+                records = self.member(protocol)
+                self.always(api, response)
+                began = self.world.loop.now
+                self.result(records.close(timeout))
+                self.assertLess(self.world.loop.now - began, max_s + 0.1, protocol)
+
+    def test_leaving_when_the_coordinator_is_down(self):
+        """If this failed, a member would miss the next coordinator, or wait for a cluster that is down."""
+        for protocol, api in LEAVES:
+            for nodes in 1, 2:
+                records = self.member(protocol, nodes=nodes)
+                before, began = len(self.sent(api)), self.world.loop.now
+                self.world.kill(1)
+                if nodes == 2:
+                    self.respond(
+                        apis.FIND_COORDINATOR, *({"node_id": n, **self.world.nodes[n]._asdict()} for n in (1, 2))
+                    )
+                self.result(records.close())
+                self.assertEqual(len(self.sent(api)) - before, nodes - 1, protocol)
+                self.assertLess(self.world.loop.now - began, 0.5, protocol)
 
     def test_start_over_with_the_consumer_protocol(self):
         """If this failed, the input of a transaction with an unknown outcome would be skipped."""

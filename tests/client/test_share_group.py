@@ -122,10 +122,10 @@ class ShareGroupTests(SynchronousTestCase):
         leave = member.membership.leave
         has_asked = loop.promise()
 
-        async def slow_leave() -> None:
+        async def slow_leave(retry_until: float) -> None:
             has_asked.resolve(None)
             await loop.sleep(0.1)
-            await leave()
+            await leave(retry_until)
 
         self.patch(member.membership, "leave", slow_leave)
         self.world.result(has_asked)

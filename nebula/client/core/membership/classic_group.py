@@ -279,7 +279,7 @@ class GroupMembership:
         """
         await self._call(HEARTBEAT, self._identity(), self._cluster.settings.request_timeout)
 
-    async def leave(self) -> None:
+    async def leave(self, retry_until: float) -> None:
         """Leave the group. A static member does not leave: it is expected to come back."""
         if not self.member or self.instance is not None:
             return
@@ -290,7 +290,7 @@ class GroupMembership:
             "members": [row],
         }
         self.forget()
-        await self._coordinator.leave(lambda timeout: self._call(LEAVE_GROUP, body, timeout))
+        await self._coordinator.leave(lambda timeout: self._call(LEAVE_GROUP, body, timeout), retry_until)
 
     def _identity(self) -> bodies.HeartbeatRequest:
         return {

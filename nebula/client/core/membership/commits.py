@@ -10,9 +10,9 @@ from nebula.client.core.connections.apis import ApiKey, Body
 from nebula.client.core.connections.cluster import Cluster
 from nebula.client.core.connections.connection import Connection
 from nebula.client.core.connections.network import Address
-from nebula.errors.client import ClientError, NotCoordinator, from_kafka
+from nebula.errors.client import ClientError, ConnectionRefused, from_kafka
 from nebula.model import TopicPartition
-from nebula.wire.errors import POLICY_VIOLATION, TOPIC_AUTHORIZATION_FAILED
+from nebula.wire.errors import POLICY_VIOLATION, TOPIC_AUTHORIZATION_FAILED, UNKNOWN_MEMBER_ID
 
 if TYPE_CHECKING:
     from nebula.wire import bodies
@@ -110,19 +110,29 @@ class Coordinator:
                 self.forget()
             raise
 
-    async def leave(self, request: Callable[[float], Awaitable[object]]) -> None:
-        """Make a member's last request, which takes a timeout, and follow a coordinator that has moved.
+    async def leave(self, request: Callable[[float], Awaitable[object]], retry_until: float) -> None:
+        """Make a member's last request, which takes a timeout. Give up after `LEAVING_S`.
 
-        Other errors are not retried, so that closing does not wait for a cluster that is down.
+        :param retry_until: the time after which no further attempt begins.
+        :raises ClientError: the request is refused, or the cluster is down, for which closing must not wait.
         """
         loop = self.cluster.loop
         deadline = loop.now + min(LEAVING_S, self.cluster.settings.request_timeout)
-        while loop.now < deadline:
+        while True:
+            is_found = False
             try:
-                await request(deadline - loop.now)
+                await self.connection("group", deadline)
+                is_found = True
+                await request(self.cluster.timeout(deadline))
                 return
-            except NotCoordinator:
-                await loop.sleep(LEAVING_PAUSE_S)
+            except ClientError as error:
+                if error.kafka_code == UNKNOWN_MEMBER_ID:  # an attempt whose response was lost may have succeeded
+                    return
+                if not error.retriable or (isinstance(error, ConnectionRefused) and not is_found):
+                    raise
+            if loop.now + LEAVING_PAUSE_S >= min(deadline, retry_until):
+                return
+            await loop.sleep(LEAVING_PAUSE_S)
 
     def refused(self, code: int, what: str = "", topic: str = "") -> None:
         """Raise the exception for an error code in a response. :raises ClientError: always.

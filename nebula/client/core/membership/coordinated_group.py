@@ -136,13 +136,13 @@ class CoordinatedMembership:
             IdentifiedPartition(bytes(row["topic_id"]), number) for row in rows for number in row["partitions"]
         )
 
-    async def leave(self) -> None:
+    async def leave(self, retry_until: float) -> None:
         """Leave the group. A static member is expected back: its partitions wait for it until its session is over."""
         if not self._has_sent_heartbeat:
             return
         body = self._identity(LEAVES if self.instance is None else PAUSES)
         self.forget()
-        await self.coordinator.leave(lambda timeout: self._call(body, timeout))
+        await self.coordinator.leave(lambda timeout: self._call(body, timeout), retry_until)
 
     def _identity(self, epoch: int) -> bodies.ConsumerGroupHeartbeatRequest:
         return {

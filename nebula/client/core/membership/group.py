@@ -76,7 +76,7 @@ class MemberIdentity(Protocol):
     def forget(self) -> None:
         """The group does not know it any more."""
 
-    async def leave(self) -> None:
+    async def leave(self, retry_until: float) -> None:
         """Leave the group. A static member is expected to come back."""
 
 
@@ -219,7 +219,7 @@ class GroupConsumer(Consumer):
         self._is_leaving_until_polled = True
         try:
             await self._settle_records()
-            await self.membership.leave()
+            await self.membership.leave(self._loop.now + self._cluster.settings.timeout)
             self._lose()
         finally:
             self._is_leaving_until_polled = False
@@ -593,12 +593,12 @@ class GroupConsumer(Consumer):
         if self.closed is not None:
             return
         try:
-            give_up_at = self._loop.now + timeout / 2
+            deadline, give_up_at = self._loop.now + timeout, self._loop.now + timeout / 2
             while self._loop.now < give_up_at and any(map(_has_pending_output, self.positions.values())):
                 await self._loop.sleep(OUTPUT_CHECK_S)
             await self._commit_last(min(timeout, LAST_COMMIT))
             self._task.cancel()
-            await self.membership.leave()
+            await self.membership.leave(deadline)
         except ClientError:
             pass  # the group will notice after the session timeout
         finally:
