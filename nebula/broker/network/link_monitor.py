@@ -12,6 +12,8 @@ Once a second, each node probes both of its connections to each peer, and exchan
 4. Calls to a peer with a cut link go through that third node.
    Raft's messages do not: leaderships move instead (`health/fitness/handover.py`).
 5. Only numbered calls are relayed (call rule 1).
+6. If both connections of a cut link are silent, the bulk connection is replaced once, before TCP gives up on it. One
+   lost packet blocks all that follows it, so only a new connection can show that small packets pass.
 """
 
 from __future__ import annotations
@@ -68,6 +70,8 @@ class _Peer:
     """
     is_distrusted: bool = False
     """Whether the link was found cut, and has not passed a large probe since."""
+    was_redialled: bool = False
+    """Whether rule 6 has been applied since the link was found cut."""
 
     @property
     def is_cut(self) -> bool:
@@ -157,6 +161,7 @@ class LinkMonitor:
         status = self._own_status(), ProcessStamp.of(self._peers.hello())
         for name, peer in self._known.items():
             self._follow_path(name, links[name][0], before.get(name))
+            self._redial_if_blocked(peer, *links[name])
             self._probe(name, peer, *links[name], status)
 
     def _follow_path(self, name: NodeName, control: PeerLink, before: NodeName | None) -> None:
@@ -166,6 +171,15 @@ class LinkMonitor:
             self._calls.ask(name, get_applied_offset).addErrback(_ignore)
             if before is None:
                 control.calls.fail("does not receive this node's requests")  # their callers try again
+
+    def _redial_if_blocked(self, peer: _Peer, control: PeerLink, bulk: PeerLink) -> None:
+        """Apply rule 6. A bulk connection that is silent alone may only be busy, and keeps its queue."""
+        if not peer.is_distrusted:
+            peer.was_redialled = False
+        elif not peer.was_redialled and peer.lost_large is None and not _works(control) and not _works(bulk):
+            peer.was_redialled = True
+            if bulk.protocol_now is not None:
+                bulk.protocol_now.transport.abortConnection()
 
     def _judge(self, peer: _Peer, control: PeerLink, bulk: PeerLink) -> None:
         peer.status_age += 1

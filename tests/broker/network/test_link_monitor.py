@@ -116,6 +116,17 @@ class LinkTests(SynchronousTestCase):
         self.loses = lambda _ends, data: len(data) > 9000
         self.assertEqual((self.rounds(2), self.n1.monitor.loses_large_packets("n1", "n2")), (["n2"], True))
 
+    def test_a_blocked_link_is_redialled_once(self):
+        """If this failed, a wrong MTU would be named only after TCP's timeout, or a busy link would lose its queue."""
+        control, bulk = (link.protocol_now.transport for link in self.n1.peers.channels("n2"))
+        control.abortConnection, bulk.abortConnection = Mock(), Mock()
+        for words, aborts in (("n2",), 0), (("n1", "n2", "bulk"), 0), (("n1", "n2"), 1), (("n1", "n2"), 2):
+            self.cut(*words)
+            self.rounds(3 + BULK_PROOFS)
+            self.assertEqual((control.abortConnection.call_count, bulk.abortConnection.call_count), (0, aborts), words)
+            self.cut("nothing")
+            self.assertEqual(self.rounds(2), [])
+
     def test_a_call_without_a_number_is_not_relayed(self):
         """If this failed, a relayed call could be executed after its retry."""
         self.assertIn(

@@ -19,6 +19,7 @@ from nebula.broker.health.fitness import client_ports
 from nebula.broker.health.fitness.checks import CHECKS, Storage
 from nebula.broker.kafka.connection import ANONYMOUS
 from nebula.broker.network.listeners import Listeners
+from nebula.broker.network.peers import UNACKNOWLEDGED_MS
 from nebula.broker.replicas import repair
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.security.trust.own_certificates import OwnCertificates
@@ -277,6 +278,6 @@ class DiagnosisTimeTests(SynchronousTestCase):
 
     def test_lost_large_packets(self) -> None:
         """If this failed, `doctor` would wait for a blocked call,
-        or blame the packet size only after two TCP timeouts."""
+        or blame the packet size only after a TCP timeout."""
         times = {case: self.named_after_s(*case) for case in product((1, 2, 4), (False, True))}
-        self.assertLess(max(times.values()), DIAGNOSIS_S, times)
+        self.assertLess(max(times.values()), UNACKNOWLEDGED_MS / 1000, times)
