@@ -94,7 +94,7 @@ function Keys({ group, path, filters, buttons }) {
       { key: "key", name: "Key", show: (row) => (row.key == null ? html`<span class="soft">(no key)</span>` : html`<a class="text" href=${to(["groups", group.group, "jobs"], { ...filters, key: row.key })}>${row.key}</a>`) },
       ...(group.queue ? [number("running", true)] : []), number("retrying"), number("dead"), number("ready"),
       { key: "oldest", name: "Oldest", wide: true, show: (row) => html`<span class="nowrap">${row.oldest_ms < 0 ? "–" : span(Math.max(0, value.at - row.oldest_ms / 1000))}</span>` },
-      ...(buttons([], {}) && !filters.key ? [{ key: "actions", name: "Actions", wide: true, show: actions }] : [])]} />
+      ...(buttons([], {}) && !filters.key ? [{ key: "actions", name: "Actions", below: true, show: actions }] : [])]} />
     ${filters.key && html`<nav aria-label="Actions on this key">${actions(value.keys[0])}</nav>`}</${Sheet}>`;
 }
 
@@ -137,7 +137,7 @@ export function Jobs({ group, writes }) {
   return html`<div class="grid jobs">${errors.length > 0 && html`<${Sheet} title="By error" more="# stands for any number"><${Table} caption="Jobs by error" rows=${errors} id=${(row) => row.state + row.filter} columns=${[
       { key: "error", name: "Last error", show: (row) => (row.filter ? html`<a class="text" title=${printable(row.error)} href=${to(["groups", group.group, "jobs"], { state: row.state, error: row.filter })}>${printable(row.filter.replace(/^=/, ""))}</a>` : "Other errors") },
       { key: "state", name: "State", show: (row) => row.state }, { key: "jobs", name: "Jobs", num: count },
-      ...(writes ? [{ key: "actions", name: "Actions", wide: true, show: (row) => row.filter && buttons(verbsOf(group, row.state), { error: row.filter }) }] : [])]} /></${Sheet}>`}
+      ...(writes ? [{ key: "actions", name: "Actions", below: true, show: (row) => row.filter && buttons(verbsOf(group, row.state), { error: row.filter }) }] : [])]} /></${Sheet}>`}
     <${Keys} key=${changes} group=${group} path=${path} filters=${{ state, error: wanted, key }} buttons=${buttons} />
     <${Sheet} title="Unfinished jobs"><form class="row" ref=${list} style="scroll-margin-top:120px" onSubmit=${(e) => (e.preventDefault(), show({}))}>
         <span class="views" role="group" aria-label="State">${["", ...STATES].filter((one) => one !== "running" || group.queue).map((one) => html`<button type="button" aria-pressed=${String(one === (state || ""))} onClick=${() => show({ state: one })}>${one ? `${one} ${one === "ready" && value?.counts.ready && !value.ready_is_exact ? "at most " : ""}${short(value?.counts[one])}` : "all"}</button>`)}</span>

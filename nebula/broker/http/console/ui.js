@@ -269,13 +269,14 @@ export function Ask({ title, name, body, press, grave, stays, eager, close, done
 }
 
 /**
- * @typedef {{key: string, name: any, num?: boolean | ((value: any) => any), wide?: boolean, sorts?: boolean, show?: (row: any) => any}} Column
+ * @typedef {{key: string, name: any, num?: boolean | ((value: any) => any), wide?: boolean, below?: boolean, sorts?: boolean, show?: (row: any) => any}} Column
  * `num`: the column has numbers, which this function writes, and the first press sorts the largest first.
+ * `below`: on a phone, the cell has a line of its own under the rest of its row.
  */
 
 /** @param {{columns: Column[], rows: any[], id: (row: any) => string, sort?: string, order?: (by: string) => void, at?: string, caption: string}} props */
 export function Table({ columns, rows, id, sort, order, at, caption }) {
-  const look = (column) => [column.num && "num", column.wide && "wide"].filter(Boolean).join(" ");
+  const look = (column) => [column.num && "num", column.wide && "wide", column.below && "below"].filter(Boolean).join(" ");
   const head = (column) => {
     const down = sort === `-${column.key}`;
     const on = down || sort === column.key;

@@ -80,6 +80,21 @@ class PageTests(BrowserTestCase):
                 self.assertLessEqual(beyond, 0, f"{url_hash} is wider than the screen of {width} pixels")
             self.assertEqual(tab.wrong, [])
 
+    def test_the_buttons_of_job_summaries_on_a_phone(self) -> None:
+        """If this failed, a phone would hide the buttons of an error or a key, or squeeze its text beside them."""
+        tab = self.open_tab("three", "#/groups/mailers/jobs", width=375)
+        for caption, text in ("Jobs by error", "TimeoutError"), ("Jobs by key", "globex"):
+            row = tab.page.get_by_role("table", name=caption).get_by_role("row").filter(has_text=text)
+            link = row.get_by_role("link").bounding_box()
+            boxes = [button.bounding_box() for button in row.get_by_role("button").all()]
+            assert link is not None
+            self.assertGreaterEqual(len(boxes), 2, caption)
+            for box in boxes:
+                assert box is not None
+                self.assertLessEqual(box["x"] + box["width"], 375, caption)
+                self.assertGreaterEqual(box["y"], link["y"] + link["height"], caption)
+        self.assertEqual(tab.violations(), [])
+
     def test_keyboard(self) -> None:
         """If this fails, a user who has no mouse, or does not want one, cannot get to a record."""
         tab = self.open_tab("three")
