@@ -82,11 +82,13 @@ function describeSelection({ verb, selection: { jobs, error, key, state } }) {
 
 /**
  * The keys with the most jobs. Counting them reads the jobs, so a long count is repeated rarely.
- * @param {{group: any, path: string, filters: any, buttons: (verbs: string[], selection: object, state?: string) => any}} props
+ * @param {{group: any, path: string, filters: any, buttons: (verbs: string[], selection: object, state?: string) => any, onShown: () => void}} props
  */
-function Keys({ group, path, filters, buttons }) {
+function Keys({ group, path, filters, buttons, onShown }) {
   const { value, current } = usePolled(path, { ...filters, rows: 0, top_keys: TOP_KEYS }, 20);
-  if (!current || !value?.keys?.some((row) => row.key != null)) return null;
+  const isShown = current && value?.keys?.some((row) => row.key != null);
+  useEffect(() => void (isShown && onShown()), [isShown]);
+  if (!isShown) return null;
   const actions = (row) => row.key != null && buttons([...new Set(STATES.flatMap((one) => (row[one] ? verbsOf(group, one) : [])))], { key: row.key, error: filters.error }, filters.state);
   const number = (key, wide) => ({ key, name: key[0].toUpperCase() + key.slice(1), num: count, wide });
   return html`<${Sheet} title="By key" more="the keys with the most jobs in each state">${value.keys_incomplete && html`<p class="note warn" role="status">${value.keys_incomplete}</p>`}
@@ -126,7 +128,9 @@ export function Jobs({ group, writes }) {
   const [typed, setTyped] = useState(null);
   const [changes, setChanges] = useState(0);
   const list = useRef(null);
-  useEffect(() => void (wanted && list.current.scrollIntoView({ block: "start" })), [wanted]);
+  // The summaries above the list arrive after the filter has changed, and push the list down.
+  const revealList = () => void (wanted && list.current.scrollIntoView({ block: "start" }));
+  useEffect(revealList, [wanted, current]);
   const show = (query) => (setTyped(null), ask({ cursor: null, ...typed, ...query }, false));
   const search = (name, label, shown) => html`<input type="search" aria-label=${label} placeholder=${label} value=${(typed?.[name] ?? shown ?? "").replace(name === "error" ? /^~/ : "", "")}
     onInput=${(e) => (e.target.value ? setTyped({ ...typed, [name]: name === "error" ? inAnyCase(e.target.value) : e.target.value }) : show({ [name]: null }))} />`;
@@ -138,7 +142,7 @@ export function Jobs({ group, writes }) {
       { key: "error", name: "Last error", show: (row) => (row.filter ? html`<a class="text" title=${printable(row.error)} href=${to(["groups", group.group, "jobs"], { state: row.state, error: row.filter })}>${printable(row.filter.replace(/^=/, ""))}</a>` : "Other errors") },
       { key: "state", name: "State", show: (row) => row.state }, { key: "jobs", name: "Jobs", num: count },
       ...(writes ? [{ key: "actions", name: "Actions", below: true, show: (row) => row.filter && buttons(verbsOf(group, row.state), { error: row.filter }) }] : [])]} /></${Sheet}>`}
-    <${Keys} key=${changes} group=${group} path=${path} filters=${{ state, error: wanted, key }} buttons=${buttons} />
+    <${Keys} key=${changes} group=${group} path=${path} filters=${{ state, error: wanted, key }} buttons=${buttons} onShown=${revealList} />
     <${Sheet} title="Unfinished jobs"><form class="row" ref=${list} style="scroll-margin-top:120px" onSubmit=${(e) => (e.preventDefault(), show({}))}>
         <span class="views" role="group" aria-label="State">${["", ...STATES].filter((one) => one !== "running" || group.queue).map((one) => html`<button type="button" aria-pressed=${String(one === (state || ""))} onClick=${() => show({ state: one })}>${one ? `${one} ${one === "ready" && value?.counts.ready && !value.ready_is_exact ? "at most " : ""}${short(value?.counts[one])}` : "all"}</button>`)}</span>
         ${search("error", "Error contains", wanted)}${search("key", "Key", key)}
