@@ -60,12 +60,6 @@ def parse_bytes(data: bytes, keeps_digits: bool) -> Any:
     :param keeps_digits: return a `JsonNumber` in place of each float.
     """
     decoder = _EXACT_DECODER if keeps_digits else _PLAIN_DECODER
-    try:  # for a small record, detecting the encoding and skipping spaces take as long as parsing
-        value, end = decoder.raw_decode(text := data.decode())
-        if end == len(text) or not text[end:].strip(WHITESPACE):
-            return value
-    except ValueError:
-        pass
     return decoder.decode(data.decode(json.detect_encoding(data), "surrogatepass"))
 
 
