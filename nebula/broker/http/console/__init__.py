@@ -50,9 +50,9 @@ HEADERS = {
 """Sent with every file."""
 FOR_READERS = re.compile(rb"^ */\*.*?\*/|/\*\* @type .*?\*/ |(?:^ *|(?<=;) )// [^\n]*|^ +", re.MULTILINE | re.DOTALL)
 """The comments and the indentation of scripts and styles, which browsers do not get.
-Line breaks stay, so that errors name the right lines."""
-STYLE_PADDING = re.compile(rb"(?<=[;:{},]) |;? (?=[{}])")
-"""The spaces around a style sheet's punctuation, and its optional semicolons, which browsers do not get either."""
+Line breaks in scripts stay, so that errors name the right lines."""
+STYLE_PADDING = re.compile(rb"(?<=[;:{},])\s+|;?\s+(?=[{}])")
+"""The white space around a style sheet's punctuation, and its optional semicolons, which browsers do not get either."""
 
 
 def names() -> list[str]:
