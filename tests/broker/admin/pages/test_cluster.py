@@ -51,6 +51,7 @@ class ClusterTests(BrowserTestCase):
         main = tab.page.locator("main")
         main.get_by_text(NASTY).wait_for()
         tab.go(f"#/topics/{TOPIC}?value=order%3D7")
+        main.get_by_text(NASTY).wait_for(state="detached")  # the unfiltered records stay until the search responds
         main.get_by_text("<b>now</b>").click()
         main.get_by_text('"<b>now</b>"', exact=True).wait_for()
         self.assertEqual((main.get_by_text(NASTY).count(), main.locator("img, b:text('now')").count()), (0, 0))
