@@ -166,7 +166,7 @@ class FlappingLinkTests(HandoverCase):
         """If this failed, leaders and /readyz would follow each outage,
         and the third node would at moments be safe to stop."""
         with self.playing() as scene:
-            scene.inject(Fault("flapping_link", "n1", "n2", 5.0))
+            scene.inject(Fault("flapping_link", "n1", "n2", 7.0))
             controller = scene.members["n3"].node.replicas.groups[CONTROLLER]
             scene.wait("n3 leads", lambda: scene.leads(self.topic) == "n3" and controller.leads, 8.0, every=100)
             terms = scene.terms()
