@@ -37,10 +37,18 @@ def need(*packages: str) -> None:
             raise TablesMissing(f"the package {package} is not installed (to install it: {install_hint('tables')})")
 
 
+class _WithoutPandas:
+    """Makes numpy and pandas look uninstalled. pyarrow imports them if it can, which takes 0.3 s.
+    None in `sys.modules` would not do: pyarrow's compiled code takes that for the module."""
+
+    def find_spec(self, name: str, _path: object, _target: object = None, /) -> None:
+        if name in ("numpy", "pandas"):
+            raise ModuleNotFoundError(f"No module named {name!r}", name=name)
+
+
 def dedicate_process() -> None:
     """Tune a process that only makes tables, and runs no code of a user. Call this before importing pyarrow."""
     os.environ["ARROW_DEFAULT_MEMORY_POOL"] = "system"  # other pools reserve and clear far more memory than they use
-    for package in "numpy", "pandas":  # pyarrow imports them if they are installed, which takes 0.3 s
-        sys.modules.setdefault(package, None)  # type: ignore[arg-type]
+    sys.meta_path.insert(0, _WithoutPandas())
     gc.set_threshold(50_000)  # most objects come from imports, and are never garbage
     atexit.register(gc.freeze)

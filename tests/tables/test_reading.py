@@ -461,8 +461,9 @@ class ReadingTests(SynchronousTestCase):
         self.assertEqual((result.returncode, len(result.stdout.split()), result.stderr), (0, 2, ""))
 
     def test_the_command_imports_no_pandas(self) -> None:
-        """If this failed, each query would start 0.3 s later where pandas is installed."""
-        words = ["-X", "importtime", "-m", "nebula", "sql", "from orders", "-o", "csv", "-b", self.broker.bootstrap]
+        """If this failed, each query would start 0.3 s later where pandas is installed, or one that sorts fail."""
+        query = "from orders order by _offset"
+        words = ["-X", "importtime", "-m", "nebula", "sql", query, "-o", "csv", "-b", self.broker.bootstrap]
         result = subprocess.run([sys.executable, *words], capture_output=True, text=True, timeout=120, check=True)
         self.assertEqual(result.stdout.count("\n"), ORDERS + 1)
         self.assertIn("pyarrow.lib", result.stderr)
