@@ -1,4 +1,4 @@
-"""What the client prepares once for a class or a message type: it is reused, and changes no result."""
+"""Readers and writers that the client prepares once for a class or a message type."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, make_dataclass
