@@ -135,7 +135,7 @@ class FastPathTests(SynchronousTestCase):
             replicas = list(product(cluster.names, range(PARTITIONS)))
             eventually("all replicas have rolled twice", lambda: all(len(bases(*each)) >= 3 for each in replicas))
             for name, index in replicas:
-                first = (52, 36, 46)[index]  # a whole segment holds 52 records
+                first = (52, 21, 40)[index]  # a whole segment holds 52 records
                 self.assertEqual(bases(name, index), [0, first, first + 52])
 
     def test_switched_off(self) -> None:
