@@ -60,7 +60,8 @@ class SignalTests(SynchronousTestCase):
     def test_a_node(self) -> None:
         """If this failed, a node would not hand over when its terminal is closed,
         or its supervisor would take that for a crash."""
-        with ProcessCluster(1, forked=True) as cluster:
+        signal.signal(signal.SIGHUP, signal.SIG_DFL)  # the tests may run under nohup, which the node would inherit
+        with ProcessCluster(1, forked=False) as cluster:
             node = cluster.processes["n1"]
             node.send_signal(signal.SIGHUP)
             node.send_signal(signal.SIGTERM)
