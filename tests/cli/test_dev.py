@@ -25,6 +25,7 @@ class DevTests(SynchronousTestCase):
     def test_clients_and_pages(self) -> None:
         """If this failed, `nebula raft`, `doctor` and a look at metrics would find nobody beside a
         cluster for coding."""
+        self.addCleanup(signal.signal, signal.SIGHUP, signal.signal(signal.SIGHUP, signal.SIG_DFL))  # despite nohup
         dev = subprocess.Popen(
             [sys.executable, "-c", SCRIPT, "dev", "--nodes", "2", "--any-port"],
             stdout=subprocess.PIPE,
@@ -48,8 +49,6 @@ class DevTests(SynchronousTestCase):
             with urllib.request.urlopen(f"{page}/healthz", timeout=10) as answer:
                 self.assertEqual(answer.read(), b"alive\n")
         (directory,) = re.findall(r"data in (\S+) \(deleted", told)
-        dev.send_signal(
-            signal.SIGHUP
-        )  # a closed terminal; SIGINT is ignored below a shell that runs this in the background
+        dev.send_signal(signal.SIGHUP)  # a closed terminal; a shell's background jobs ignore SIGINT
         self.assertEqual(eventually("the end", lambda: dev.poll() is not None and (dev.returncode,)), (0,))
         self.assertFalse(os.path.exists(directory), "the data are left behind")
