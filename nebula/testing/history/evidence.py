@@ -104,7 +104,7 @@ class GroupReads:
     So the first commit may have come after retention, which spares nothing before it."""
     asked: int = -1
     """The highest offset that a member tried to commit. Retention may use it even if the member got no response.
-    It is also at least the log's start at the time of the first commit, if that is known."""
+    It is also at least the log's start after the retention checks that began before the first commit, if known."""
 
 
 @dataclass(slots=True)

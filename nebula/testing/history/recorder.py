@@ -302,11 +302,9 @@ class RecordedGroup:
         self._topic.part(partition).groups.append(reads)
         return _Progress(reads, got)
 
-    def saw_log_start(self, partition: int, start: int) -> None:
-        """Record where the log began when a commit was acknowledged. The first one cannot keep what was gone then."""
-        reads = self._of(partition).reads
-        if reads.late:
-            reads.asked = max(reads.asked, start)
+    def reads_of(self, partition: int) -> GroupReads:
+        """The group's reads of a partition since its last reset."""
+        return self._of(partition).reads
 
     def _note(self, member: str, partition: int, offset: int) -> None:
         if self._topic.ended:

@@ -105,6 +105,8 @@ class SimulatedCluster:
         self.timeline = Timeline(lambda _at, text: self.note(text), self.is_blamed, lambda: self.clock.now)
         self.users: list[Any] = []
         """All programs that ever used the cluster."""
+        self.watchers: list[Callable[[], bool]] = []
+        """Each is called after every event, until it returns True."""
         self.copies: tuple[int, ...] = (3,)
         """How many replicas a new topic may have."""
         self.end = float("inf")
@@ -275,6 +277,8 @@ class SimulatedCluster:
 
     def _count(self) -> None:
         self.events += 1
+        if self.watchers:
+            self.watchers = [watcher for watcher in self.watchers if not watcher()]
         if self.timeline.failed:
             self.fail(self.timeline.failed[0])
         if self.failure:

@@ -12,6 +12,7 @@ from nebula.broker.process.clock import pause
 from nebula.client.deferred import Client
 from nebula.errors.client import ClientError, DeliveryTimeout, OffsetOutOfRange
 from nebula.model import TopicPartition
+from nebula.testing.history.evidence import GroupReads
 from nebula.testing.history.recorder import RecordedReader as HistoryReader
 from nebula.testing.history.values import decode, encode
 from nebula.testing.storm.topics import OperatedTopic
@@ -187,9 +188,28 @@ class GroupReader(User):
                     await records.commit({(topic.name, partition): offset for partition, offset in got.items()})
                     for partition, offset in got.items():
                         group.committed(self.name, partition, offset)
-                        group.saw_log_start(partition, self._log_start(TopicPartition(topic.name, partition)))
+                        if (reads := group.reads_of(partition)).late:
+                            self._allow_earlier_deletions(reads, TopicPartition(topic.name, partition))
         finally:
             await records.close()
+
+    def _allow_earlier_deletions(self, reads: GroupReads, tp: TopicPartition) -> None:
+        """A first commit keeps no records from the retention checks that began before it, even if one still runs."""
+        leaders = [
+            (member, node, node.upkeep.retention._next)
+            for member in self.cluster.members.values()
+            if (node := member.node) is not None and tp in node.replicas.leading.values()
+        ]
+
+        def have_checks_ended() -> bool:
+            reads.asked = max(reads.asked, self._log_start(tp))
+            return not any(
+                member.node is node and node.upkeep.retention._running and node.upkeep.retention._next == next_check
+                for member, node, next_check in leaders
+            )
+
+        if not have_checks_ended():
+            self.cluster.watchers.append(have_checks_ended)
 
     def _log_start(self, tp: TopicPartition) -> int:
         """The furthest start that a replica has decided on. Reading `start_goal` would refresh the replica."""
