@@ -44,6 +44,12 @@ class LateCallTests(SynchronousTestCase):
                 late += world.late.counts
         self.assertLessEqual(len(never_late(late)), MAX_RARE_CALLS, never_late(late))
 
+    def test_first_commit_during_a_retention_check(self) -> None:
+        """If this failed, the soak would blame a check that had its responses before a group's first commit."""
+        world = LATE_CALLS["late calls"](700006)
+        world.run()
+        self.assertEqual(world.history.judge(), [])
+
 
 class LeaderTermTests(SynchronousTestCase):
     """A node's first write of a key arrives after its second, when the leadership has moved away and back."""
