@@ -12,8 +12,8 @@ from tests.support.simulator.kinds import WORLDS
 TIER = "full"
 
 SEEDS = 4
-MORE_SEEDS = {"tiers": (16,)}
-"""Seeds with a fault of the store that the others lack."""
+MORE_SEEDS = {"tiers": (16,), "queues in tiers": (700013,)}
+"""A seed with a fault of the store that the others lack, and one that deletes a log whose file thread sleeps."""
 
 
 class TierTests(SynchronousTestCase):

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NoReturn
 
+from nebula.broker.disk.commit import FileThread
 from nebula.broker.process.jobs import Job, JobCallback
 from tests.support.simulator.file_system import PowerLost
 from tests.support.simulator.threads import check_job
@@ -37,6 +38,8 @@ class SimulatedThread[W]:
         self._given: deque[W] = deque()
         self._finished: deque[W] = deque()
         self._busy = self._is_in_work = False
+        if isinstance(owner := getattr(run, "__self__", None), FileThread):
+            owner._lock.wait = self._lose_power  # a task that is withdrawn waits there for its running work
 
     def give(self, work: W) -> None:
         self._given.append(work)
@@ -58,10 +61,14 @@ class SimulatedThread[W]:
         self._is_in_work = False
         self._finished.append(work)
 
+    def _lose_power(self) -> NoReturn:
+        """Replace a wait for this thread, which sleeps further up this stack and so cannot end its work."""
+        self._process.machine.files.dark = True
+        raise PowerLost
+
     def stop(self) -> None:
-        if self._is_in_work:  # it sleeps further up this stack, so it cannot be joined; the power fails instead
-            self._process.machine.files.dark = True
-            raise PowerLost
+        if self._is_in_work:
+            self._lose_power()
         while self._given:
             self._do(self._given.popleft())
 
