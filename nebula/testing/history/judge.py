@@ -39,17 +39,30 @@ def doubled(case: Case) -> Iterator[Breach]:
                 yield Breach(record.offset, f"{record} is stored at offset {first_offset} and again at {record.offset}")
 
 
+def _divided_copy(case: Case) -> set[int]:
+    """The offsets of the rest of a batch that the log's start divides, and that its producer has stored again."""
+    last_offsets = {record.name: record.offset for record in case.log}
+    offsets: set[int] = set()
+    for record in case.log:
+        writer, is_next = case.writers.get(record.writer), record.offset == case.history.start + len(offsets)
+        if record.offset and is_next and writer and not writer.once and last_offsets[record.name] > record.offset:
+            offsets.add(record.offset)
+    return offsets
+
+
 def reordered(case: Case) -> Iterator[Breach]:
     """A producer's records are stored in the order in which it sent them. A second copy of one does not count.
 
     Compaction may have removed the first copy. So there the rule is for producers that store a record once.
+    If the log's start divides a batch's first copy, its second copy counts.
     """
     seen: set[Name] = set()
+    divided = _divided_copy(case)
     newest: dict[str, KnownRecord] = {}
     for record in case.log:
         writer = case.writers.get(record.writer)
         may_reorder = writer is not None and not (writer.ordered and (writer.once or not case.history.compacted))
-        if record.name in seen or may_reorder:
+        if record.name in seen or may_reorder or record.offset in divided:
             continue
         seen.add(record.name)
         before = newest.get(record.writer)

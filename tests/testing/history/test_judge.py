@@ -88,6 +88,10 @@ class JudgeTests(SynchronousTestCase):
             reordered           | told a1 a0
             well                | log a5 b0 a7 b1
             well                | log c1 c0 c1
+            well                | log @1 b1 b0 b1   | trimmed 1
+            well                | r1 a0             | log @1 b1 b0 b1 | trimmed 1
+            reordered           | log @1 b1 b0      | trimmed 1
+            reordered           | log b1 b0 b1
             well                | log - b1=k b0=k   | compacted
             reordered           | log - a1=k a0=k   | compacted
         """)
