@@ -2,10 +2,10 @@
 
     python -m tests.system.simulation.soak --first 100000 --seeds 2000 --jobs 2
 
-A world that fails is named with its kind and seed, and the others go on. The summary shows how many worlds reached each
-marked rare branch (`nebula/rare_branches.py`). The exit status is 1 if a world failed, if a run of all kinds never
-reached a mark, or if a run of all kinds with late calls never delivered one of the calls that change state late. Ctrl-C
-ends the run early, with the same summary.
+A world that fails or hangs is named with its kind and seed, and the others go on. The summary shows how many worlds
+reached each marked rare branch (`nebula/rare_branches.py`). The exit status is 1 if a world failed, if a run of all
+kinds never reached a mark, or if a run of all kinds with late calls never delivered one of the calls that change state
+late. Ctrl-C ends the run early, with the same summary.
 """
 
 from __future__ import annotations
@@ -14,11 +14,13 @@ import argparse
 import signal
 import sys
 import time
+import traceback
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress
 from multiprocessing import Pool
-from typing import NamedTuple
+from types import FrameType
+from typing import NamedTuple, NoReturn
 
 from nebula.rare_branches import REACHED
 from tests.support.simulator.cluster.late_calls import never_late
@@ -27,6 +29,8 @@ from tests.support.simulator.rare_marks import rare_marks
 
 WORLDS_PER_PROCESS = 50
 """A process keeps several megabytes of each world, so it is replaced after this many."""
+WORLD_TIMEOUT_S = 600.0
+"""Real seconds after which a world counts as hanging."""
 
 
 class Played(NamedTuple):
@@ -50,10 +54,20 @@ def play(task: tuple[str, int]) -> Played:
     kind, seed = task
     REACHED.clear()
     world, wrong = WORLDS[kind](seed), ""
+
+    def interrupt(_number: int, frame: FrameType | None) -> NoReturn:
+        """A Deferred may catch the exception, so the failure is recorded here, and the timer repeats."""
+        nonlocal wrong
+        wrong = wrong or "it hangs in\n" + "".join(traceback.format_stack(frame, limit=10))
+        raise TimeoutError
+
+    signal.signal(signal.SIGALRM, interrupt)
+    signal.setitimer(signal.ITIMER_REAL, WORLD_TIMEOUT_S, 1.0)
     try:
         world.run()
     except Exception as error:  # a check, or a bug anywhere below it
-        wrong = f"{type(error).__name__}: {error}"
+        wrong = wrong or f"{type(error).__name__}: {error}"
+    signal.setitimer(signal.ITIMER_REAL, 0)
     late = world.late.counts if kind in LATE_CALLS else Counter[str]()
     return Played(kind, seed, world.clock.now, getattr(world, "events", 0), wrong, frozenset(REACHED), late)
 

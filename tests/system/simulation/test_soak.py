@@ -1,13 +1,18 @@
-"""The soak's exit status depends on the rare branches that its worlds reach."""
+"""The soak's exit status depends on its worlds, and on the rare branches that they reach."""
 
 from __future__ import annotations
 
+import contextlib
+import signal
 import subprocess
 import sys
+import threading
+from types import SimpleNamespace
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.simulator.rare_marks import PACKAGE
+from tests.system.simulation import soak as soak_module
 
 TIER = "full"
 
@@ -40,3 +45,17 @@ class SoakTests(SynchronousTestCase):
         self.assertEqual(result.returncode, 1, result)
         self.assertIn(f"NOT REACHED: {COMPACTION} (nebula/storage/recovery.py:", result.stdout)
         self.assertIn("; 0 failed", result.stdout)
+
+    def test_a_world_that_hangs_fails(self) -> None:
+        """If this failed, a hanging world would go unreported, and occupy a process for the rest of the soak."""
+
+        def wait_forever():
+            with contextlib.suppress(Exception):  # as a Deferred does
+                threading.Event().wait()
+            threading.Event().wait()
+
+        world = SimpleNamespace(run=wait_forever, clock=SimpleNamespace(now=0.0))
+        self.addCleanup(signal.signal, signal.SIGALRM, signal.getsignal(signal.SIGALRM))
+        self.patch(soak_module, "WORLDS", {"stuck": lambda _seed: world})
+        self.patch(soak_module, "WORLD_TIMEOUT_S", 0.1)
+        self.assertRegex(soak_module.play(("stuck", 0)).wrong, r"(?s)^it hangs in.*wait_forever")
