@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import random
-from itertools import count
+from itertools import count, product
 
 from nebula.broker.admin.calls import transfer_leaderships
-from nebula.broker.kafka.calls import globalize_schema_settings
+from nebula.broker.kafka.calls import elect_preferred_leaders, globalize_schema_settings
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.client.core.connections.apis import ALTER_SHARE_OFFSETS
 from nebula.cluster.groups.records import TOPIC as OFFSETS_TOPIC
@@ -136,10 +136,11 @@ class LateWriteWorld(WithLateCalls, WholeWorld):
         follower.begin(self.writers.follow(follower))
 
     def ask_for_handover(self, victim: Member) -> bool:
-        """As the console does before it removes a node."""
+        """As the console does before it removes a node, or as ElectLeaders does."""
         other = self.rng.choice([name for name in self.members if name != victim.name])
-        calls = victim.node.calls
-        victim.machine.process.later(0.0, lambda: calls.ask(other, transfer_leaderships).addErrback(str))
+        calls, groups = victim.node.calls, list(victim.node.replicas.groups)
+        request = self.rng.choice([(transfer_leaderships,), (elect_preferred_leaders, groups)])
+        victim.machine.process.later(0.0, lambda: calls.ask(other, *request).addErrback(str))
         return True
 
     def judge(self) -> None:
@@ -186,15 +187,25 @@ class LateUpgradeScene(MirrorScene):
         return self.trace.hexdigest()
 
     def _transact(self) -> None:
-        self.do(self.admin.create_topic("ledger", 4, 3))
+        """Transactions write to more and more topics, so the nodes' permits lack some of their partitions."""
+        topics = "ledger", "fees", "refunds"
+        self.do(*(self.admin.create_topic(topic, 4, 3) for topic in topics))
         client = User(self, "bank", transactional_id="bank").client
 
-        async def commit():
+        async def commit(number):
             async with client.transaction():
-                for partition in range(4):
-                    await client.publish("ledger", None, "v", partition=partition)
+                for topic, partition in product(topics[: number + 1], range(4)):
+                    await client.publish(topic, None, str(number), partition=partition)
 
-        self.do(commit())
+        async def read(topic):
+            async with await client.consume(topic, until_end=True) as records:
+                return sorted([int(record.value) async for record in records])
+
+        self.do(*map(commit, range(len(topics))))
+        self.run_for(5.0)
+        for first, numbers in enumerate(self.do(*map(read, topics))):
+            if numbers != sorted([*range(first, len(topics))] * 4):
+                self.fail(f"{topics[first]} has the records of the transactions {numbers}")
 
     def _break_dormant_replica(self) -> None:
         topic = self.create("idle")
