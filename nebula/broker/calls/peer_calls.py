@@ -88,7 +88,10 @@ class PeerCalls:
         return self._send(node, call, call.name, params)
 
     def _ask_here[**P, R](self, call: PeerCall[P, R], args: tuple[Any, ...]) -> Deferred[R]:
-        return self._with_timeout(self._me, call, maybeDeferred(lambda: self._handler(call.name)[1](*args)))
+        """As on a peer, the handler runs to its end even if the caller cancels the call."""
+        outcome: Deferred[R] = Deferred()
+        maybeDeferred(lambda: self._handler(call.name)[1](*args)).chainDeferred(outcome)
+        return self._with_timeout(self._me, call, outcome)
 
     def _send[**P, R](self, node: NodeName, call: PeerCall[P, R], method: str, params: Any) -> Deferred[R]:
         send = self._transport.call if call.is_relayed else self._transport.call_directly
@@ -96,7 +99,7 @@ class PeerCalls:
         return self._with_timeout(node, call, outcome)
 
     def _with_timeout[**P, R](self, node: NodeName, call: PeerCall[P, R], outcome: Deferred[R]) -> Deferred[R]:
-        """Apply the call's timeout, without cancelling a handler on this node. The transport enforces `CALL_S`."""
+        """Apply the call's timeout. The transport enforces `CALL_S`."""
         if call.timeout_s >= CALL_S:
             return outcome
         limited: Deferred[R] = Deferred()

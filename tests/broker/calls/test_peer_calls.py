@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import Annotated
 
-from twisted.internet.defer import Deferred, fail
+from twisted.internet.defer import CancelledError, Deferred, fail
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -102,6 +102,20 @@ class PeerCallsTests(SynchronousTestCase):
             self.assertEqual(str(self.failureResultOf(call, CallTimedOut).value), f"{name} did not respond within 2 s")
             self.assertFalse(running.called)
             running.callback([])
+
+    def test_a_caller_cannot_cancel_a_handler_on_its_own_node(self) -> None:
+        """If this failed, a service that stops would interrupt a write, as it cannot do on any other node."""
+        running, steps = Deferred(), []
+
+        async def write(value):
+            steps.extend([value, await running])
+
+        append.serve(self.calls, write)
+        call = self.calls.ask("n1", append, "first")
+        call.cancel()
+        self.failureResultOf(call, CancelledError)
+        running.callback("second")
+        self.assertEqual(steps, ["first", "second"])
 
     def test_malformed_parameters_are_refused(self) -> None:
         """If this failed, a peer of another version would get the text of some TypeError."""
