@@ -180,6 +180,7 @@ class LateUpgradeScene(MirrorScene):
         with self.late.running(), self:
             self._remove_node()
             self._transact()
+            self._hand_over()
             self._break_dormant_replica()
             self._convert_settings()
             self._promote_mirror()
@@ -206,6 +207,15 @@ class LateUpgradeScene(MirrorScene):
         for first, numbers in enumerate(self.do(*map(read, topics))):
             if numbers != sorted([*range(first, len(topics))] * 4):
                 self.fail(f"{topics[first]} has the records of the transactions {numbers}")
+
+    def _hand_over(self) -> None:
+        """A node is asked to give up its leaderships, and another to return them."""
+        member = self.members["n1"]
+        calls, groups = member.node.calls, list(member.node.replicas.groups)
+        member.machine.process.later(0.0, lambda: calls.ask("n2", transfer_leaderships).addErrback(str))
+        member.machine.process.later(1.0, lambda: calls.ask("n3", elect_preferred_leaders, groups).addErrback(str))
+        self.run_for(2.0)
+        self.wait("the leaders have settled", lambda: not unsettled(self), every=10)
 
     def _break_dormant_replica(self) -> None:
         topic = self.create("idle")
