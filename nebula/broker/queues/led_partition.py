@@ -44,6 +44,12 @@ FATAL_ERRORS = RESET_OR_DELETED | {errors.FENCED_LEADER_EPOCH, errors.UNKNOWN_SE
 LATE_ACCEPT_S = 2.0
 """Seconds for which a new leader withholds the records of earlier terms from workers, so that they can accept the
 finished ones and reclaim the running ones. A worker notices the change, and reconnects, within a second."""
+STUCK_WRITE_S = 0.4
+"""Seconds after which a state write counts as stuck. A worker that waits for it cannot reclaim jobs on this node."""
+AFTER_STUCK_WRITE_S = 1.0
+"""Seconds for which records stay withheld after a stuck write of their group."""
+MAX_WITHHOLD_S = 10.0 + LATE_ACCEPT_S
+"""The longest time for which records are withheld. By then, a worker's default `request_timeout` has ended its wait."""
 
 
 OnStored = Callable[[int], None]
@@ -127,6 +133,8 @@ class LedSharePartition:
         """The callers that wait for the next write."""
         self._in_flight: StateWrite | None = None
         self._end_at_tick: Offset = 0
+        self._write_progress = 0, clock.seconds()
+        """The stored version, and the last tick that found it changed, or found nothing to write."""
         self._watching = False
         """Whether the replica reports its commits. Each report costs a return from the fast path."""
         self._load()
@@ -278,7 +286,8 @@ class LedSharePartition:
             is_inherited = volatile.state_id is None and state.serial > 0
             volatile.state_id, volatile.uncounted = (state.state_epoch, state.created_ms), UncountedDeliveries()
             volatile.earlier_end = self.replica.log.epoch_end(self.term - 1)[1] if is_inherited else 0
-            volatile.withheld_until = self._clock.seconds() + LATE_ACCEPT_S
+            volatile.withheld_since = self._clock.seconds()
+            volatile.withheld_until = volatile.withheld_since + LATE_ACCEPT_S
         return volatile
 
     def _clock_readings(self) -> tuple[float, int]:
@@ -483,12 +492,24 @@ class LedSharePartition:
         expired = machine.expire(now, self.settings)
         if self.queue.fair is not None:
             self.queue.fair.tick_partition(self)
+        self._withhold_during_stuck_writes(now)
         if 0 < self.volatile.withheld_until <= now:
             self.volatile.withheld_until, expired = 0.0, True
         # A changed config can also make the partition fetchable.
         if expired or deleted or (self.tp not in self.queue.ready and self.is_fetchable()):
             self.notify_available()
         self.store_changes()
+
+    def _withhold_during_stuck_writes(self, now: float) -> None:
+        """A session has one request at a time, so an unconfirmed acknowledgement delays reclaims in all partitions."""
+        volatile, (version, since) = self.volatile, self._write_progress
+        if not self._is_writing or version != self._stored_version:
+            self._write_progress = self._stored_version, now
+        elif now - since >= STUCK_WRITE_S:
+            self.queue.write_stuck_at = now
+        if volatile.withheld_until:
+            until = min(self.queue.write_stuck_at + AFTER_STUCK_WRITE_S, volatile.withheld_since + MAX_WITHHOLD_S)
+            volatile.withheld_until = max(volatile.withheld_until, until)
 
     def store_changes(self) -> None:
         """Begin to store the state if it has changed, unless a write is in flight."""

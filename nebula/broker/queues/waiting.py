@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
 from functools import partial
+from math import inf
 from typing import NamedTuple, Protocol
 
 from nebula.broker.process.clock import Clock
@@ -78,6 +79,8 @@ class ShareQueue:
         """The limiter, while the group has limits on the jobs of all keys together."""
         self.fair: FairQueue | None = None
         """The state of the keys' turns, while the group has them."""
+        self.write_stuck_at = -inf
+        """When a state write of some partition was last found to be stuck."""
         self._is_withheld = False
         self._offers: dict[QueuedPartition, Iterator[WaitingFetch] | None] = {}
         """The changed partitions, each with the fetches that it has yet to be offered to; None before the first."""

@@ -34,6 +34,7 @@ class VolatileState:
     uncounted: UncountedDeliveries = field(default_factory=UncountedDeliveries)
     earlier_end: Offset = 0
     """The end of the records that an earlier leader may have delivered."""
+    withheld_since: float = 0.0
     withheld_until: float = 0.0
-    """The time until which the records before `earlier_end` are withheld from workers."""
+    """The times between which the records before `earlier_end` are withheld from workers."""
     last_used_at: float = 0.0

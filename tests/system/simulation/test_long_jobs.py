@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.queues.led_partition import LATE_ACCEPT_S
+from nebula.broker.queues.led_partition import LATE_ACCEPT_S, MAX_WITHHOLD_S
+from nebula.broker.queues.states import ShareStates
 from nebula.client import GiveUp
+from nebula.model import TopicPartition
 from nebula.wire.queue_restrictions import MAX_RUNNING
 from tests.support.simulator.cluster.job_limits import most_running
 from tests.support.simulator.cluster.jobs import CeleryWorker
@@ -105,6 +108,41 @@ class ThreeNodeTests(LongJobCase):
         self.cluster.clock.later(1.2, lambda: LongJobWorker(self.cluster, 2, (QUEUE,)))
         self.cluster.isolate_leader(6.0)
         self.assertEqual(self.cluster.second_starts(), [])
+
+
+class StuckWriteTests(SynchronousTestCase):
+    """A running job's partition moves to a node at which its worker waits for an acknowledgement to be stored."""
+
+    def setUp(self):
+        is_stuck, write = False, ShareStates.write
+        self.patch(ShareStates, "write", lambda *arguments: Deferred() if is_stuck else write(*arguments))
+        self.cluster = cluster = LongJobCluster()
+        cluster.partitions = (2,)
+        self.enterContext(cluster.running())
+        moving, staying = cluster.leader(QUEUE, 0), cluster.leader(QUEUE, 1)
+        cluster.do(cluster.admin.publish(QUEUE, "long-0", "600.0", partition=0))
+        cluster.do(cluster.admin.publish(QUEUE, "long-1", "3.0", partition=1))
+        self.busy = LongJobWorker(cluster, 2, (QUEUE,))
+        cluster.wait("the jobs run", lambda: len(cluster.runs) == 2)
+        LongJobWorker(cluster, 2, (QUEUE,))
+        cluster.run_for(2.0)
+        is_stuck = True
+        cluster.wait("the short job has ended", cluster.finished)
+        cluster.run_for(0.2)
+        replicas = sorted((1, 2, 3), key=lambda number: f"n{number}" != staying.raft.me.node)
+        cluster.do(cluster.admin.move_replicas({TopicPartition(QUEUE, 0): replicas}))
+        cluster.wait("the leader has moved", lambda: cluster.leader(QUEUE, 0) not in (None, moving))
+
+    def test_the_leader_waits_for_the_worker(self):
+        """If this failed, a slow write of one partition's state would repeat the running jobs of another."""
+        self.cluster.run_for(MAX_WITHHOLD_S + 2.0)
+        self.assertEqual(self.cluster.second_starts(), [])
+
+    def test_the_wait_has_a_limit(self):
+        """If this failed, a slow disk could keep a partition's older jobs from all workers."""
+        self.busy.exit("killed")
+        self.cluster.run_for(MAX_WITHHOLD_S + 2.0)
+        self.assertEqual(self.cluster.second_starts(), ["long-0"])
 
 
 @in_tier("full")
