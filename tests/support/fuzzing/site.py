@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from twisted.internet.address import IPv4Address
-from twisted.internet.defer import succeed
 from twisted.internet.error import ConnectionDone
 from twisted.internet.testing import MemoryReactorClock
 from twisted.python.failure import Failure
 
 from nebula.broker.http.server import IDLE_S, HttpServer
+from tests.broker.http.test_api import FakeConsole
 from tests.broker.http.test_server import FakeNode, Socket
 from tests.support.fuzzing.inputs import Parser
 from tests.support.fuzzing.served import Surprises
@@ -17,6 +17,8 @@ ASKED = [
     b"GET /healthz HTTP/1.1\r\nHost: localhost:8001\r\n\r\n",
     b"GET /metrics?a=1&b=%41 HTTP/1.1\r\nHost: [::1]:8001\r\nAuthorization: Basic YWxpY2U6c2VjcmV0\r\n\r\n",
     b"GET /events?kind=election HTTP/1.1\r\nHost: n1\r\nLast-Event-ID: 7\r\nAuthorization: Bearer x.y.z\r\n\r\n",
+    b"GET /api/groups/a%2Fb?q=x HTTP/1.1\r\nHost: n1\r\n\r\n",
+    b"GET /api/records?topic=t HTTP/1.1\r\nHost: n1\r\n\r\n",
     b"POST /api/topics HTTP/1.1\r\nHost: n1\r\nContent-Type: multipart/form-data; boundary=b\r\nContent-Length: 7\r\n"
     b"\r\n--b\r\n\r\n",
     b"POST / HTTP/1.1\r\nHost: n1\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n",
@@ -34,7 +36,7 @@ class Site:
             FakeNode(),
             lambda site: self._clock.listenTCP(0, site),
             self._clock,
-            lambda call, *args: succeed(call(*args)),
+            console=FakeConsole,
             has_tls=lambda: self._has_tls,
         )
 
