@@ -201,6 +201,11 @@ class KafkaMirrorTests(SynchronousTestCase):
             old.publish_many("accounts", [("a", "1"), ("b", "2"), ("a", None)])
             for value in ("committed", "aborted"):
                 transact(writer, "bills", value)
+            if number:  # records that are deleted before the mirror has copied them would block the promotion
+                eventually(
+                    "the orders are copied",
+                    lambda: "orders" in new.topics() and new.offsets("orders") == old.offsets("orders"),
+                )
             old.delete_records("orders", 0, 2 + number)
             old.reset_group("billing", "orders", 5 + number)
             if "status" in command:
