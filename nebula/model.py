@@ -40,6 +40,13 @@ class Position(NamedTuple):
 START = Position(0, 0)
 
 
+class NodeRun(NamedTuple):
+    """A node between a start and the next stop."""
+
+    node: NodeName
+    run: str
+
+
 class Voter(NamedTuple):
     """A member of a Raft group: a name and the incarnation of its disk (durability rule 5)."""
 

@@ -13,7 +13,7 @@ from nebula.broker.calls.errors import CallTimedOut, PeerGone, UnknownPeerCall, 
 from nebula.broker.calls.transport_calls import call_in_term
 from nebula.broker.process.clock import Clock
 from nebula.levels import Level
-from nebula.model import GroupID, NodeName, Term
+from nebula.model import GroupID, NodeName, NodeRun, Term
 
 
 class CallTransport(Protocol):
@@ -27,6 +27,9 @@ class CallTransport(Protocol):
 
     def level_for_calls(self, name: NodeName) -> Level:
         """A feature level that is supported by the process that a call to `name` would reach now; 0 if none."""
+
+    def run_of(self, name: NodeName) -> str:
+        """The ID of that process; empty if none."""
 
 
 class PeerCalls:
@@ -62,6 +65,10 @@ class PeerCalls:
     def is_served_by(self, node: NodeName, call: PeerCall[Any, Any]) -> bool:
         """Whether the release of a node is known to serve a call. It is not while no link leads to the node."""
         return node == self._me or self._transport.level_for_calls(node) >= call.since
+
+    def process_of(self, node: NodeName) -> NodeRun:
+        """The process that runs a node now, as far as this one knows."""
+        return NodeRun(node, "" if node == self._me else self._transport.run_of(node))
 
     def ask[**P, R](self, node: NodeName, call: PeerCall[P, R], /, *args: P.args, **_none: P.kwargs) -> Deferred[R]:
         """Call a node, which may be this one.

@@ -375,6 +375,13 @@ class Peers:
         control = self._control(name)
         return OLDEST if name in self.relays else control.level if control is not None else 0
 
+    def run_of(self, name: NodeName) -> str:
+        """The ID of the process that a call to `name` would reach now; empty if none."""
+        if name in self.relays:
+            return self.relays[name].receiver.run
+        control = self._control(name)
+        return ProcessStamp.of(control.remote).run if control is not None and control.remote is not None else ""
+
     def _control(self, name: NodeName) -> PeerProtocol | None:
         return self._links[name][0].protocol_now if name in self._links else None
 

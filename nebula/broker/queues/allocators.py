@@ -15,7 +15,7 @@ from nebula.broker.queues.states import ShareStates, ShareStateShard
 from nebula.cluster.shares import ShareRefused
 from nebula.cluster.shares.allocation import LimitAllocator, LimitDemand, LimitGrant
 from nebula.cluster.shares.tenant_allocation import TenantAllocator, TenantCounts, TenantDemand
-from nebula.model import NebulaError, NodeName
+from nebula.model import NebulaError, NodeName, NodeRun
 from nebula.wire import errors
 from nebula.wire.queue_restrictions import QueueRestrictions
 
@@ -55,7 +55,7 @@ class ShareAllocators:
         """:raises ShareRefused: the group's allocator is not on this node."""
         own, now = self._of(group), self._now()
         own.limits = own.limits or LimitAllocator(now, own.shard.taken_over_at)
-        grant, outdated = own.limits.allocate(node, demand, self._limits(group), now)
+        grant, outdated = own.limits.allocate(self._calls.process_of(node), demand, self._limits(group), now)
         self._request_reports(group, outdated)
         return grant
 
@@ -66,7 +66,7 @@ class ShareAllocators:
             raise ShareRefused(errors.COORDINATOR_LOAD_IN_PROGRESS)
         own, now = self._of(group), self._now()
         own.tenants = own.tenants or TenantAllocator(now, own.shard.taken_over_at)
-        granted, outdated = own.tenants.allocate(node, demand, limit, now)
+        granted, outdated = own.tenants.allocate(self._calls.process_of(node), demand, limit, now)
         self._request_reports(group, outdated)
         return granted
 
@@ -76,8 +76,8 @@ class ShareAllocators:
             self._allocators[group] = GroupAllocators(shard)
         return self._allocators[group]
 
-    def _request_reports(self, group: str, nodes: list[NodeName]) -> None:
-        for name in nodes:  # a node that misses this reports at its next tick
+    def _request_reports(self, group: str, nodes: list[NodeRun]) -> None:
+        for name, _run in nodes:  # a node that misses this reports at its next tick
             self._calls.ask(name, request_queue_demand, group).addErrback(lambda failure: failure.trap(NebulaError))
 
     def drop_unused(self) -> None:

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from math import inf
 from typing import NamedTuple, Protocol
 
-from nebula.model import NodeName
+from nebula.model import NodeRun
 from nebula.wire.queue_restrictions import QueueRestrictions
 
 FILL_RATIO = 0.95
@@ -88,8 +88,8 @@ class Allocator[ReportingNodeT: ReportingNode]:
 
     def __init__(self, now: float, grace_until: float, silence_s: float) -> None:
         """:param silence_s: the seconds after its latest report at which a node is forgotten."""
-        self._nodes: dict[NodeName, ReportingNodeT] = {}
-        """The nodes that hold or want anything."""
+        self._nodes: dict[NodeRun, ReportingNodeT] = {}
+        """The nodes that hold or want anything. One that has restarted is new, and its earlier process is silent."""
         self._grace_until, self._silence_s = max(now + GRACE_S, grace_until), silence_s
 
     def _forget_silent(self, now: float) -> None:
@@ -97,7 +97,7 @@ class Allocator[ReportingNodeT: ReportingNode]:
             self._forget(name)
             self._grace_until = max(self._grace_until, now + GRACE_S)  # this node itself may have stalled
 
-    def _forget(self, node: NodeName) -> None:
+    def _forget(self, node: NodeRun) -> None:
         del self._nodes[node]
 
 
@@ -107,15 +107,15 @@ class LimitAllocator(Allocator[NodeAllocation]):
     def __init__(self, now: float, taken_over_at: float = -inf) -> None:
         """`taken_over_at` is when this node replaced another one that may have had the queue's allocator."""
         super().__init__(now, taken_over_at + TAKEOVER_S, SILENCE_S)
-        self._turn: tuple[NodeName, float] | None = None
+        self._turn: tuple[NodeRun, float] | None = None
         """The node whose turn has begun, and when it ends."""
         self._tokens, self._filled_at = 1.0, now
-        self._token_queue: dict[NodeName, None] = {}
+        self._token_queue: dict[NodeRun, None] = {}
         self._shortage_until = now
 
     def allocate(
-        self, node: NodeName, demand: LimitDemand, limits: QueueRestrictions, now: float
-    ) -> tuple[LimitGrant, list[NodeName]]:
+        self, node: NodeRun, demand: LimitDemand, limits: QueueRestrictions, now: float
+    ) -> tuple[LimitGrant, list[NodeRun]]:
         """Handle a report. Returns the grant, and the other nodes whose slots would change if they reported now."""
         self._forget_silent(now)
         own = self._nodes[node] = NodeAllocation(demand.held_slots, demand.wanted_slots, now)
@@ -138,13 +138,13 @@ class LimitAllocator(Allocator[NodeAllocation]):
                 outdated.append(name)
         return LimitGrant(*own.told, tokens, now < self._shortage_until, wait_s), outdated
 
-    def _forget(self, node: NodeName) -> None:
+    def _forget(self, node: NodeRun) -> None:
         super()._forget(node)
         self._token_queue.pop(node, None)
         if self._turn is not None and self._turn[0] == node:
             self._turn = None
 
-    def _fair_shares(self, limit: int, now: float) -> dict[NodeName, int]:
+    def _fair_shares(self, limit: int, now: float) -> dict[NodeRun, int]:
         """The slots that each node should have (rule 3)."""
         if self._turn is not None and now >= self._turn[1]:
             self._nodes[self._turn[0]], self._turn = self._nodes.pop(self._turn[0]), None
@@ -161,7 +161,7 @@ class LimitAllocator(Allocator[NodeAllocation]):
         free = limit - sum(each.held_slots for each in self._nodes.values() if each is not node)
         return max(0, min(share, free, node.held_slots if now < self._grace_until else limit))
 
-    def _take_tokens(self, node: NodeName, demand: LimitDemand, limit: float | None, now: float) -> tuple[int, float]:
+    def _take_tokens(self, node: NodeRun, demand: LimitDemand, limit: float | None, now: float) -> tuple[int, float]:
         """The tokens for a node, or else the seconds until there should be some (rule 1)."""
         if limit is None or not demand.wants_tokens:
             self._token_queue.pop(node, None)

@@ -22,7 +22,7 @@ from typing import NamedTuple
 
 from nebula.cluster.shares.allocation import GRACE_S, Allocator
 from nebula.cluster.shares.tenants import Tenant
-from nebula.model import NodeName
+from nebula.model import NodeRun
 
 HANDOVER_S = 5.0
 """Seconds in which a partition gets a new leader, and workers reclaim their running jobs there (rule 3)."""
@@ -58,8 +58,8 @@ class TenantAllocator(Allocator[NodeTickets]):
         self._next_place = count().__next__
 
     def allocate(
-        self, node: NodeName, demand: TenantDemand, limit: int, now: float
-    ) -> tuple[TenantCounts, list[NodeName]]:
+        self, node: NodeRun, demand: TenantDemand, limit: int, now: float
+    ) -> tuple[TenantCounts, list[NodeRun]]:
         """Handle a report. Returns the new tickets, and the other nodes that would get some if they reported now.
 
         A tenant is listed with 0 tickets if other nodes have them, or wait for them.

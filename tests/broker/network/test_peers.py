@@ -385,6 +385,12 @@ class PeersTests(SynchronousTestCase):
         self.assertIn(NUMBERED_CALL.encode(), control.protocol_now.transport.value())
         self.assertEqual(self.peers.level_for_calls("n2"), OLDEST)
 
+    def test_the_process_of_a_peer_is_known_from_its_hello(self):
+        """If this failed, a queue's limits would take a restarted node for its earlier process."""
+        self.assertEqual(self.peers.run_of("n2"), "")
+        self.greeted_links(run="second")
+        self.assertEqual(self.peers.run_of("n2"), "second")
+
     def test_calls_without_a_connection_fail(self):
         """If this failed, a call that was never sent would count as done, or wait for its timeout."""
         self.peers.know("n2", "127.0.0.2", 6002)

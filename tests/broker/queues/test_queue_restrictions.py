@@ -1,8 +1,10 @@
 """Pauses and limits of a share group on one node, as any client of Kafka's protocol meets them."""
 
-from nebula.cluster.shares.allocation import LimitAllocator
+from nebula.broker.coordinators.calls import allocate_queue_limits, allocate_tenant_tickets
+from nebula.cluster.shares.allocation import LimitAllocator, LimitDemand
+from nebula.cluster.shares.tenant_allocation import TenantDemand
 from nebula.wire import errors
-from nebula.wire.queue_restrictions import IS_PAUSED, MAX_RATE, MAX_RUNNING, PAUSED, PAUSED_UNTIL
+from nebula.wire.queue_restrictions import IS_PAUSED, MAX_RATE, MAX_RUNNING, MAX_RUNNING_PER_KEY, PAUSED, PAUSED_UNTIL
 from tests.broker.queues.share_group_case import ShareGroupTestCase
 
 TIER = "quick"
@@ -87,6 +89,32 @@ class RestrictionTests(ShareGroupTestCase):
         self.assertEqual(self.got(self.successResultOf(other)), [("c", 1)])
         self.edit(MAX_RUNNING, None, DELETE)
         self.assertEqual(len(self.got(self.fetch("m", 3))), 7)
+
+    def report(self, call, demand, run):
+        """The grant for a process of n2."""
+        self.node.run_of = lambda _name: run
+        return self.successResultOf(self.node.peer_calls.ask(self.node.cluster.me.node, call, "g", "n2", demand))
+
+    def test_the_slots_of_a_restarted_node_stay_taken(self):
+        """If this failed, jobs that run on through a restart would not count until their workers reclaim them."""
+        self.config(MAX_RUNNING, "3")
+        for _ in range(4):
+            self.report(allocate_queue_limits, LimitDemand(2, 2), "first")
+            self.wait(0.5)
+        self.report(allocate_queue_limits, LimitDemand(), "second")
+        self.assertEqual(self.report(allocate_queue_limits, LimitDemand(0, 2), "second").slots, 0)
+        for _ in range(10):
+            self.wait(0.5)
+            grant = self.report(allocate_queue_limits, LimitDemand(0, 2), "second")
+        self.assertEqual(grant.slots, 2)
+
+    def test_the_tickets_of_a_restarted_node_stay_taken(self):
+        """If this failed, the same would hold for the limit per key."""
+        self.config(MAX_RUNNING_PER_KEY, "2")
+        for _ in range(12):
+            self.report(allocate_tenant_tickets, TenantDemand([(7, 1)], [], True), "first")
+            self.wait(0.5)
+        self.assertEqual(self.report(allocate_tenant_tickets, TenantDemand([], [(7, 2)], True), "second"), [(7, 1)])
 
     def test_reports_end_with_the_backlog(self):
         """If this failed, a node would call the allocator without a pause once a full queue has become empty."""

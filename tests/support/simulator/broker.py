@@ -204,6 +204,9 @@ class ManualBroker(ManualHost):
     def is_stable(self, name: NodeName, _seconds: float) -> bool:
         return name in self.others
 
+    def run_of(self, _name: NodeName) -> str:
+        return ""
+
     def level_for_calls(self, _name: NodeName) -> Level:
         return NEWEST
 

@@ -17,5 +17,5 @@ def calls_through(
     send: Callable[[str, str, Any], Deferred[Any]], me: str = "n1", clock: Any = None, level: int = NEWEST
 ) -> PeerCalls:
     """The calls of the node `me`. `send` gets the receiver, the name and the parameters of each one to another node."""
-    transport = SimpleNamespace(call=send, call_directly=send, level_for_calls=lambda _name: level)
+    transport = SimpleNamespace(call=send, call_directly=send, level_for_calls=lambda _name: level, run_of=str)
     return PeerCalls(me, transport, clock or Clock())
