@@ -86,7 +86,8 @@ def scrape(url: str) -> Scrape:
             text = response.read().decode()
     except OSError, HTTPException:
         return Scrape(at, time.monotonic() - began, None)
-    seconds, backlogs = time.monotonic() - began, dict[str, float]()
+    seconds = time.monotonic() - began
+    backlogs = {"nebula_partitions_without_leader": 0.0}  # a topic has no series while its partitions have leaders
     for metric, work, value in BACKLOG_SERIES.findall(text):
         name = f"{metric}: {work}" if work else metric
         backlogs[name] = max(backlogs.get(name, 0.0), float(value))

@@ -41,6 +41,14 @@ class GrownTests(SynchronousTestCase):
         ):
             self.assertGreater(grown[heading], 0, heading)
 
+    def test_a_scrape_counts_the_partitions_without_a_leader(self) -> None:
+        """If this failed, a phase in which all partitions have leaders would have no figure instead of 0."""
+        metric, page = "nebula_partitions_without_leader", Path(self.mktemp()).resolve()
+        program = f"from peers.grown.monitors import scrape; print(scrape({page.as_uri()!r}).backlogs[{metric!r}])"
+        for text, expected in (("nebula_ready 1\n", 0), (f'{metric}{{topic="orders"}} 4\n', 4)):
+            page.write_text(text)
+            self.assertEqual(float(subprocess.check_output([sys.executable, "-c", program], cwd=BENCHMARKS)), expected)
+
     def test_bad_options_are_refused_before_measuring(self) -> None:
         """If this failed, a mistyped option would give a traceback after minutes."""
         for options, reason in (
