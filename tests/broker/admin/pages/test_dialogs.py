@@ -49,14 +49,33 @@ class DialogTests(BrowserTestCase):
     def wait_until_closed(self):
         self.page.locator("dialog").wait_for(state="detached")
 
+    def hold_actions(self, containing):
+        """Return a list that collects the requests with a text. Call this early: interception begins with a delay."""
+        held = []
+        self.page.route(
+            "**/api/actions/*",
+            lambda route: held.append(route) if containing in route.request.post_data else route.continue_(),
+        )
+        return held
+
+    def set_hidden(self, hidden):
+        """A hidden page gets no updates."""
+        script = """value => {
+            Object.defineProperty(document, "hidden", {value, configurable: true});
+            document.dispatchEvent(new Event("visibilitychange"));
+        }"""
+        self.page.evaluate(script, hidden)
+
     def test_a_topic_that_is_replaced_during_its_deletion(self):
         """If this failed, an open dialog would turn to a new topic of the same name, and delete that."""
         self.client.create_topic("replaced", 1)
         self.tab.go("#/topics/replaced/settings")
         self.tab.press("Delete this topic")
         self.tab.wait_for("would be deleted")
+        self.set_hidden(True)  # an update without the topic would close the dialog
         self.client.delete_topic("replaced")
         self.client.create_topic("replaced", 1, configs={"max.message.bytes": "54321"})
+        self.set_hidden(False)
         self.page.get_by_text("override").wait_for(state="attached")
         self.tab.press("Delete all its records")
         self.tab.wait_for("it was deleted and created again")
@@ -101,11 +120,10 @@ class DialogTests(BrowserTestCase):
     def test_enter_before_a_preview_that_warns(self):
         """If this failed, Enter would delete records before their warning is shown, or seem to do nothing."""
         self.client.publish("hasty", None, "v")
+        held = self.hold_actions('"compact"')
         self.tab.go("#/topics/hasty/settings")
         self.tab.press("cleanup.policy")
         self.tab.wait_for("would be changed")
-        held = []
-        self.page.route("**/api/actions/*", lambda route: held.append(route))
         self.page.get_by_label("Value").fill("compact")
         self.tab.wait_for("Checking…")
         self.keys.press("Enter")
@@ -116,11 +134,10 @@ class DialogTests(BrowserTestCase):
 
     def test_a_long_action(self):
         """If this failed, a dialog would seem to hang while its action runs."""
+        held = self.hold_actions('"plan"')
         self.tab.go("#/topics?create=1")
         self.page.get_by_label("Name", exact=True).fill("slow")
         self.tab.wait_for("slow would be created")
-        held = []
-        self.page.route("**/api/actions/*", lambda route: held.append(route))
         self.keys.press("Enter")
         self.page.get_by_role("progressbar", name="Working…").wait_for()
         self.assertRegex(self.page.locator("dialog").inner_text(), r"Working…\s+\d+ s")
