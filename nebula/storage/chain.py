@@ -203,21 +203,24 @@ class Chain:
             del self.cursors[next(iter(self.cursors))]
         self.cursors[what, key] = base, at, position
 
-    def continue_read(self, position: Position, max_bytes: int, size: int) -> tuple[memoryview, Offset] | None:
-        """Verified batches of the position's term, if a read by offset has ended there in the last
-        segment; and their end.
+    def continue_read(self, offset: Offset, max_bytes: int, last_size: int) -> tuple[memoryview, Offset] | None:
+        """Verified batches of one term and one segment, if a read has ended at `offset`; and their end.
 
-        :param size: the size of that segment, which the fast path may have increased.
+        :param last_size: the size of the last segment, which the fast path may have increased.
         """
-        cursor = self.cursors.get(("offset", position.offset))
-        if cursor is None or cursor[0] != self.rows[-1].base or cursor[2] != position or size <= cursor[1]:
+        number, cursor = self.at_offset(offset), self.cursors.get(("offset", offset))
+        if cursor is None:
             return None
-        data = self.active.file.pread(min(max_bytes, size - cursor[1]), cursor[1])
-        intact, offset, term = verify(data, position.offset, position.term)
+        segment, (base, at, position) = self.rows[number], cursor
+        size = last_size if segment is self.rows[-1] else segment.size
+        if base != segment.base or size <= at:
+            return None
+        data = self.view(number).file.pread(min(max_bytes, size - at), at)
+        intact, end, term = verify(data, offset, position.term)
         if not intact or term != position.term:
             return None
-        self.remember("offset", offset, cursor[0], cursor[1] + intact, Position(term, offset))
-        return memoryview(data)[:intact], offset
+        self.remember("offset", end, base, at + intact, Position(term, end))
+        return memoryview(data)[:intact], end
 
     # ── writing ─────────────────────────────────────────────────────────────────────────────────────────────────────
 

@@ -158,11 +158,9 @@ class CompactionTests(SynchronousTestCase):
         self.log.read_records_at(3, 1, 4)
         write(self.log, entry := data(position))
         read, whole = self.log.chain.continue_read, self.log.rows()[-1].size
-        self.assertEqual(
-            [read(position, 999, each) for each in (size, whole - 1, whole)], [None, None, (entry.data, 5)]
-        )
+        self.assertEqual([read(4, 999, each) for each in (size, whole - 1, whole)], [None, None, (entry.data, 5)])
         self.disk.damage(self.disk.files()[-1], whole - 1)
-        self.assertIsNone(read(position, 999, whole))
+        self.assertIsNone(read(4, 999, whole))
 
     def test_retention_reads_each_batch_once_and_no_corrupt_marker(self):
         """If this failed, retention would repeat a producer's batch, or guess the outcome of a transaction."""

@@ -90,7 +90,7 @@ class ColdReads:
     """Loads one log's old records for the readers that try again when they are woken: its queues and followers.
     It also makes a queue's large batch wait while the memory for responses is used up."""
 
-    __slots__ = ("_is_busy", "_loaded", "_log", "_read_ahead", "_responses", "_waits_for_memory", "_wake")
+    __slots__ = ("_is_busy", "_loaded", "_log", "_read_ahead", "_refresh", "_responses", "_waits_for_memory", "_wake")
 
     def __init__(
         self,
@@ -98,11 +98,13 @@ class ColdReads:
         read_ahead: ReadAhead | None,
         responses: Callable[[], MemoryBudget | None],
         wake: Callable[[], None],
+        refresh: Callable[[], None],
     ) -> None:
+        """:param refresh: adds the fast path's progress to the log."""
         self._responses, self._waits_for_memory = responses, False
         self._log = log
         self._read_ahead = read_ahead
-        self._wake = wake
+        self._wake, self._refresh = wake, refresh
         self._is_busy = False
         self._loaded: ColdRange | None = None
         """The latest load. Its reader proceeds even if the bytes are still not cached."""
@@ -119,6 +121,7 @@ class ColdReads:
 
     def _is_large(self, offset: Offset) -> bool:
         """Whether the batch with this offset is large. The tier's cache has its own limit."""
+        self._refresh()
         is_local = offset >= self._log.start().offset
         return is_local and next((each.size > LARGE_BATCH_BYTES for each in self._log.headers_from(offset)), False)
 

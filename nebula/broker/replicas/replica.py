@@ -140,7 +140,9 @@ class Replica(ReplicaState):
         From then on Raft alone decides about elections."""
         self.corruption = CorruptionReports(name, log, self._stop, self._report_unrepairable)
         self.read_failed = self.corruption.found
-        self.cold_reads = ColdReads(log, drain.read_ahead, lambda: drain.response_memory, self._records_loaded)
+        self.cold_reads = ColdReads(
+            log, drain.read_ahead, lambda: drain.response_memory, self._records_loaded, self.refresh
+        )
         pacer = drain.catch_up if tp is not None else None
         self._catch_up = CatchUpReads(pacer, self.cold_reads) if pacer is not None else None
         self.caching = False

@@ -287,14 +287,13 @@ class ReplicaState:
         return self.high_watermark if peeked is None else max(peeked[0], self._raft.commit.offset)
 
     def continue_read(self, offset: Offset, max_bytes: int) -> tuple[memoryview, Offset] | None:
-        """For a leader: batches of its term from where a read of the active segment has ended, and their end;
-        None if none has.
+        """For a leader: batches from where a read has ended, and their end; None if none has.
 
         This needs no refresh. The last batches may not be committed yet. :raises OSError: they cannot be read.
         """
         peeked = self._peek()
         size = self.log.chain.rows[-1].size if peeked is None else peeked[1]
-        return self._log.chain.continue_read(Position(self.term, offset), max_bytes, size)
+        return self._log.chain.continue_read(offset, max_bytes, size)
 
     # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────────────
     # All of these raise CorruptLog, OSError or NotLocal if the records cannot be read. Pass the error to `read_failed`.

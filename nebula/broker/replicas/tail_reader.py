@@ -1,6 +1,6 @@
 """Reads a leader's log in order, for a reader that takes a few records at a time.
 
-It reads ahead, and needs no refresh of the replica while it continues in the active segment. What it keeps may not be
+It reads ahead, and needs no refresh of the replica while it continues in a segment. What it keeps may not be
 committed yet. That is safe only within one term, in which a leader never changes what it has written.
 """
 
@@ -83,13 +83,13 @@ class TailReader:
         return at, end
 
     def _read(self, offset: Offset, nbytes: int, below: Offset) -> bool:
-        nbytes = max(nbytes, READ_AHEAD_BYTES)
+        replica, nbytes = self._replica, max(nbytes, READ_AHEAD_BYTES)
         try:
-            found = self._replica.continue_read(offset, nbytes)
+            if replica.cold_reads.must_wait(offset, nbytes):
+                return False
+            found = replica.continue_read(offset, nbytes)
             if found is None:
-                if self._replica.cold_reads.must_wait(offset, nbytes):
-                    return False
-                chunks, end, _aborted = self._replica.batches_at(offset, nbytes, below)
+                chunks, end, _aborted = replica.batches_at(offset, nbytes, below)
                 if len(chunks) != 1:
                     return False
                 found = memoryview(chunks[0]), end

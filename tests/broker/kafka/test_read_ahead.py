@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.disk.files import RealFile
 from nebula.broker.queues.reader import ShareReader
-from nebula.broker.replicas import read_ahead
+from nebula.broker.replicas import read_ahead, tail_reader
 from nebula.broker.replicas.read_ahead import TIMEOUT_S
 from nebula.broker.replicas.tail_reader import TailReader
 from nebula.records.batch import read_header
@@ -26,10 +26,7 @@ class ReadAheadTests(SynchronousTestCase):
         self.addCleanup(node.replica.log.close)
         for value in (b"old", b"new"):
             node.replica.roll()
-            records = batch(value)
-            node.replica.append_then(records, read_header(records), lambda *_outcome: None)
-            node.run()
-            node.acknowledge()
+            self.append(value)
         self.jobs, self.reads, pread = [], [], RealFile.pread
         self.patch(node.broker._read_ahead._jobs, "run", lambda *job: self.jobs.append(job))
         self.patch(RealFile, "is_cached", lambda _file, _at: False)
@@ -89,6 +86,46 @@ class ReadAheadTests(SynchronousTestCase):
         memory.release(memory.limit)
         self.node.clock.advance(0)
         self.assertEqual((woken, ShareReader(replica).read(1, 1, 1000, 2).end), ([True], 2))
+
+    def append(self, value: bytes) -> None:
+        records = batch(value)
+        self.node.replica.append_then(records, read_header(records), lambda *_outcome: None)
+        self.node.run()
+        self.node.acknowledge()
+
+    def test_a_large_job_that_only_the_fast_path_knows(self):
+        """If this failed, a leader that is short of memory would find its intact log corrupt."""
+        replica, memory = self.node.replica, self.node.broker._responses
+        segment = replica.log.rows()[-1]
+        known = segment.size, segment.end
+        self.append(b"small")
+        self.append(b"large")
+        replica.log.read_records_at(2, 1, 4)  # a reader has passed the end that the replica knows
+        progress, (segment.size, segment.end) = (segment.size, segment.end), known
+
+        def take_progress(_replica):
+            replica.take_progress, (segment.size, segment.end) = None, progress
+
+        replica.take_progress = take_progress
+        self.patch(read_ahead, "LARGE_BATCH_BYTES", 10)
+        memory.reserve(memory.limit)
+        self.assertTrue(replica.cold_reads.must_wait(3, 1000))
+
+    def test_a_backlog_is_read_without_a_scan(self):
+        """If this failed, jobs in sealed segments would take longer than new ones, or be read past the page cache."""
+        for value in (b"2", b"3", b"4"):
+            self.append(value)
+        replica = self.node.replica
+        replica.roll()
+        self.patch(tail_reader, "READ_AHEAD_BYTES", len(batch(b"new")))
+        reader = TailReader(replica)
+        self.assertEqual(reader.take(1, 1, 1, 5)[1], 2)
+        self.patch(replica.log, "read_records_at", None)
+        for offset in (2, 3):
+            (chunk,), end = reader.take(offset, 1, 1, 5)
+            self.assertEqual((read_header(chunk).base_offset, end), (offset, offset + 1))
+        replica.cold_reads._read_ahead = self.node.broker._read_ahead
+        self.assertEqual((reader.take(4, 1, 1, 5), len(self.jobs)), (([], 4), 1))
 
     def test_memory_is_checked_again_after_the_thread(self):
         """If this failed, consumers that wait for the disk together would each get a batch of any size."""
