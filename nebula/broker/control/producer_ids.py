@@ -13,6 +13,8 @@ from nebula.cluster.commands import AllocateProducerIdsFrom
 
 BLOCK = 1000
 """The block size, as in Kafka. The rest of a block is discarded at shutdown; there are 2^63 IDs."""
+MIN_UNUSED = BLOCK // 10
+"""With fewer IDs, a node requests the next block."""
 MAX_FLOOR = (1 << 53) - (1 << 48)
 """The clock's floor in the year 2246. It keeps the IDs below 2^53, where JavaScript's numbers are exact, even after a
 clock was wrong."""
@@ -29,12 +31,15 @@ def allocate_block(cluster: ClusterView, wall_ms: Callable[[], int], count: int)
 
 class ProducerIds:
     """One node's allocator. Only one block request is in flight at a time,
-    so a flood costs one command per thousand IDs."""
+    so a flood costs one command per thousand IDs.
+
+    It requests the next block early, so that a new producer waits neither for the disks nor for an election.
+    """
 
     def __init__(self, allocate: Callable[[int], Deferred[Any]]) -> None:
         """`allocate` requests a number of IDs, and fires with the first as ``{"first": ...}``."""
         self._allocate = allocate
-        self._next = self._end = 0
+        self._unused: deque[int] = deque()
         self._is_requesting = False
         self._waiting: deque[Deferred[int]] = deque()
         """The pending requests for an ID, bounded by the limits of their connections."""
@@ -46,17 +51,20 @@ class ProducerIds:
         self._serve_waiters()
         return waiter
 
-    def _serve_waiters(self) -> None:
-        while self._waiting and self._next < self._end:
-            self._next += 1
-            self._waiting.popleft().callback(self._next - 1)
-        if self._waiting and not self._is_requesting:
+    def reserve(self) -> None:
+        """Request a block if few IDs are left. After a refusal, the next `take` does so again."""
+        if len(self._unused) < MIN_UNUSED and not self._is_requesting:
             self._is_requesting = True
             self._allocate(BLOCK).addCallbacks(self._on_allocated, self._on_refused)
 
+    def _serve_waiters(self) -> None:
+        while self._waiting and self._unused:
+            self._waiting.popleft().callback(self._unused.popleft())
+        self.reserve()
+
     def _on_allocated(self, block: Any) -> None:
         self._is_requesting = False
-        self._next, self._end = block["first"], block["first"] + BLOCK
+        self._unused.extend(range(block["first"], block["first"] + BLOCK))
         self._serve_waiters()
 
     def _on_refused(self, failure: Any) -> None:

@@ -10,7 +10,7 @@ from itertools import islice
 from twisted.internet.defer import Deferred, gatherResults
 
 from nebula.broker.control.links import Links
-from nebula.broker.control.producer_ids import ProducerIds, allocate_block
+from nebula.broker.control.producer_ids import ProducerIds
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.calls import (
     delegate_transaction,
@@ -80,6 +80,7 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
         links: Links,
         clock: DatedClock,
         offsets: TransactionalOffsets,
+        producer_ids: ProducerIds,
         fast_path: FastPath | None = None,
     ) -> None:
         self._verified = VerifiedPartitions(replicas)
@@ -95,7 +96,7 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
         super().__init__(TOPIC, TransactionRefused, shards, cluster, replicas)
         self._calls = links.peer_calls
         self._clock = clock
-        self._producer_ids = ProducerIds(partial(allocate_block, cluster, clock.wall_ms))
+        self._producer_ids = producer_ids
         self._additions = Coalescer(lambda key: self.shard(key[0]).settle(key[0]), self._add_all)
         """As coordinator: one change for all partitions that arrive while the ID's previous change is in progress."""
         self._entries = Coalescer(lambda _key: turn_end(clock), self._enter_all)

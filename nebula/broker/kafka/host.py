@@ -111,6 +111,7 @@ class ServiceHost:
         self._fast_path = fast_path
         self.budget = CommitBudget(reactor, replicas.groups.get)
         self._divide_memory()
+        self.producer_ids = ProducerIds(partial(allocate_block, cluster, wall_ms))
         self._coordinate(clock, rng, jobs(), rebalanced)
         self.topics = TopicCreation(cluster, settings, rng)
         self._set_up_security(trust, jobs)
@@ -193,7 +194,9 @@ class ServiceHost:
         )
         self.groups = Coordinators(shards, cluster, replicas)
         cluster.listen(self.groups)
-        self.transactions = TransactionCoordinators(cluster, replicas, self.peers, clock, self.groups, self._fast_path)
+        self.transactions = TransactionCoordinators(
+            cluster, replicas, self.peers, clock, self.groups, self.producer_ids, self._fast_path
+        )
         self.shares = LedSharePartitions(
             states,
             cluster,
@@ -223,7 +226,6 @@ class ServiceHost:
         topics, groups, quotas, reactor = self.topics, self.groups, self.quotas, self.reactor
         patterns = PatternTopics(cluster, groups, authorizer, self.turns)
         internal_topics = InternalTopics(cluster, topics, authorizer, quotas, reactor)
-        producer_ids = ProducerIds(partial(allocate_block, cluster, self.wall_ms))
         placement = PlacementApi(cluster, replicas, topics, self.peers)
         quorum = QuorumApi(cluster, replicas, self.peers)
         elect_preferred_leaders.serve(self.peers.peer_calls, placement.hand_over)
@@ -280,7 +282,7 @@ class ServiceHost:
             ),
             ShareOffsetApi(cluster, replicas, authorizer, topics, groups, self.shares, self.peers),
             TransactionApi(
-                cluster, partitions, topics, groups, self.transactions, producer_ids, self.wall_ms, authorizer
+                cluster, partitions, topics, groups, self.transactions, self.producer_ids, self.wall_ms, authorizer
             ),
         ]
 

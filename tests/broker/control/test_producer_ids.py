@@ -9,9 +9,11 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.control.calls import ControllerUnreachable
-from nebula.broker.control.producer_ids import BLOCK, ProducerIds, allocate_block
+from nebula.broker.control.producer_ids import BLOCK, MIN_UNUSED, ProducerIds, allocate_block
 from nebula.broker.kafka.apis.transactions import TransactionApi
 from nebula.wire import errors
+from tests.support.simulator.cluster.scene import Scene
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -61,12 +63,34 @@ class ProducerIdsTests(SynchronousTestCase):
         self.grant()
         self.assertEqual(self.successResultOf(again)["producer_id"], 1)
 
+    def test_a_reserved_id_needs_no_controller(self):
+        """If this failed, some new producers would wait for a busy disk, or for the controller's election."""
+        self.producer_ids.reserve()
+        self.grant()
+        taken = [self.successResultOf(self.producer_ids.take()) for _ in range(BLOCK - MIN_UNUSED + 1)]
+        self.assertEqual(len(self.requests), 2)
+        self.requests[-1].errback(ControllerUnreachable("an election"))
+        taken.append(self.successResultOf(self.producer_ids.take()))
+        self.grant()
+        taken += [self.successResultOf(self.producer_ids.take()) for _ in range(BLOCK)]
+        self.assertEqual(taken, list(range(1, len(taken) + 1)))
+
     def test_ids_stay_within_their_blocks(self):
         """If this failed, two nodes would give out the same producer ID."""
         taken = [self.producer_ids.take() for _ in range(BLOCK + 1)]
         for self.following in (1, 5001):
             self.grant()
         self.assertEqual([self.successResultOf(pending) for pending in taken[-2:]], [BLOCK, 5001])
+
+
+@in_tier("gate")
+class ClusterTests(SynchronousTestCase):
+    def test_a_ready_node_has_ids(self):
+        """If this failed, each node's first producer would wait behind a bulk load for a command of the controller."""
+        with Scene() as scene:
+            scene.create("t")
+            taken = [self.successResultOf(each.node.broker.producer_ids.take()) for each in scene.members.values()]
+        self.assertEqual(len(set(taken)), 3)
 
 
 class FloorTests(SynchronousTestCase):

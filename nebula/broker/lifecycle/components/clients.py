@@ -93,6 +93,9 @@ class ClientService(NodeService):
         if self._admin_password:
             self.broker.authenticator.make_first(self._admin_password)
 
+    def ready(self) -> None:
+        self.broker.producer_ids.reserve()
+
     def tick(self) -> None:
         self.broker.expire()
         self.broker.authenticator.tick()
