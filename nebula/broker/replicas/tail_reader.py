@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import struct
 
+from nebula.broker.replicas.read_ahead import LARGE_BATCH_BYTES
 from nebula.broker.replicas.replica import Replica
 from nebula.model import Buffer, Offset
 from nebula.records.batch import CONTROL, LENGTH_FROM
@@ -15,6 +16,8 @@ from nebula.storage import CorruptLog, NotLocal
 
 READ_AHEAD_BYTES = 16 << 10
 """The least that is read at once: some dozens of small jobs, and little enough to keep for thousands of partitions."""
+CHECKED_BYTES = LARGE_BATCH_BYTES
+"""The bytes that are read after one check of the page cache, which costs more than a read. No large batch fits in."""
 _BATCH = struct.Struct(">qi9xhi30xi")
 """The fields of a batch's header that are needed: base offset, length, attributes, last offset delta and count."""
 MAX_SPENT_BYTES = 256 << 10
@@ -35,6 +38,8 @@ class TailReader:
         self._data, self._at = memoryview(b""), 0
         self._first = self._end = 0
         """The offsets of the batches from the byte `_at` on."""
+        self._checked_bytes = 0
+        """The bytes after `_end` that may be read without another check."""
 
     def take(
         self, first: Offset, count: int, max_bytes: int, below: Offset, refused: int = CONTROL
@@ -83,18 +88,29 @@ class TailReader:
         return at, end
 
     def _read(self, offset: Offset, nbytes: int, below: Offset) -> bool:
-        replica, nbytes = self._replica, max(nbytes, READ_AHEAD_BYTES)
+        nbytes = max(nbytes, READ_AHEAD_BYTES)
+        is_checked = offset == self._end and nbytes <= self._checked_bytes
         try:
-            if replica.cold_reads.must_wait(offset, nbytes):
-                return False
-            found = replica.continue_read(offset, nbytes)
-            if found is None:
-                chunks, end, _aborted = replica.batches_at(offset, nbytes, below)
-                if len(chunks) != 1:
-                    return False
-                found = memoryview(chunks[0]), end
+            found = self._replica.continue_read(offset, nbytes) if is_checked else None
+            found = found or self._check_and_read(offset, nbytes, below)
         except CorruptLog, NotLocal, OSError:
             return False  # an ordinary read meets the error again, and reports it
+        if found is None:
+            return False
         (self._data, self._end), self._at, self._first = found, 0, offset
+        self._checked_bytes -= len(self._data)
         self._offset_bytes = len(self._data) // max(1, self._end - offset) + 1
         return self._end > offset
+
+    def _check_and_read(self, offset: Offset, nbytes: int, below: Offset) -> tuple[memoryview, Offset] | None:
+        """Batches and their end, unless they need the disk, or memory that is used up."""
+        replica, self._checked_bytes = self._replica, 0
+        if replica.cold_reads.must_wait(offset, max(nbytes, CHECKED_BYTES)):
+            return None
+        if (found := replica.continue_read(offset, nbytes)) is None:
+            chunks, end, _aborted = replica.batches_at(offset, nbytes, below)
+            if len(chunks) != 1:
+                return None
+            found = memoryview(chunks[0]), end
+        self._checked_bytes = CHECKED_BYTES
+        return found

@@ -118,13 +118,14 @@ class ReadAheadTests(SynchronousTestCase):
         replica = self.node.replica
         replica.roll()
         self.patch(tail_reader, "READ_AHEAD_BYTES", len(batch(b"new")))
+        self.patch(tail_reader, "CHECKED_BYTES", 3 * len(batch(b"new")))
         reader = TailReader(replica)
         self.assertEqual(reader.take(1, 1, 1, 5)[1], 2)
+        replica.cold_reads._read_ahead = self.node.broker._read_ahead
         self.patch(replica.log, "read_records_at", None)
         for offset in (2, 3):
             (chunk,), end = reader.take(offset, 1, 1, 5)
             self.assertEqual((read_header(chunk).base_offset, end), (offset, offset + 1))
-        replica.cold_reads._read_ahead = self.node.broker._read_ahead
         self.assertEqual((reader.take(4, 1, 1, 5), len(self.jobs)), (([], 4), 1))
 
     def test_memory_is_checked_again_after_the_thread(self):
