@@ -91,18 +91,17 @@ class OffsetApi:
         known, unknown = self._resolve_topic_ids(body["topics"])
         body = {**body, "topics": known}
         rows = await self._commit(body, version, caller, await self._validate_offsets(body, caller))
-        return {
-            "topics": self._with_topic_ids(rows)
-            + [partition_errors()(topic, errors.UNKNOWN_TOPIC_ID, None) for topic in unknown]
-        }
+        return {"topics": _with_requested_ids(rows, known) + _unknown_commits(unknown)}
 
     async def _validate_offsets(self, body: bodies.OffsetCommitRequest, caller: Caller) -> CheckedOffsets:
-        """Validate and encode the offsets in slices, before the group checks them. Topics are given by name."""
+        """Validate and encode the offsets in slices, before the group checks them. Topics have their names."""
         found, pace, now_ms = CheckedOffsets(refused_rows(body, 0)), TimedPace(self.turns), self.wall_ms()
         is_first_reset = self._is_first_reset(body)
         for wanted, answered in zip(body["topics"], found.topics, strict=True):
             topic = self.cluster.topic(wanted["name"])
             topic_id = bytes.fromhex(topic.topic_id) if topic is not None else NO_ID
+            if (wanted.get("topic_id") or NO_ID) not in (NO_ID, topic_id):  # recreated during an earlier slice
+                topic = None
             for part, row in zip(wanted["partitions"], answered["partitions"], strict=True):
                 tp, metadata = (wanted["name"], part["partition_index"]), part["committed_metadata"] or ""
                 row["error_code"] = self._partition_error(topic, part["partition_index"])
@@ -250,6 +249,9 @@ class OffsetApi:
                 # Released Python clients ask for share offsets only after this error.
                 # Other clients get Kafka's empty response.
                 return {"group_id": name, "error_code": errors.GROUP_ID_NOT_FOUND, "topics": []}
+            if version >= BY_ID and asked is not None:  # a name may belong to another topic by now
+                asked, deleted = self._resolve_topic_ids(asked)
+                unknown += deleted
             topics = self._offsets(shard.groups.get(name), asked, caller, stable)
             if asked is None and caller.connection.software == "nebula" and name in shard.groups:
                 self._add_origins(shard.groups[name], topics)
@@ -400,11 +402,11 @@ class OffsetApi:
                 known.append({**wanted, "name": topic.name})
         return known, unknown
 
-    def _with_topic_ids[ResponseTopics: (bodies.OffsetCommitResponseTopics, bodies.OffsetFetchResponseGroupsTopics)](
-        self, topics: list[ResponseTopics]
-    ) -> list[ResponseTopics]:
-        """Add the topic IDs to response rows. The row of a topic that was deleted meanwhile is omitted."""
-        rows: list[ResponseTopics] = []
+    def _with_topic_ids(
+        self, topics: list[bodies.OffsetFetchResponseGroupsTopics]
+    ) -> list[bodies.OffsetFetchResponseGroupsTopics]:
+        """Add the topic IDs to the rows of fetched offsets. The row of a deleted topic is omitted."""
+        rows: list[bodies.OffsetFetchResponseGroupsTopics] = []
         for row in topics:
             topic = self.cluster.topic(row["name"])
             topic_id = bytes.fromhex(topic.topic_id) if topic is not None else NO_ID
@@ -422,10 +424,7 @@ class OffsetApi:
             return {"topics": await self._commit_in_transaction(body, topics, version, caller)}
         known, unknown = self._resolve_topic_ids(topics)
         rows = await self._commit_in_transaction(body, known, version, caller)
-        # The producer waits for every row, even for that of a topic that was deleted meanwhile.
-        for row, topic in zip(rows, known, strict=True):
-            row["topic_id"] = topic["topic_id"]
-        return {"topics": [partition_errors()(topic, errors.UNKNOWN_TOPIC_ID, None) for topic in unknown] + rows}
+        return {"topics": _unknown_commits(unknown) + _with_requested_ids(rows, known)}
 
     async def _commit_in_transaction(
         self,
@@ -514,6 +513,17 @@ def refused_rows(body: bodies.OffsetCommitRequest, code: int) -> list[bodies.Off
         }
         for topic in body["topics"]
     ]
+
+
+def _with_requested_ids(
+    rows: list[bodies.OffsetCommitResponseTopics], requested: list[bodies.OffsetCommitRequestTopics]
+) -> list[bodies.OffsetCommitResponseTopics]:
+    """A client needs a row for each of its IDs, even if the topic was deleted or recreated during the commit."""
+    return [{**row, "topic_id": topic["topic_id"]} for row, topic in zip(rows, requested, strict=True)]
+
+
+def _unknown_commits(topics: list[bodies.OffsetCommitRequestTopics]) -> list[bodies.OffsetCommitResponseTopics]:
+    return [partition_errors()(topic, errors.UNKNOWN_TOPIC_ID, None) for topic in topics]
 
 
 def _partitions(

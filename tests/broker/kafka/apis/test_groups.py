@@ -1,7 +1,11 @@
 """The APIs of classic groups, and those that commit, fetch and delete offsets."""
 
+from twisted.internet.defer import Deferred
+
+from nebula.broker.kafka.apis.group_offsets import OffsetApi
+from nebula.broker.process.turns import TimedPace
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
-from nebula.cluster.commands import DeleteTopic, EditConfigs, SetConfigs
+from nebula.cluster.commands import CreateTopic, DeleteTopic, EditConfigs, SetConfigs
 from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.cluster.groups.records import OffsetWriter
 from nebula.cluster.mirrors import MIRROR
@@ -193,6 +197,46 @@ class OffsetTests(GroupTestCase):
         self.node.submit(DeleteTopic("t"))
         self.node.step_on()
         self.assertEqual([*self.node.groups.shard("g").groups["g"].offsets], [("t2", 0)])
+
+    def recreate_during(self, owner, method, api, **body):
+        """Delete and create the topic t while a request waits before the first call of a coroutine."""
+        original, resumed = getattr(owner, method), Deferred()
+
+        async def delayed(*arguments):
+            if not resumed.called:
+                await resumed
+            return await original(*arguments)
+
+        self.patch(owner, method, delayed)
+        pending = self.send(api, **body)
+        self.node.submit(DeleteTopic("t"))
+        self.node.submit(CreateTopic("t", "ab" * 16, ((0, ("n1",)),), {}))
+        self.assertNoResult(pending)
+        resumed.callback(None)
+        return self.wait(pending)
+
+    def test_a_commit_responds_with_the_requested_id(self):
+        """If this failed, a client would get a response for a topic that it has not named, and raise an error."""
+        old = self.topic_id()
+        topics = [{"topic_id": old, "partitions": [{"committed_offset": 5}]}]
+        response = self.recreate_during(OffsetApi, "_commit", "OffsetCommit", group_id="g", topics=topics)
+        self.assertEqual((values(response, "topic_id"), self.offsets()), ([old], []))
+
+    def test_a_commit_in_slices_spares_a_recreated_topic(self):
+        """If this failed, a group would skip the first records of the new topic."""
+        self.node.create("u")
+        self.patch(TimedPace, "spend", lambda _pace, _units: True)
+        topics = [{"topic_id": self.topic_id(name), "partitions": [{"committed_offset": 5}]} for name in "ut"]
+        response = self.recreate_during(TimedPace, "rest", "OffsetCommit", group_id="g", topics=topics)
+        self.assert_errors(response, errors.UNKNOWN_TOPIC_OR_PARTITION)
+        self.assertEqual(self.offsets(), ["u", 5])
+
+    def test_a_fetch_responds_with_the_requested_id(self):
+        """If this failed, a consumer of a deleted topic would get the offsets of its successor."""
+        old = self.topic_id()
+        groups = [{"group_id": "g", "topics": [{"topic_id": old, "partition_indexes": [0]}]}]
+        response = self.recreate_during(OffsetApi, "_confirmed_shard", "OffsetFetch", groups=groups)
+        self.assertEqual(values(self.assert_errors(response, errors.UNKNOWN_TOPIC_ID), "topic_id"), [old])
 
     def test_only_the_old_offsets_of_a_group_expire(self):
         """If this failed, one expired offset would take the whole group with it."""
