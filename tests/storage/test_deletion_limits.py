@@ -162,6 +162,16 @@ class CompactionTests(SynchronousTestCase):
         self.disk.damage(self.disk.files()[-1], whole - 1)
         self.assertIsNone(read(4, 999, whole))
 
+    def test_a_read_continues_in_an_earlier_term_unless_it_reaches_the_next(self):
+        """If this failed, a backlog would be slow after each election, or a worker would get a term's marker."""
+        for _ in range(2):
+            write(self.log, entry := data(self.log.end()))
+        write(self.log, mark(2, self.log.end()))
+        write(self.log, data(self.log.end()))
+        self.log.read_records_at(4, 1, 7)
+        read, size = self.log.chain.continue_read, self.log.rows()[-1].size
+        self.assertEqual([read(5, 999, size), read(5, len(entry.data), size)], [None, (entry.data, 6)])
+
     def test_retention_reads_each_batch_once_and_no_corrupt_marker(self):
         """If this failed, retention would repeat a producer's batch, or guess the outcome of a transaction."""
         marker = end_batch(7, 0, TransactionEnd(True, 0), 0)
