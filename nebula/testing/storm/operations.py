@@ -65,6 +65,8 @@ class OperatedCluster(Protocol):
     """The clients' operations and observations."""
     copies: tuple[int, ...]
     """How many replicas a new topic may have. Where disks lose records, one replica is too few."""
+    max_replicas: int
+    """How many replicas a move may give a topic. It does not exceed the number of nodes."""
     max_partitions: int
     """The maximum number of partitions of a topic."""
     kept_partitions: int
@@ -167,7 +169,7 @@ async def move(cluster: OperatedCluster, rng: Random) -> None:
     if topic is None:
         return
     if rng.random() < 0.2:
-        topic.replicas = rng.choice((*cluster.copies, 4))
+        topic.replicas = rng.choice((*cluster.copies, cluster.max_replicas))
     chosen = rng.sample(range(topic.partitions), rng.randint(1, topic.partitions))
     with cluster.timeline.doing("move", f"{topic.name}: partitions {chosen} to {topic.replicas} nodes", topic):
         ids = sorted(node.id for node in await cluster.admin.nodes())

@@ -56,6 +56,7 @@ class StormContext:
     """The violations that were found during partial failures."""
     during_outage: list[Callable[[Sequence[str]], AbstractContextManager[object]]] = field(default_factory=list)
     """Context managers that are active while a link outage lasts. Each gets the two ends of the link."""
+    max_replicas: int = 4
     max_partitions: int = 8
     size_divisor: int = 1
     admin: AwaitedClient = field(init=False)

@@ -36,6 +36,15 @@ class OperationTests(WorldCase):
         names = {self.world.topics.name(self.rng)[0] for _ in range(3)}
         self.assertEqual(names & {"t1", "t2"}, {"t2"})
 
+    def test_a_moved_topic_can_be_created_again(self):
+        """If this failed, a small cluster would be blamed for refusing a topic with more replicas than it has nodes."""
+        self.world.max_replicas, self.client.nodes.return_value = 3, [SimpleNamespace(id=each) for each in (1, 2, 3)]
+        self.rng.choice, self.rng.random = lambda among: among[-1], lambda: 0.1
+        self.rng.sample, self.rng.randint = lambda among, count: among[:count], max
+        self.operate(operations.move)
+        self.operate(operations.delete)
+        self.assertEqual(self.client.create_topic.call_args.args[2], 3)
+
     def test_a_trim_excuses_only_the_requested_offsets(self):
         """If this failed, a deletion of too many records, or one that is undone, would pass."""
         successor = self.add_topic()

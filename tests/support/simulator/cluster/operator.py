@@ -36,7 +36,7 @@ class Operator(User):
         super().__init__(cluster, name, timeout=PATIENCE_S)
         self.admin: Any = self.client
         self.topics, self.timeline, self.history = cluster.topics, cluster.timeline, cluster.history
-        self.copies = cluster.copies
+        self.copies, self.max_replicas = cluster.copies, min(4, len(cluster.members))
         self.done: Counter[str] = Counter()
 
     async def prepare(self) -> None:
