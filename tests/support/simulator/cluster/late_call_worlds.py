@@ -263,12 +263,17 @@ class LateUpgradeScene(MirrorScene):
             self.members[controller].machine.process.later(0.0, lambda: replica.members.transfer(heir))
 
     def _remove_node(self) -> None:
-        """A node returns after its removal."""
+        """A node returns after its removal, at first without a link to the controller's leader."""
         member = self.members["n4"]
         member.away_s = NEVER
         member.kill()
         self.run_for(5.0)
         self.do(self.admin.remove_node(4))
         self.run_for(2.0)
+        controller, _term = self.members["n1"].node.view.leader(CONTROLLER)
+        ends = member.machine.address, self.members[controller].machine.address
+        self.network.cuts |= {ends, ends[::-1]}
         member.start()
+        self.run_for(2.0)
+        self.network.cuts.clear()
         self.wait("the node is registered again", lambda: not unsettled(self), every=10)
