@@ -11,7 +11,7 @@ from tests.support.simulator.kinds import WORLDS
 
 TIER = "full"
 
-SEEDS = (3, 4, 6, 10, 11, 12, 13, 14)
+SEEDS = (3, 4, 6, 8, 10, 11, 12, 13, 14)
 
 
 class MirrorTests(SynchronousTestCase):
