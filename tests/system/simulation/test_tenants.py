@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.wire.queue_restrictions import FAIR_KEYS, MAX_RUNNING_PER_KEY
@@ -38,10 +40,12 @@ class TenantTests(SynchronousTestCase):
     def test_retries_count_against_their_key(self):
         """If this failed, a retry would run beside its key's other jobs, or wait until they have all finished."""
         cluster = self.begin(RetryingWorker, {MAX_RUNNING_PER_KEY: 1})
-        cluster.dependency_down_until = cluster.clock.now + 1.0
+        cluster.dependency_down_until = math.inf
         cluster.send(QUEUE, ["dependent"] * 3, 0.05)
         for _ in range(4):
             cluster.send(QUEUE, ["healthy"] * 40, 0.05)
+        cluster.wait("three runs have failed", lambda: sum(run.outcome == "failed" for run in cluster.runs) >= 3)
+        cluster.dependency_down_until = cluster.clock.now
         cluster.drain((QUEUE,))
         finished = cluster.finished()
         self.assertEqual((cluster.most_per_tenant(), sorted(finished)), (1, sorted(cluster.jobs)))

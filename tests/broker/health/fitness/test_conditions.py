@@ -158,7 +158,7 @@ class RowTests(ConditionCase):
         getattr(self, name)(victim)
         scene.wait("the row fails", lambda: name in failed(victim), DIAGNOSIS_S, every=20)
         self.assertEqual(failed(victim)[0], name)
-        scene.run_for(1.0)
+        scene.run_for(1.5)  # a handover begins after 1 s, and no node is safe to stop during its election
         missing, report = scene.ask(victim, "ready")["missing"], self.report()
         self.assertLess(scene.clock.now - started_at, DIAGNOSIS_S)
 
