@@ -10,6 +10,7 @@ from twisted.internet.defer import Deferred
 
 from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.errors.client import TimedOut
+from nebula.model import TopicPartition
 from nebula.testing.storm.operations import OPERATIONS, create, create_kept
 from tests.support.simulator.cluster.users import User
 
@@ -55,6 +56,9 @@ class Operator(User):
             await kind(self, self.rng)
             self.done[kind.__name__] += 1
             await self.pause(self.rng.expovariate(1 / PAUSE_S))
+
+    async def reassign(self, goals: dict[TopicPartition, list[int]]) -> None:
+        await self.admin.move_replicas(goals)
 
     async def give_up_moves(self) -> None:
         """Cancel the moves that stand still, as those do whose new disk was lost half-way."""

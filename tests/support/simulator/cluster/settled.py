@@ -8,7 +8,7 @@ from nebula.broker.node import NebulaNode
 from nebula.broker.replicas.replica import Replica
 from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.cluster.state import ClusterState
-from nebula.model import GroupID, Voter
+from nebula.model import GroupID, TopicPartition, Voter
 from nebula.storage.layout import NodeLayout
 from tests.support.simulator.cluster.member import DATA, Member
 from tests.support.simulator.invariants import batches_from
@@ -71,6 +71,21 @@ def longer_corrupt_of_two(cluster: SimulatedCluster) -> Member | None:
                 if other and not other.leads and other.log.quarantine is None and other.log.end() < had:
                     return cluster.members[name]
     return None
+
+
+def new_survivors_of_two(cluster: SimulatedCluster) -> dict[TopicPartition, list[int]]:
+    """The node of each replica that an unfinished move has added, and whose only partner has lost its disk."""
+    found = {}
+    for node in filter(None, (member.node for member in cluster.members.values())):
+        me, state = node.replicas.me, node.view.controller.state
+        for tp, replica in node.replicas.by_name.items():
+            others = [each for each in replica.members.voters if each != me]
+            if len(others) == 1 and me in replica.members.voters and (topic := node.view.topic(tp.topic)):
+                info, known = topic.partitions[tp.partition], state.nodes.get(others[0].node)
+                is_lost = known is not None and known.incarnation != others[0].incarnation
+                if is_lost and me.node in info.target and me.node not in info.replicas:
+                    found[tp] = [state.nodes[me.node].node_id]
+    return found
 
 
 def outdated_hellos(cluster: SimulatedCluster) -> str:

@@ -19,7 +19,7 @@ from tests.support.simulator.cluster.faults import SCRUBBED_S, Faults
 from tests.support.simulator.cluster.files import SYNC_S
 from tests.support.simulator.cluster.operator import PATIENCE_S, Operator
 from tests.support.simulator.cluster.queue_users import Inspector, TaskWriter, Worker
-from tests.support.simulator.cluster.settled import awake, longer_corrupt_of_two, unsettled
+from tests.support.simulator.cluster.settled import awake, longer_corrupt_of_two, new_survivors_of_two, unsettled
 from tests.support.simulator.cluster.transactors import Auditor, Transactor, make_ledger
 from tests.support.simulator.cluster.users import GroupReader, PartitionReader, Writer
 from tests.support.simulator.journal import tiny_journal
@@ -142,6 +142,11 @@ class WholeWorld(SimulatedCluster):
             member.wipe(quietly=False)
             self.run_for(MOVED_S)
         last = Operator(self, "last operator")
+        if goals := new_survivors_of_two(self):  # docs/recovery.md, "One of two replicas lost its disk"
+            self.note(f"the operator moves partitions to their remaining replicas: {goals}")
+            last.begin(last.reassign(goals))
+            self.wait("the moves have begun", lambda: not last.works)
+            self.run_for(MOVED_S)
         last.begin(last.give_up_moves())
         self.wait("moves are given up", lambda: not last.works)
 
