@@ -132,9 +132,9 @@ def node() -> Picture:
     picture.text(640, 28, "core packages without I/O:", "small")
     picture.text(640, 44, "no sockets, threads or clocks", "small")
     rows = (
-        ((186, 146, "http", "console, REST API"), (352, 128, "security", "joining, rotation")),
+        ((186, 146, "http", "console, REST API"), (352, 128, "security", "users, secrets")),
         ((186, 146, "admin", "reports, actions"), (352, 128, "mirrors", "follow clusters")),
-        ((20, 146, "kafka", "APIs, SASL, ACLs"), (186, 146, "queues", "delivery of jobs"),
+        ((20, 146, "kafka", "Kafka’s APIs"), (186, 146, "queues", "delivery of jobs"),
          (352, 128, "health", "metrics, fitness"),
          (540, 200, "wire", "Kafka’s messages")),
         ((20, 146, "coordinators", "groups, transactions"), (186, 146, "tiers", "tiered storage"),

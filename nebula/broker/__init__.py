@@ -7,19 +7,20 @@ The layers
 ==========
 
 `node.py` is the tree of services. A package imports only the packages below it, and only the first two know the node.
-`health`, `security`, `queues` and `lifecycle` each gather one subject, so their parts are in several layers. Import
+`health`, `security` and `lifecycle` each gather one subject, so their parts are in several layers. Import
 contracts in `pyproject.toml` state and check the exact order.
 
     node            the children of a node, their start and their stop
     lifecycle       creates those children, and defines their interface
     http            the HTTP server, the console's pages, the REST API and the schema registry
     admin           the reports and actions of the console and the CLI
+    retries         the retry topics of queues
     mirrors         topics that follow another cluster
     schedules       delivers scheduled records
-    kafka           Kafka's APIs, authentication and authorization
-    queues          delivers jobs, and stores their acknowledgements
+    kafka           Kafka's APIs
+    queues          delivers jobs
     health          metrics, health checks and events; hands over leaderships when a disk or a link fails
-    coordinators    consumer groups, transactions
+    coordinators    consumer groups, transactions, the progress of queues
     tiers           tiered storage
     control         the controller, membership
     network         listeners and peer links
@@ -27,7 +28,7 @@ contracts in `pyproject.toml` state and check the exact order.
     replicas        appends, replication and commits
     disk            files and group commit
     calls           declares calls between nodes
-    security        the cluster secret, certificates and TLS between nodes
+    security        authentication, ACLs, the cluster secret and certificates
     process         the event loop, threads, counters, logging
 
 Each layer's `__init__.py` says what its modules do, and where to begin.
@@ -62,8 +63,8 @@ Where to look
 
     a wrong response to a client                    the API's handler, by the table in `kafka/api_table.py`
     a wrong error code                              `kafka/refusals.py`
-    failed authentication                           `kafka/auth/authentication.py`
-    an ACL that is missing, or is not checked       `kafka/auth/request_checks.py`, and the API's row in
+    failed authentication                           `security/clients/authentication.py`
+    an ACL that is missing, or is not checked       `kafka/request_checks.py`, and the API's row in
                                                     `kafka/api_table.py`
     nodes that do not trust each other              `security/trust/node_trust.py`
     the leaders that clients are given              `control/view.py`

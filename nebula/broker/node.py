@@ -26,7 +26,6 @@ from nebula.broker.disk.system import SYSTEM, System
 from nebula.broker.health.fitness.service import NodeFitness
 from nebula.broker.health.monitoring.clocks import ClusterClock
 from nebula.broker.health.monitoring.observer import Observer
-from nebula.broker.kafka.auth.passwords import read_password
 from nebula.broker.kafka.publish import PublishFailed
 from nebula.broker.lifecycle import features
 from nebula.broker.lifecycle.components.clients import ClientService
@@ -50,6 +49,7 @@ from nebula.broker.process.signals import stop_reactor
 from nebula.broker.process.stalls import StallProfiler
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica
+from nebula.broker.security.clients.passwords import read_password
 from nebula.broker.security.cluster_secret.node_security import secure_start
 from nebula.broker.settings import NodeSettings
 from nebula.levels import OLDEST

@@ -46,7 +46,7 @@ from nebula.celery.task_queues import PrefetchSlots, TaskReader
 from nebula.client.core.jobs.job import FetchedJob, JobOutcome, JobState
 from nebula.client.core.jobs.policy import is_transient
 from nebula.client.core.jobs.queue.scheduler import PROBE_S
-from nebula.client.core.shares.session import MAX_RECORDS_AT_ONCE
+from nebula.client.core.jobs.queue.session import MAX_RECORDS_AT_ONCE
 from nebula.errors.client import ClientClosed, ClientError, ConnectError, InvalidArgument, TimedOut
 
 MAX_DELIVERY_S = 0.005

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Any, Self
 
 from nebula.client.checked_calls import as_converted, call, checked_call
 from nebula.client.core.consuming.consumer import DEFAULT_MAX_RECORDS, Consumer, one_by_one
+from nebula.client.core.jobs.queue.member import ShareGroupConsumer
 from nebula.client.core.membership.group import GroupConsumer
 from nebula.client.core.producing.outputs import CollectedOutputs, collect_for_loop, error_of, unread_failures
 from nebula.client.core.records.building import Message
-from nebula.client.core.shares.member import ShareGroupConsumer
 from nebula.client.core.values import MAX_TIMEOUT_S, invalid_argument
 from nebula.client.host import ClientHost, CoreCall
 from nebula.errors.client import (

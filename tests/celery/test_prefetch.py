@@ -7,7 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.celery.task_queues import FIRST_FETCH_S, PrefetchSlots
 from nebula.client.core.jobs.queue.scheduler import PROBE_S, JobSession
-from nebula.client.core.shares.session import WITH_OTHERS
+from nebula.client.core.jobs.queue.session import WITH_OTHERS
 
 TIER = "quick"
 

@@ -14,8 +14,8 @@ from unittest import mock
 import click
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.kafka.auth.audit import Audit
-from nebula.broker.kafka.auth.authorizer import Authorizer
+from nebula.broker.security.clients.audit import Audit
+from nebula.broker.security.clients.authorizer import Authorizer
 from nebula.broker.security.trust.client_trust import client_authorities
 from nebula.broker.security.trust.secret import admin_password, read_secrets
 from nebula.cli import cluster

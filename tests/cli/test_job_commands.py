@@ -8,8 +8,8 @@ import shlex
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.kafka.auth.audit import Audit
 from nebula.broker.schedules import steering
+from nebula.broker.security.clients.audit import Audit
 from nebula.client import GiveUp
 from nebula.client.core.administration import jobs as job_calls
 from nebula.errors import InvalidArgument

@@ -9,7 +9,7 @@ from typing import Any
 import click
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.kafka.auth.passwords import read_password
+from nebula.broker.security.clients.passwords import read_password
 from nebula.broker.settings import load_settings
 from nebula.cli import context_files, output
 from nebula.cli.cluster import credentials

@@ -6,8 +6,8 @@ from __future__ import annotations
 from typing import Any
 
 from nebula import wire
-from nebula.broker.queues.share_fetch import parse_acknowledgements
-from nebula.client.core.shares.session import ALONE
+from nebula.broker.kafka.shares.share_fetch import parse_acknowledgements
+from nebula.client.core.jobs.queue.session import ALONE
 from nebula.cluster.shares import SharePartition, ShareRefused, ShareSettings
 from nebula.cluster.shares.acknowledgements import MAX_DELAY_MS
 from nebula.wire import errors

@@ -6,8 +6,8 @@ from nebula.client import Consume, Retry
 from nebula.client.core.connections import apis
 from nebula.client.core.jobs.job import JobOutcome
 from nebula.client.core.jobs.queue.scheduler import JobSlots
+from nebula.client.core.jobs.queue.session import ACCEPT, ALONE, REJECT, RELEASE, RENEW
 from nebula.client.core.jobs.source import SourceOptions
-from nebula.client.core.shares.session import ACCEPT, ALONE, REJECT, RELEASE, RENEW
 from nebula.errors import ConnectionRefused, CorruptRecords, NotAuthorised
 from nebula.wire import errors
 from tests.client.scripted import DISCONNECT, ScriptedCase, produced

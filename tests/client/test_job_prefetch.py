@@ -3,7 +3,7 @@
 from threading import Event
 
 from nebula.client.core.connections import apis
-from nebula.client.core.shares.session import ACCEPT, RELEASE
+from nebula.client.core.jobs.queue.session import ACCEPT, RELEASE
 from nebula.errors import InvalidArgument
 from tests.client.scripted import DISCONNECT
 from tests.client.scripted_queue import ManualHandler, QueueCase

@@ -13,7 +13,7 @@ from nebula.client.core.jobs.queue.scheduler import (
     JobSession,
     JobSlots,
 )
-from nebula.client.core.shares.session import ALONE, SKIPS_LAST_TRIES, WITH_OTHERS
+from nebula.client.core.jobs.queue.session import ALONE, SKIPS_LAST_TRIES, WITH_OTHERS
 from tests.client.world import World
 
 TIER = "quick"

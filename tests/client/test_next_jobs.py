@@ -3,7 +3,7 @@
 from twisted.internet.defer import Deferred
 
 from nebula.client.core.jobs.queue.next_jobs import MAX_UNSTORED_S
-from nebula.client.core.shares.session import ACCEPT
+from nebula.client.core.jobs.queue.session import ACCEPT
 from nebula.errors.client import CorruptRecords
 from tests.client import world
 from tests.client.scripted_queue import QueueCase

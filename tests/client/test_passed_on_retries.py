@@ -3,7 +3,7 @@
 from nebula.client.core.administration.groups import GroupCalls, MemberInfo
 from nebula.client.core.jobs.queue import retry_topic
 from nebula.client.core.jobs.queue.retry_topic import RetryTopic
-from nebula.client.core.shares.session import ACCEPT
+from nebula.client.core.jobs.queue.session import ACCEPT
 from nebula.errors import TimedOut
 from nebula.model import TopicPartition
 from nebula.records.retries import RetryState

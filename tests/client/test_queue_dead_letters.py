@@ -4,9 +4,9 @@ from unittest.mock import AsyncMock, patch
 
 from nebula.client.core.administration.admin import SET_FOR_GROUP
 from nebula.client.core.connections import apis
-from nebula.client.core.shares import dead_letter_topic
-from nebula.client.core.shares.dead_letter_topic import COPY_CONFIG, RECHECK_S, TOPIC_CONFIG
-from nebula.client.core.shares.session import REJECT
+from nebula.client.core.jobs.queue import dead_letter_topic
+from nebula.client.core.jobs.queue.dead_letter_topic import COPY_CONFIG, RECHECK_S, TOPIC_CONFIG
+from nebula.client.core.jobs.queue.session import REJECT
 from nebula.levels import DEFAULT_LETTERS
 from nebula.wire import errors
 from tests.client.scripted import config_response, one_row

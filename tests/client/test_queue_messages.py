@@ -5,8 +5,8 @@ from collections import Counter
 
 from nebula.client.core.administration.groups import GroupCalls
 from nebula.client.core.connections import apis
-from nebula.client.core.shares import member
-from nebula.client.core.shares.member import ShareGroupConsumer
+from nebula.client.core.jobs.queue import member
+from nebula.client.core.jobs.queue.member import ShareGroupConsumer
 from nebula.errors import NotAuthorised, UnsupportedByBroker
 from nebula.errors.client import from_kafka
 from nebula.levels import LEVEL_FEATURE

@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.client import Retry
 from nebula.client.core.connections import apis
 from nebula.client.core.jobs.queue.retry_topic import RetryTopic
-from nebula.client.core.shares.session import ACCEPT, RELEASE
+from nebula.client.core.jobs.queue.session import ACCEPT, RELEASE
 from nebula.errors import InvalidArgument, InvalidGroup, NotAuthorised
 from nebula.records.retries import RetryState, job_headers, retry_id, retry_topic
 from nebula.wire import errors

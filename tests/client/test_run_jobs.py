@@ -10,7 +10,7 @@ from nebula.client import GiveUp, Retry
 from nebula.client.core.connections import apis
 from nebula.client.core.jobs.queue import retry_topic
 from nebula.client.core.jobs.queue.retry_topic import RetryTopic
-from nebula.client.core.shares.session import ACCEPT, RELEASE, RENEW
+from nebula.client.core.jobs.queue.session import ACCEPT, RELEASE, RENEW
 from nebula.errors import ConnectionRefused, InvalidArgument, NoSuchTopic, NotAuthorised
 from nebula.records.retries import RetryState
 from nebula.wire.errors import TOPIC_AUTHORIZATION_FAILED

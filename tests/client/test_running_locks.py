@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.client import GiveUp
 from nebula.client.core.connections import apis
 from nebula.client.core.jobs.queue.running_locks import LATE_ACCEPT_S
-from nebula.client.core.shares.session import ACCEPT
+from nebula.client.core.jobs.queue.session import ACCEPT
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.client.scripted_queue import ManualHandler, QueueCase

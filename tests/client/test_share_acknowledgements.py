@@ -5,8 +5,8 @@ from contextlib import nullcontext
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client.core.connections import apis
+from nebula.client.core.jobs.queue.session import ACCEPT, REJECT, RELEASE, SharePosition
 from nebula.client.core.records.building import counted_deliveries
-from nebula.client.core.shares.session import ACCEPT, REJECT, RELEASE, SharePosition
 from nebula.errors import ClientClosed, CommitFailed, InvalidArgument, NotAuthorised
 from nebula.model import TopicPartition
 from nebula.records.record import build_batch

@@ -11,8 +11,8 @@ from nebula.client.core.client import Consume
 from nebula.client.core.consuming.consumer import one_by_one
 from nebula.client.core.jobs.dead_letters import LetterRoute
 from nebula.client.core.jobs.policy import RetryRules
+from nebula.client.core.jobs.queue.member import ShareGroupConsumer
 from nebula.client.core.records.building import Message
-from nebula.client.core.shares.member import ShareGroupConsumer
 from nebula.client.workers.letters import end_failed_block
 from nebula.errors.client import CommitFailed, InvalidArgument, NotLeader, UnsupportedByBroker
 from nebula.records.record import build_batch

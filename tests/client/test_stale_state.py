@@ -4,7 +4,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client.core.connections import apis
 from nebula.client.core.connections.cluster import Metadata
-from nebula.client.core.shares.session import ACCEPT, OVERDUE_S
+from nebula.client.core.jobs.queue.session import ACCEPT, OVERDUE_S
 from nebula.errors import ClientClosed, CommitFailed
 from nebula.model import TopicPartition
 from nebula.wire import errors

@@ -11,7 +11,7 @@ from unittest.mock import Mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.kafka.auth.authentication import EACH
+from nebula.broker.security.clients.authentication import EACH
 from nebula.client import Acl, NebulaClient, Retry
 from nebula.client.core.jobs.queue import retry_topic
 from nebula.client.workers import pool

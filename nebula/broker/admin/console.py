@@ -96,7 +96,6 @@ from nebula.broker.health.monitoring.node_report import NodeReporter
 from nebula.broker.health.monitoring.report_rounds import ReportRounds
 from nebula.broker.health.monitoring.traffic_history import sum_traffic
 from nebula.broker.kafka.api_table import Calls
-from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import ANONYMOUS, Caller
 from nebula.broker.lifecycle.operations import AdminOperation, AdminReport, ReportAcl
 from nebula.broker.lifecycle.service import NodeService
@@ -104,6 +103,7 @@ from nebula.broker.mirrors.types import MirrorStatus
 from nebula.broker.process.clock import with_timeout
 from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.schedules.service import Schedules
+from nebula.broker.security.clients.authorizer import Authorizer
 from nebula.broker.settings import NodeSettings
 from nebula.broker.tiers.service import TierStatus
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource

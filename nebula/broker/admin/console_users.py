@@ -13,11 +13,16 @@ from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.python.failure import Failure
 
 from nebula.broker.admin.tables import BadRequest, not_caught_up
-from nebula.broker.kafka.auth.authentication import CERTIFICATE, Authenticator
-from nebula.broker.kafka.auth.authorizer import Authorizer
-from nebula.broker.kafka.auth.exchange import AuthenticatedUser, CredentialsRejected, CredentialsUnverifiable, Reply
 from nebula.broker.kafka.connection import ANONYMOUS, Caller, KafkaConnection, RefusedBatches
 from nebula.broker.replicas.commit_budget import BudgetAccount
+from nebula.broker.security.clients.authentication import CERTIFICATE, Authenticator
+from nebula.broker.security.clients.authorizer import Authorizer
+from nebula.broker.security.clients.exchange import (
+    AuthenticatedUser,
+    CredentialsRejected,
+    CredentialsUnverifiable,
+    Reply,
+)
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.errors.client import NotAuthorised
 

@@ -20,8 +20,8 @@ from nebula.broker.admin.tables import BadRequest, table
 from nebula.broker.coordinators.lag import ROUND_S
 from nebula.broker.health.failures.calls import LetterCount
 from nebula.broker.health.failures.service import FailureCounts
-from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
+from nebula.broker.security.clients.authorizer import Authorizer
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.cleaning import RetentionConfig
 from nebula.cluster.topics import Topic

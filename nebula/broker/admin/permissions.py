@@ -21,10 +21,10 @@ from nebula.broker.admin.responses.access import (
 from nebula.broker.admin.source import Query
 from nebula.broker.admin.tables import BadRequest, query_text, suggest_name, table
 from nebula.broker.health.monitoring.cluster_snapshot import ClusterSnapshot
-from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.turns import Pace
+from nebula.broker.security.clients.authorizer import Authorizer
 from nebula.cluster.access.acls import (
     ANYBODY,
     CLUSTER_NAME,

@@ -10,9 +10,9 @@ from nebula import wire
 from nebula.broker.admin.in_process import FETCH, InProcessHost
 from nebula.broker.admin.relay import KafkaRelay, api_of
 from nebula.broker.admin.tables import BadRequest
-from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import ANONYMOUS, Caller
 from nebula.broker.process.clock import Clock
+from nebula.broker.security.clients.authorizer import Authorizer
 from nebula.client.core.client import Core
 from nebula.client.core.connections.connection import EXTERNAL
 from nebula.client.core.settings import Settings

@@ -1,5 +1,5 @@
 """State machines on internal topics: groups in `__consumer_offsets`, transactional IDs in `__transaction_state`, and
-share group progress in `__share_group_state` (`queues/states.py`).
+share group progress in `__share_group_state` (`share_states`).
 
 Each partition of such a topic is a shard. The partition's leader loads the shard from the log, serves it, and unloads
 it when it loses leadership.
@@ -14,6 +14,8 @@ it when it loses leadership.
 - `transaction_markers`: sends transaction markers to partition leaders, and writes them to this node's partitions.
 - `transaction_shard`: one shard of transactional IDs, and which of their changes are logged.
 - `verified_partitions`: the partitions of open transactions, as their coordinators have reported them.
+- `share_states`: the stored progress of queues. `share_group_states`: initializes and deletes that of one group.
+- `group_retries`: the coordinator's interface to retry topics (`nebula.broker.retries`).
 - `coalescing`: one commit or peer call for many concurrent requests.
 - `lag`: consumer lag. `consumed_offsets`: how far groups have read, for retention.
 - `unstarted_partitions`: the partitions of a group's topics in which it has no offset.

@@ -20,10 +20,10 @@ from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.calls import ConsumedResponse, FloorRow, QueueRow, find_consumed_offsets
 from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators, GroupShard
+from nebula.broker.coordinators.share_states import ShareStates, ShareStateShard
 from nebula.broker.coordinators.unstarted_partitions import needs_unstarted, unstarted_partitions
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.turns import Pace, TimedPace, Turns
-from nebula.broker.queues.states import ShareStates, ShareStateShard
 from nebula.broker.upkeep.deleted_jobs import QueuePosition
 from nebula.broker.upkeep.retention import Arrival, GroupNeedsQuery
 from nebula.cluster.cleaning import NeededOffsets

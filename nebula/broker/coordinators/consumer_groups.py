@@ -19,17 +19,17 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from nebula.broker.control.view import ClusterView
+from nebula.broker.coordinators.group_retries import GroupRetries
 from nebula.broker.coordinators.group_sweeps import Sweeps, ignore_refusal
 from nebula.broker.coordinators.group_topics import GroupTopics
 from nebula.broker.coordinators.shard import CoordinatedTopic, KeyedRow, Shard, Shards
+from nebula.broker.coordinators.share_group_states import ShareGroupStates
+from nebula.broker.coordinators.share_states import ShareStates
 from nebula.broker.health.problem_kinds import ProblemKind
 from nebula.broker.health.problems import HealthProblem, health_problem
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.turns import SlicedQueue
-from nebula.broker.queues.group_retries import GroupRetries
-from nebula.broker.queues.group_states import ShareGroupStates
-from nebula.broker.queues.states import ShareStates
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.groups import (

@@ -30,13 +30,13 @@ from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.calls import LagQuestion, LagResult, measure_lags
 from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators
+from nebula.broker.coordinators.share_states import ShareStates
 from nebula.broker.coordinators.unstarted_partitions import needs_unstarted, unstarted_partitions
 from nebula.broker.health.problem_kinds import ProblemKind
 from nebula.broker.health.problems import HealthProblem, health_problem
 from nebula.broker.process.clock import DatedClock, with_timeout
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.turns import Pace, TimedPace, Turns, WaitList, pause_for_own_turn
-from nebula.broker.queues.states import ShareStates
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.group_configs import in_effect, share_settings

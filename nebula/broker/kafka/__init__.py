@@ -1,7 +1,7 @@
 """The Kafka protocol server: client connections, request dispatch and responses.
 
 Start with `api_table`, which lists each API's handler, required ACLs, rows and audited changes. A handler is a method
-of a class in `apis`, or in `nebula.broker.queues`, and receives a `Caller`. Handlers raise exceptions, and only
+of a class in `apis` or `shares`, and receives a `Caller`. Handlers raise exceptions, and only
 `refusals` maps these to Kafka error codes.
 
 - `host`: assembles this package and the coordinators.
@@ -9,7 +9,8 @@ of a class in `apis`, or in `nebula.broker.queues`, and receives a `Caller`. Han
   `connection_limits`: connection counts, timeouts and shutdown. `request_memory`: the memory of large requests.
   `client_sockets`: clients on the fast path, and pending responses. `revocations`: whose grants a change withdraws.
   `response_memory`: the memory of all responses.
-- `auth`: authentication, authorization and the audit log. `quotas`: usage per client, and throttling.
+- `request_checks`: the ACLs that each API requires, and the response to a denied request.
+  `quotas`: usage per client, and throttling.
 - `operations`: reports and orders, which have no Kafka API. `audited_changes`: what each API has changed.
 - `rows`: processes the lists in a request item by item, and long lists in slices.
 - `reference`: generates the manual's tables of APIs and ACLs.

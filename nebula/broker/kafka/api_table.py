@@ -52,8 +52,10 @@ from nebula.broker.kafka.audited_changes import (
     updated_features,
     written_markers,
 )
-from nebula.broker.kafka.auth.authorizer import Authorizer
-from nebula.broker.kafka.auth.request_checks import (
+from nebula.broker.kafka.connection import Caller
+from nebula.broker.kafka.quotas import ClientQuotas
+from nebula.broker.kafka.refusals import CloseConnection
+from nebula.broker.kafka.request_checks import (
     ADMINISTER,
     ADMINISTER_ROWS,
     ALTER,
@@ -90,14 +92,12 @@ from nebula.broker.kafka.auth.request_checks import (
     no_users,
     refused_transaction_topic,
 )
-from nebula.broker.kafka.connection import Caller
-from nebula.broker.kafka.quotas import ClientQuotas
-from nebula.broker.kafka.refusals import CloseConnection
 from nebula.broker.kafka.rows import NO_ROWS, Rows, partition_errors
+from nebula.broker.kafka.shares.share_fetch import ShareApi
+from nebula.broker.kafka.shares.share_offsets import ShareOffsetApi
 from nebula.broker.process.turns import Turns
-from nebula.broker.queues.share_fetch import ShareApi
-from nebula.broker.queues.share_offsets import ShareOffsetApi
 from nebula.broker.replicas.replica_manager import Replicas
+from nebula.broker.security.clients.authorizer import Authorizer
 from nebula.cluster.access.acls import Operation, Resource
 
 BACKLOG_S = 5.0

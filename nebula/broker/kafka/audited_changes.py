@@ -11,9 +11,9 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from nebula.broker.kafka.apis.acls import ALLOW
-from nebula.broker.kafka.auth.audit import Audit
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.rows import Rows
+from nebula.broker.security.clients.audit import Audit
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.records.letters import resend_group
 from nebula.wire import errors

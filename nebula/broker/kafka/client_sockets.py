@@ -18,7 +18,6 @@ from twisted.internet.defer import Deferred
 
 from nebula import wire
 from nebula.broker.control.view import ClusterView
-from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller, KafkaConnection
 from nebula.broker.kafka.fetch_handover import FetchHandover
 from nebula.broker.kafka.fetch_sessions import Session
@@ -29,6 +28,7 @@ from nebula.broker.process.clock import Clock
 from nebula.broker.process.turns import SHORT_SLICE_S, SlicedQueue, at_turn_end
 from nebula.broker.replicas.commit_budget import CommitBudget, ReservedBytes
 from nebula.broker.replicas.fast_path import AttachableConnection, FastPath
+from nebula.broker.security.clients.authorizer import Authorizer
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.topics import Topic
 from nebula.model import Buffer, DecodeError, Offset, Position

@@ -47,7 +47,7 @@ class Caller(NamedTuple):
 
 
 class ConnectionAuthentication(Protocol):
-    """The interface of a connection's authentication state (implemented in `auth/authentication.py`)."""
+    """The interface of a connection's authentication state (implemented in `security/clients/authentication.py`)."""
 
     @property
     def may_have_tokens(self) -> bool: ...

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Hashable
 
 from nebula.broker.control.view import ClusterView
-from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.fetch_sessions import FetchedPartition, Session, Sessions
 from nebula.broker.kafka.quotas import ClientQuotas
@@ -18,6 +17,7 @@ from nebula.broker.kafka.revocations import GrantScope
 from nebula.broker.replicas.attached_replicas import AttachedReplicas
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replica_manager import Replicas
+from nebula.broker.security.clients.authorizer import Authorizer
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.native.boundary import FetcherSetup, FetchPosition, Grants, Released, TopicGrant
 from nebula.wire import bodies

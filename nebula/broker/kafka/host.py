@@ -20,6 +20,7 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumer_groups import Coordinators, GroupShards
 from nebula.broker.coordinators.group_limits import classic_limits, consumer_limits, streams_limits
 from nebula.broker.coordinators.group_topics import GroupTopics
+from nebula.broker.coordinators.share_states import ShareStates
 from nebula.broker.coordinators.transaction_coordinators import TransactionCoordinators
 from nebula.broker.kafka.api_table import CALLS, Calls
 from nebula.broker.kafka.apis.acls import AclApi, QuotaApi
@@ -35,12 +36,6 @@ from nebula.broker.kafka.apis.produce import ProduceApi, TransactionalBatches
 from nebula.broker.kafka.apis.topics import PlacementApi, TopicApi
 from nebula.broker.kafka.apis.transactions import TransactionApi
 from nebula.broker.kafka.apis.users import TokenApi, UserApi
-from nebula.broker.kafka.auth.audit import Audit
-from nebula.broker.kafka.auth.authentication import Authenticator
-from nebula.broker.kafka.auth.authorizer import Authorizer
-from nebula.broker.kafka.auth.plain import Checks
-from nebula.broker.kafka.auth.stored_credentials import credential_operations
-from nebula.broker.kafka.auth.tokens import TokenKeys
 from nebula.broker.kafka.calls import describe_quorum, elect_preferred_leaders, publish_batch
 from nebula.broker.kafka.client_sockets import ProduceGrants
 from nebula.broker.kafka.connection_limits import IdleClients
@@ -55,6 +50,11 @@ from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.response_memory import ResponseMemory
 from nebula.broker.kafka.schema_topic import SchemaTopic
 from nebula.broker.kafka.server import NodeServer, client_limits
+from nebula.broker.kafka.shares.next_jobs import offer_next_jobs
+from nebula.broker.kafka.shares.sessions import MemberKey, ShareSessions
+from nebula.broker.kafka.shares.share_fetch import ShareApi
+from nebula.broker.kafka.shares.share_offsets import ShareOffsetApi
+from nebula.broker.kafka.shares.steady_member import fetch_if_steady
 from nebula.broker.process.clock import Clock, DatedClock
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.jobs import JobRunner
@@ -63,17 +63,17 @@ from nebula.broker.process.memory_budget import MemoryBudget
 from nebula.broker.process.turns import Turns
 from nebula.broker.queues.dead_letters import DeadLetters
 from nebula.broker.queues.letter_topics import LetterTopics
-from nebula.broker.queues.next_jobs import offer_next_jobs
 from nebula.broker.queues.partition_manager import LedSharePartitions
-from nebula.broker.queues.sessions import MemberKey, ShareSessions
-from nebula.broker.queues.share_fetch import ShareApi
-from nebula.broker.queues.share_offsets import ShareOffsetApi
-from nebula.broker.queues.states import ShareStates
-from nebula.broker.queues.steady_member import fetch_if_steady
 from nebula.broker.replicas.commit_budget import CommitBudget
 from nebula.broker.replicas.fast_path import FastPath
 from nebula.broker.replicas.read_ahead import ReadAhead
 from nebula.broker.replicas.replica_manager import Replicas
+from nebula.broker.security.clients.audit import Audit
+from nebula.broker.security.clients.authentication import Authenticator
+from nebula.broker.security.clients.authorizer import Authorizer
+from nebula.broker.security.clients.plain import Checks
+from nebula.broker.security.clients.stored_credentials import credential_operations
+from nebula.broker.security.clients.tokens import TokenKeys
 from nebula.broker.security.trust.node_trust import NodeTrust
 from nebula.broker.settings import NodeSettings
 from nebula.cluster.groups import Rebalance
@@ -132,7 +132,7 @@ class ServiceHost:
             cluster, replicas, self.topics, reactor, self.wall_ms, self.schemas, self.budget
         )
         self.letters = DeadLetters(
-            cluster, LetterTopics(cluster, self.topics, replicas), self.publisher, reactor, self.decoded
+            cluster, LetterTopics(cluster, self.topics, replicas), self.publisher.publish, reactor, self.decoded
         )
         owners = self._produce_api(batches), *self._owners(listeners, awaited)
         self.calls = Calls(owners, cluster, replicas, self.authorizer, self.quotas, self.turns)

@@ -12,7 +12,6 @@ from twisted.internet.defer import Deferred
 from nebula.broker.control.change_refusals import ConfigRefused, result_or_raise
 from nebula.broker.control.controller import OLDER_NODES
 from nebula.broker.control.view import ClusterView
-from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.lifecycle.operations import (
     AdminOperation,
@@ -23,6 +22,7 @@ from nebula.broker.lifecycle.operations import (
     OrderResult,
     ReportRequest,
 )
+from nebula.broker.security.clients.authorizer import Authorizer
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.model import NebulaError
 

@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 from nebula.broker.kafka.api_table import CALLS
-from nebula.broker.kafka.auth.request_checks import EachRow, RequiredAcl, ShownRows
+from nebula.broker.kafka.request_checks import EachRow, RequiredAcl, ShownRows
 from nebula.wire.differences import areas_of_api
 
 HEAD = """# Required ACLs for each Kafka API

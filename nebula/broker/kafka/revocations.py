@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
 from nebula.broker.control.view import ClusterView
-from nebula.broker.kafka.auth.authorizer import Authorizer
+from nebula.broker.security.clients.authorizer import Authorizer
 from nebula.cluster.access.acls import ANYBODY, Operation, Resource, Rule
 from nebula.cluster.access.quotas import CLIENT, IP, USER, Entity
 from nebula.records.letters import LETTER_SOURCES

@@ -51,9 +51,9 @@ from nebula.broker.mirrors.service import Mirrors
 from nebula.broker.network.gossip import GossipProtocol
 from nebula.broker.network.listeners import Listeners
 from nebula.broker.network.peers import Peers
-from nebula.broker.queues.retries.giving_up import RetryLetters
-from nebula.broker.queues.retries.service import RetryTopics
 from nebula.broker.replicas.replica_manager import Replicas
+from nebula.broker.retries.giving_up import RetryLetters
+from nebula.broker.retries.service import RetryTopics
 from nebula.broker.schedules.service import Schedules
 from nebula.broker.schedules.transactions import TransactionCalls
 from nebula.broker.security.cluster_secret.node_security import NodeSecurity

@@ -14,10 +14,10 @@ from typing import Any
 
 from nebula.broker.control.securing import beyond_loopback, check_secret_settings, join_token
 from nebula.broker.disk.system import System
-from nebula.broker.kafka.auth.authentication import parse_rules, uses_oauth
-from nebula.broker.kafka.auth.passwords import read_password
 from nebula.broker.mirrors.sources import SourcesFile
 from nebula.broker.network.listeners import Listeners, http_listener
+from nebula.broker.security.clients.authentication import parse_rules, uses_oauth
+from nebula.broker.security.clients.passwords import read_password
 from nebula.broker.security.trust.client_trust import read_client_ca
 from nebula.broker.security.trust.secret import read_secrets
 from nebula.broker.settings import NodeSettings
@@ -79,6 +79,6 @@ def check_directory_in_memory(s: NodeSettings) -> None:
 
 def _check_oauth(s: NodeSettings) -> None:
     if uses_oauth(s):
-        from nebula.broker.kafka.auth.bearer import first_keys  # PyJWT takes long to import
+        from nebula.broker.security.clients.bearer import first_keys  # PyJWT takes long to import
 
         first_keys(s.oauth_keys)

@@ -12,10 +12,10 @@ from functools import partial
 
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.apis.acls import MAX_ACLS_PER_REQUEST, parse_rule
-from nebula.broker.kafka.auth.authentication import FIRST_USER
-from nebula.broker.kafka.auth.stored_credentials import parse_credential
 from nebula.broker.mirrors.comparison import Comparison, some
 from nebula.broker.mirrors.sources import SourceClient
+from nebula.broker.security.clients.authentication import FIRST_USER
+from nebula.broker.security.clients.stored_credentials import parse_credential
 from nebula.client.core.administration.acls import Acl, AclFilter, acl_fields
 from nebula.client.core.administration.admin import describe_quotas
 from nebula.cluster.access.quotas import AlterQuotas, plain_entity

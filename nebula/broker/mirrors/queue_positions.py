@@ -16,8 +16,8 @@ from attrs import define, field
 
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumer_groups import Coordinators, deferred_reply
+from nebula.broker.coordinators.share_states import ShareStates
 from nebula.broker.mirrors.group_offsets import OffsetFinding, OffsetOutcome
-from nebula.broker.queues.states import ShareStates
 from nebula.cluster.equality import copied_queue_position
 from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.consumer import TopicIdPartition

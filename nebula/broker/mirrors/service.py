@@ -22,9 +22,9 @@ from nebula.broker.control.creation import TopicCreation
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumer_groups import Coordinators
+from nebula.broker.coordinators.share_states import ShareStates
 from nebula.broker.health.problem_kinds import ProblemKind
 from nebula.broker.health.problems import HealthProblem, health_problem
-from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.lifecycle.operations import (
     AdminOperation,
     AdminOrder,
@@ -72,11 +72,11 @@ from nebula.broker.mirrors.types import (
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.turns import Pace, Turns
-from nebula.broker.queues.states import ShareStates
 from nebula.broker.replicas.commit_budget import CommitBudget
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replica_manager import Replicas
+from nebula.broker.security.clients.authorizer import Authorizer
 from nebula.cluster.commands import EditConfigs
 from nebula.cluster.configs import FENCED
 from nebula.cluster.mirrors import (

@@ -6,18 +6,16 @@ their rules and does no I/O. A group's members are managed by its coordinator, l
 
 `kafka` decodes a request, and `coordinators.shard` replicates a write. Between these two, a job passes four modules:
 
-1. `share_fetch`: `ShareApi.share_fetch` handles the request, which first acknowledges jobs and then gets new ones.
+1. `kafka/shares/share_fetch.py` handles the request, which first acknowledges jobs and then gets new ones.
 2. `delivery`: `acquire_records` reads the log, and locks records for the member.
 3. `led_partition`: one partition as a group reads it. `acknowledge` applies the member's next request to the records'
    states, and `when_stored` waits for a write of them.
-4. `states`: `ShareStateShard.replace` appends the states to ``__share_group_state``. The response waits until a
+4. `coordinators/share_states.py` appends the states to ``__share_group_state``. The response waits until a
    majority has them.
 
 Around that path:
 
-- `sessions`: the partitions that each member fetches. `waiting`: which waiting member is woken for which partition.
-- `steady_member`: answers the usual ShareFetch as `share_fetch` would, with less work.
-  `next_jobs`: a shorter request for a worker that has a backlog.
+- `waiting`: which waiting member is woken for which partition.
 - `partition_manager`: loads and unloads the partitions that this node leads.
 - `reader`: reads their logs. `excerpts`: reduces batches to the locked records.
 - `limiter`: this node's part of a group's limits. `allocators`: the node that divides them.
@@ -25,7 +23,6 @@ Around that path:
 - `fair_delivery`: replaces `delivery` in a queue whose keys take turns. `fair_queue`: the state of such a queue.
   `key_reader`: reads its keys ahead. `tenant_limiter`: this node's part of its limit per key.
 - `dead_letters`: publishes the jobs that a group has given up. `letter_topics`: provides the topic for them.
-- `share_offsets`: the APIs that describe, reset and delete a group's position.
-  `group_states`: initializes and deletes the states of a group.
-- `retries`: the retry topics. `group_retries`: the coordinator's interface to them.
+
+`nebula.broker.retries` manages the retry topics.
 """

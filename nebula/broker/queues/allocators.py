@@ -11,7 +11,7 @@ from nebula.broker.calls.declaration import PeerCall
 from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.calls import allocate_queue_limits, allocate_tenant_tickets, request_queue_demand
-from nebula.broker.queues.states import ShareStates, ShareStateShard
+from nebula.broker.coordinators.share_states import ShareStates, ShareStateShard
 from nebula.cluster.shares import ShareRefused
 from nebula.cluster.shares.allocation import LimitAllocator, LimitDemand, LimitGrant
 from nebula.cluster.shares.tenant_allocation import TenantAllocator, TenantCounts, TenantDemand

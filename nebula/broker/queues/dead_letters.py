@@ -1,8 +1,6 @@
 """Writes the dead letters of share groups. `nebula.cluster.shares` decides when a record is given up."""
 
-from __future__ import annotations
-
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from functools import partial
 from itertools import islice
@@ -12,7 +10,6 @@ from attrs import define
 from twisted.logger import Logger
 
 from nebula.broker.control.view import ClusterView
-from nebula.broker.kafka.publish import InProcessPublisher
 from nebula.broker.process.clock import Clock, pause
 from nebula.broker.process.memory_budget import MemoryAccount, MemoryBudget
 from nebula.broker.queues.led_partition import LedSharePartition
@@ -67,7 +64,8 @@ class DeadLetters:
 
     _cluster: ClusterView
     topics: LetterTopics
-    _publisher: InProcessPublisher
+    _publish: Callable[..., Awaitable[object]]
+    """`InProcessPublisher.publish`."""
     _clock: Clock
     _memory: MemoryBudget
 
@@ -133,7 +131,7 @@ class DeadLetters:
         :raises PublishFailed: the topic is unavailable.
         :raises InvalidBatch: it refuses the letter even without the copy.
         """
-        publish = partial(self._publisher.publish, target.name, partition=job.partition % len(target.partitions))
+        publish = partial(self._publish, target.name, partition=job.partition % len(target.partitions))
         is_compacted = "compact" in effective_config(target.configs, "cleanup.policy")
 
         def generated_key(of: GivenUpJob) -> bytes | None:

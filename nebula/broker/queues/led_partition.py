@@ -9,10 +9,10 @@ from typing import NamedTuple
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
+from nebula.broker.coordinators.share_states import ShareStates
 from nebula.broker.process.clock import DatedClock, pause
 from nebula.broker.queues.excerpts import ShareExcerpts
 from nebula.broker.queues.reader import ShareReader, deliverable_end
-from nebula.broker.queues.states import ShareStates
 from nebula.broker.queues.waiting import ShareQueue, TopicIdIndex
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.tail_reader import TailReader

@@ -11,6 +11,7 @@ from typing import NamedTuple
 from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.calls import allocate_queue_limits, allocate_tenant_tickets, request_queue_demand
+from nebula.broker.coordinators.share_states import DEAD_LETTERS, REPLACED, ShareStates
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.memory import MemoryLimits
@@ -21,7 +22,6 @@ from nebula.broker.queues.fair_queue import FairQueue
 from nebula.broker.queues.key_reader import KeyReader
 from nebula.broker.queues.led_partition import RESET_OR_DELETED, LedSharePartition, WriteDeadLetters
 from nebula.broker.queues.limiter import ShareLimiter
-from nebula.broker.queues.states import DEAD_LETTERS, REPLACED, ShareStates
 from nebula.broker.queues.waiting import ShareQueue
 from nebula.broker.replicas.replica import Replica
 from nebula.cluster.group_configs import RESET, in_effect, share_settings

@@ -19,11 +19,11 @@ from functools import partial
 from math import inf
 from typing import NamedTuple, Protocol
 
+from nebula.broker.coordinators.share_states import StateWriteBatcher, WriteStates
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.turns import Once
 from nebula.broker.queues.fair_queue import FairQueue
 from nebula.broker.queues.limiter import ShareLimiter
-from nebula.broker.queues.states import StateWriteBatcher, WriteStates
 
 ATTEMPTS_AT_ONCE = 16
 """Waiting fetches that are attempted before other work gets its turn."""

@@ -13,7 +13,7 @@ that moment, and they return to Python one time slice after another.
 
 There is one write path. Python checks offset commits, transaction states and queue acknowledgements, and submits their
 batches to the next wait. C replicates, writes and syncs them together with the clients' batches. Queues also have a
-short path in Python (`broker/queues/steady_member.py`).
+short path in Python (`broker/kafka/shares/steady_member.py`).
 
 The simulator runs the same C code, and detaches partitions and connections at random.
 """

@@ -13,7 +13,6 @@ from nebula.broker.control.change_refusals import UnknownTopic
 from nebula.broker.control.cluster_listener import ClusterListener
 from nebula.broker.health.problem_kinds import ProblemKind
 from nebula.broker.health.problems import HealthProblem, health_problem
-from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.lifecycle.operations import (
     AdminOperation,
@@ -38,6 +37,7 @@ from nebula.broker.schedules.scheduler import Scheduler, unknown_status
 from nebula.broker.schedules.steering import RetrySteering
 from nebula.broker.schedules.transactions import TransactionCalls
 from nebula.broker.schedules.types import ListedSchedule, RecentDeliveries, ScheduleStatus
+from nebula.broker.security.clients.authorizer import Authorizer
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.errors.words import format_count, format_duration
 from nebula.levels import SCHEDULE_LOOKUP

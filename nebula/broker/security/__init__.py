@@ -1,5 +1,6 @@
-"""Security between the nodes of a cluster. Clients are authenticated and authorized in `kafka/auth`.
+"""Who may connect to a node, and what each may do.
 
+- `clients`: the authentication and authorization of clients, and the audit log.
 - `trust`: the keys, certificates and join tokens that are derived from the cluster secret. It needs no running node.
 - `cluster_secret`: the secret in a running node: how joining nodes obtain it, and how it is rotated.
 """

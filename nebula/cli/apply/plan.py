@@ -10,7 +10,7 @@ from typing import Any
 from nebula.cli.apply.current import CurrentState, ExistingTopic
 from nebula.cli.apply.declaration import DEFAULT_ENTITY, ENTITY_KEYS, Declaration, DeclaredTopic, KeyPath, Mistake
 from nebula.client import Acl
-from nebula.client.core.shares.dead_letter_topic import COPY_CONFIG, TOPIC_CONFIG
+from nebula.client.core.jobs.queue.dead_letter_topic import COPY_CONFIG, TOPIC_CONFIG
 from nebula.client.core.values import setting_text
 from nebula.cluster.access.acls import ANYWHERE, MAX_RULES
 from nebula.cluster.access.quotas import MAX_ROWS, Entity

@@ -11,7 +11,6 @@ the blocking client, the reactor of the Twisted client, or a test.
 - `producing`: publishing, transactions and schedules.
 - `consuming`: reading partitions.
 - `membership`: the members of consumer groups.
-- `shares`: the members of share groups, which are queues.
-- `jobs`: the life cycle of the records that workers and Celery handle.
+- `jobs`: the life cycle of the records that workers and Celery handle, and the members of queues.
 - `administration`: the admin requests.
 """

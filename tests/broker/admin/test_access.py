@@ -12,7 +12,7 @@ from nebula.broker.admin.console_users import ConsoleUsers
 from nebula.broker.admin.schedules import ScheduleHandlers
 from nebula.broker.admin.tables import BadRequest
 from nebula.broker.http.api import next_line
-from nebula.broker.kafka.auth.exchange import AuthenticatedUser, CredentialsRejected, Reply
+from nebula.broker.security.clients.exchange import AuthenticatedUser, CredentialsRejected, Reply
 from nebula.cluster.access.quotas import AlterQuotas
 from tests.broker.admin.test_console import ConsoleCase
 from tests.broker.http.nodes import ALICE, ROOT, SECURED, allow_all_but, allow_only, append, finish

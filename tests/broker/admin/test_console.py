@@ -37,11 +37,11 @@ from nebula.broker.health.monitoring.lag_history import series, trend
 from nebula.broker.health.monitoring.node_report import NodeReporter
 from nebula.broker.health.monitoring.node_status import constant_facts
 from nebula.broker.health.monitoring.traffic_history import TrafficHistory, TrafficSample, sum_traffic
-from nebula.broker.kafka.auth.authentication import EACH, PERIOD_S
-from nebula.broker.kafka.auth.passwords import credential
 from nebula.broker.process.turns import Pace
 from nebula.broker.schedules.service import Schedules
 from nebula.broker.schedules.transactions import TransactionCalls
+from nebula.broker.security.clients.authentication import EACH, PERIOD_S
+from nebula.broker.security.clients.passwords import credential
 from nebula.cluster.access.acls import CLUSTER_NAME, AddRules, Filter, Operation, Pattern, RemoveRules, Resource, Rule
 from nebula.model import TopicPartition
 from nebula.records.batch import read_header

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from nebula.broker.admin.tables import BadRequest
-from nebula.broker.kafka.auth.passwords import credential
+from nebula.broker.security.clients.passwords import credential
 from nebula.cluster.access.acls import AddRules, Filter, Operation, Pattern, RemoveRules, Resource, Rule
 from nebula.cluster.access.quotas import AlterQuotas
 from tests.broker.admin.test_console import ConsoleCase

@@ -11,10 +11,10 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.calls.declaration import CALL_NUMBER, peer_call
 from nebula.broker.control.controller import CONTROLLER_TOPIC
 from nebula.broker.coordinators.calls import reset_share_states, write_markers
+from nebula.broker.coordinators.share_states import ShareStates
 from nebula.broker.network.call_order import NUMBERED_CALL
 from nebula.broker.network.calls import exchange_statuses
 from nebula.broker.network.peers import PeerProtocol
-from nebula.broker.queues.states import ShareStates
 from nebula.broker.tiers.calls import announce_local_goals
 from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.cluster.shares.records import TOPIC as SHARE_STATES

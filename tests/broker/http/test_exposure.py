@@ -11,7 +11,7 @@ from twisted.trial.unittest import TestCase
 from nebula.broker.health.monitoring.exposition import NAMING_LABELS
 from nebula.broker.health.monitoring.metrics import METRICS
 from nebula.broker.http.server import PATHS
-from nebula.broker.kafka.auth.passwords import credential
+from nebula.broker.security.clients.passwords import credential
 from nebula.tap import http_server
 from nebula.testing.clock import until
 from nebula.testing.embedded import EmbeddedCluster

@@ -24,7 +24,7 @@ from nebula.errors import ClientError
 from nebula.model import StartRefused
 from nebula.testing import Broker
 from nebula.testing.processes import ProcessCluster, eventually
-from tests.broker.kafka.auth.test_tls_logins import files, token
+from tests.broker.security.clients.test_tls_logins import files, token
 from tests.cli.running import nebula
 from tests.schemas.asking import LINES, NodePort, events
 from tests.schemas.test_api import FIRST, OPTIONAL, REQUIRED

@@ -7,8 +7,8 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.kafka.auth.authorizer import Authorizer
-from nebula.broker.kafka.auth.passwords import credential
+from nebula.broker.security.clients.authorizer import Authorizer
+from nebula.broker.security.clients.passwords import credential
 from nebula.cluster.access.acls import AddRules, Filter, Operation, Pattern, RemoveRules, Resource, Rule
 from nebula.cluster.commands import encode
 from nebula.cluster.state import ClusterState

@@ -12,13 +12,13 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula import wire
 from nebula.broker.kafka.api_table import CALLS
 from nebula.broker.kafka.audited_changes import Unaudited
-from nebula.broker.kafka.auth.request_checks import EachRow
 from nebula.broker.kafka.refusals import CallRefused
+from nebula.broker.kafka.request_checks import EachRow
 from nebula.broker.kafka.rows import MAX_CONCURRENT_ROWS, Rows
 from nebula.cluster.configs import DEFINITIONS
 from nebula.wire import errors
 from nebula.wire.scram import salt_password
-from tests.broker.kafka.auth.client import LoginClient
+from tests.broker.security.clients.client import LoginClient
 from tests.support.apis import Api
 from tests.support.simulator.broker import ManualBroker
 

@@ -4,12 +4,12 @@ from unittest.mock import Mock
 
 from twisted.internet.defer import Deferred, fail
 
-from nebula.broker.kafka.auth.passwords import credential
 from nebula.broker.kafka.connection_limits import IdleClients
 from nebula.broker.kafka.server import END_SOON_S
+from nebula.broker.security.clients.passwords import credential
 from nebula.cluster.access.users import DropCredential
 from tests.broker.kafka.api_case import ApiTestCase
-from tests.broker.kafka.auth.client import ALL_TOPICS, LoginClient
+from tests.broker.security.clients.client import ALL_TOPICS, LoginClient
 from tests.support.apis import Api
 
 TIER = "quick"

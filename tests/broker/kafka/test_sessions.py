@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.fetch_sessions import EVICTION_S, SessionError, Sessions
 from nebula.broker.kafka.refusals import CallRefused
-from nebula.broker.queues.sessions import MemberKey, ShareSessions
+from nebula.broker.kafka.shares.sessions import MemberKey, ShareSessions
 from nebula.wire import errors
 from nebula.wire.bodies.core import FetchRequest, FetchRequestForgottenTopicsData, FetchRequestTopics
 

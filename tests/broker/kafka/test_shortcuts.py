@@ -9,7 +9,7 @@ from nebula.cluster.access.quotas import FETCHED, PRODUCED, TIME, AlterQuotas
 from nebula.records.record import build_batch
 from nebula.wire import errors
 from tests.broker.kafka.api_case import ADMIN, ALICE, ApiTestCase
-from tests.broker.kafka.auth.client import LoginClient
+from tests.broker.security.clients.client import LoginClient
 
 TIER = "quick"
 

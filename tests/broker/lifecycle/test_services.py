@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.kafka.auth.audit import Audit
 from nebula.broker.lifecycle.features import FEATURES
 from nebula.broker.node import NebulaNode
+from nebula.broker.security.clients.audit import Audit
 from nebula.errors import ClientError
 from nebula.testing import Broker
 from tests.support.tiers import in_tier

@@ -3,8 +3,8 @@
 import json
 
 from nebula.broker.kafka.apis.acls import parse_rule
-from nebula.broker.kafka.auth.stored_credentials import parse_credential
 from nebula.broker.mirrors import access_copy
+from nebula.broker.security.clients.stored_credentials import parse_credential
 from nebula.client.core.administration.acls import Acl, acl_fields
 from nebula.cluster.access.acls import AddRules
 from nebula.cluster.access.quotas import AlterQuotas

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.kafka.auth.audit import LINES, PERIOD_S, REPEATED_S, Audit
+from nebula.broker.security.clients.audit import LINES, PERIOD_S, REPEATED_S, Audit
 from nebula.model import StartRefused
 
 TIER = "quick"

@@ -12,9 +12,9 @@ from twisted.logger import LogLevel
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.kafka.auth.audit import Audit
 from nebula.broker.process.limited_warnings import LINES, PERIOD_S, LimitedWarnings
 from nebula.broker.process.logs import MAX_MESSAGE, observer
+from nebula.broker.security.clients.audit import Audit
 from nebula.broker.settings import load_settings
 from nebula.model import StartRefused
 
@@ -63,7 +63,7 @@ class LogTests(SynchronousTestCase):
     def test_name_of_the_audit_logger(self) -> None:
         """If this failed, a filter on a released name would lose the audit trail."""
         row = json.loads(self.event("json", log_namespace=Audit.log.namespace))
-        self.assertEqual(row["logger"], "nebula.broker.kafka.auth.audit.Audit")
+        self.assertEqual(row["logger"], "nebula.broker.security.clients.audit.Audit")
 
     def test_a_quiet_start(self) -> None:
         """Broken: a node's log begins with the names of Python's classes and their addresses in memory."""

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from nebula.broker.coordinators.share_states import ShareStateShard
 from nebula.broker.queues.partition_manager import UNWRITABLE_AFTER_S, UNWRITABLE_REPORTED_S
-from nebula.broker.queues.states import ShareStateShard
 from nebula.cluster.shares import RecordState, ShareRefused, StoredSpan
 from nebula.cluster.shares.records import ShareState, read_value, state_value
 from nebula.wire import errors

@@ -8,12 +8,12 @@ from typing import Any
 from twisted.internet.defer import Deferred
 
 from nebula.broker.calls.errors import PeerGone
-from nebula.broker.queues import states as share_states
+from nebula.broker.coordinators import share_states
+from nebula.broker.coordinators.share_states import MAX_DELAY_S, ShareStateShard
+from nebula.broker.kafka.shares.sessions import MemberKey
+from nebula.broker.kafka.shares.share_fetch import ShareApi, ShareFetchAttempts
 from nebula.broker.queues.led_partition import LedSharePartition
 from nebula.broker.queues.partition_manager import LOCK_CHECK_INTERVAL_S
-from nebula.broker.queues.sessions import MemberKey
-from nebula.broker.queues.share_fetch import ShareApi, ShareFetchAttempts
-from nebula.broker.queues.states import MAX_DELAY_S, ShareStateShard
 from nebula.broker.queues.waiting import ATTEMPTS_AT_ONCE
 from nebula.cluster.shares import ShareRefused
 from nebula.cluster.shares.records import ShareKey

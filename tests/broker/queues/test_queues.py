@@ -6,8 +6,8 @@ from typing import Any
 
 from twisted.internet.defer import Deferred
 
+from nebula.broker.kafka.shares.share_fetch import WITH_OTHERS
 from nebula.broker.queues.led_partition import LATE_ACCEPT_S
-from nebula.broker.queues.share_fetch import WITH_OTHERS
 from nebula.wire import errors
 from tests.broker.queues.share_group_case import ShareGroupTestCase
 from tests.support.simulator.broker import ManualBroker

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from nebula.broker.kafka.shares.share_fetch import WITH_OTHERS
 from nebula.broker.queues.led_partition import LATE_ACCEPT_S
-from nebula.broker.queues.share_fetch import WITH_OTHERS
 from nebula.cluster.shares.records import ShareKey
 from nebula.wire import errors
 from tests.broker.queues.share_group_case import ShareGroupTestCase

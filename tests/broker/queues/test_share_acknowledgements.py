@@ -2,7 +2,7 @@
 
 from twisted.internet.defer import fail, succeed
 
-from nebula.broker.queues import states as share_states
+from nebula.broker.coordinators import share_states
 from nebula.cluster.access.acls import Filter, Operation, RemoveRules, Resource
 from nebula.cluster.commands import DeleteTopic, EditConfigs
 from nebula.cluster.group_configs import LETTERS_TO, RESET

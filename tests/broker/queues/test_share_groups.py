@@ -7,10 +7,10 @@ from typing import Any
 
 from twisted.logger import capturedLogs, formatEvent
 
+from nebula.broker.coordinators import share_states
 from nebula.broker.coordinators.lag import LagWatch
 from nebula.broker.health.monitoring.group_reports import GroupReports
 from nebula.broker.queues import dead_letters
-from nebula.broker.queues import states as share_states
 from nebula.broker.queues.led_partition import IDLE_S
 from nebula.cluster.commands import DeleteTopic
 from nebula.cluster.groups import share

@@ -7,7 +7,7 @@ from typing import Any
 from twisted.internet.defer import Deferred, fail
 
 from nebula.broker.coordinators.calls import notify_share_leader
-from nebula.broker.queues.states import DEAD_LETTER_NOTICE_INTERVAL_S, REPLACED
+from nebula.broker.coordinators.share_states import DEAD_LETTER_NOTICE_INTERVAL_S, REPLACED
 from nebula.cluster.shares.records import ShareKey
 from nebula.model import NebulaError
 from nebula.wire import errors

@@ -8,10 +8,10 @@ from contextlib import ExitStack
 from itertools import count
 from unittest import mock
 
+from nebula.broker.kafka.shares import share_fetch
+from nebula.broker.kafka.shares.steady_member import SteadyMember
 from nebula.broker.queues import delivery as share_delivery
-from nebula.broker.queues import share_fetch
 from nebula.broker.queues import waiting as share_queue
-from nebula.broker.queues.steady_member import SteadyMember
 from nebula.cluster.shares import SharePartition
 from nebula.cluster.shares.records import ShareKey
 from nebula.cluster.transactions.records import TOPIC as TRANSACTIONS

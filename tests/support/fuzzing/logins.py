@@ -16,11 +16,11 @@ from twisted.python.failure import Failure
 
 from nebula.broker.admin.search import parse_search
 from nebula.broker.admin.tables import page_of
-from nebula.broker.kafka.auth.bearer import BearerExchange, Verifier
-from nebula.broker.kafka.auth.exchange import AuthenticatedUser, CredentialsRejected, Reply
-from nebula.broker.kafka.auth.passwords import credential
-from nebula.broker.kafka.auth.plain import PlainExchange
-from nebula.broker.kafka.auth.scram import TOKEN_EXTENSION, ScramExchange
+from nebula.broker.security.clients.bearer import BearerExchange, Verifier
+from nebula.broker.security.clients.exchange import AuthenticatedUser, CredentialsRejected, Reply
+from nebula.broker.security.clients.passwords import credential
+from nebula.broker.security.clients.plain import PlainExchange
+from nebula.broker.security.clients.scram import TOKEN_EXTENSION, ScramExchange
 from nebula.cluster.access.users import SetCredential
 from nebula.cluster.groups.classic.member import topics_of
 from nebula.gossip.seal import Seal

@@ -3,16 +3,16 @@ and by which late or early requests change nothing."""
 
 from __future__ import annotations
 
+from nebula.broker.coordinators.share_states import ShareStateShard
 from nebula.broker.coordinators.transaction_coordinators import TransactionCoordinators
 from nebula.broker.coordinators.transaction_markers import MarkerWriter
 from nebula.broker.coordinators.transaction_shard import TransactionShard
 from nebula.broker.coordinators.verified_partitions import VerifiedPartitions
 from nebula.broker.kafka.client_sockets import ClientSockets
 from nebula.broker.kafka.connection import RefusedBatches
+from nebula.broker.kafka.shares.next_jobs import NextJobsHandler
+from nebula.broker.kafka.shares.share_fetch import ShareFetchAttempts
 from nebula.broker.queues.led_partition import LedSharePartition
-from nebula.broker.queues.next_jobs import NextJobsHandler
-from nebula.broker.queues.share_fetch import ShareFetchAttempts
-from nebula.broker.queues.states import ShareStateShard
 from nebula.broker.queues.waiting import ShareQueue
 from nebula.broker.replicas.tail_reader import TailReader
 from nebula.client.core.jobs.queue.next_jobs import NextJobsSender

@@ -5,6 +5,8 @@ from __future__ import annotations
 from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.membership import ClusterMembership
 from nebula.broker.control.view import ClusterView
+from nebula.broker.coordinators.share_group_states import ShareGroupStates
+from nebula.broker.coordinators.share_states import ShareStates, ShareStateShard
 from nebula.broker.coordinators.transaction_markers import MarkerWriter
 from nebula.broker.coordinators.verified_partitions import VerifiedPartitions
 from nebula.broker.lifecycle.components.raft import RaftService
@@ -12,8 +14,6 @@ from nebula.broker.mirrors.group_offsets import MirroredOffsets
 from nebula.broker.network.call_order import CallOrder
 from nebula.broker.network.link_monitor import LinkMonitor, _Peer
 from nebula.broker.network.peers import Peers
-from nebula.broker.queues.group_states import ShareGroupStates
-from nebula.broker.queues.states import ShareStates, ShareStateShard
 from nebula.broker.replicas.dormancy import Dormancy
 from nebula.broker.replicas.steady import SteadyGroups
 from nebula.broker.security.cluster_secret.rotation import Rotation

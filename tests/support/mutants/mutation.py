@@ -1,7 +1,6 @@
 """Breaks one line of the product for a while."""
 
 from __future__ import annotations
-import __future__
 
 import builtins
 import dis
@@ -52,7 +51,7 @@ def _compiled(function: FunctionType, old: str, new: str) -> CodeType:
     source = source[source.index(begin) :].replace(old, new)
     free = ", ".join(function.__code__.co_freevars)
     outer = f"def outer({free}):\n{textwrap.indent(source, '    ')}\n    return {function.__name__}\n"
-    code = compile(outer, f"<mutant of {function.__qualname__}>", "exec", __future__.annotations.compiler_flag)
+    code = compile(outer, f"<mutant of {function.__qualname__}>", "exec")
     namespace: dict[str, Any] = {}
     exec(code, dict(function.__globals__), namespace)
     found = namespace["outer"](*[None] * len(function.__code__.co_freevars))

@@ -14,7 +14,6 @@ from nebula.broker.coordinators.transaction_coordinators import TransactionCoord
 from nebula.broker.coordinators.transaction_markers import MarkerSender
 from nebula.broker.disk.commit import GroupCommit
 from nebula.broker.kafka.apis.fetch import FetchAttempts
-from nebula.broker.kafka.auth.scram import ScramExchange
 from nebula.broker.kafka.client_sockets import ClientSockets, PendingProduceResponse
 from nebula.broker.kafka.fetch_handover import FetchHandover
 from nebula.broker.kafka.fetch_sessions import Sessions
@@ -32,6 +31,7 @@ from nebula.broker.replicas.fast_path import FastPath
 from nebula.broker.replicas.presence import Presence
 from nebula.broker.replicas.replica import Appends, Replica
 from nebula.broker.replicas.replica_manager import Replicas
+from nebula.broker.security.clients.scram import ScramExchange
 from nebula.cluster import cleaning
 from nebula.cluster.access import acls
 from nebula.cluster.groups.classic.group import Group
@@ -526,7 +526,7 @@ OTHERS = (
            (Test("cluster.test_acls.DecisionTests.test_the_order_of_the_decision"),)),
     Mutant("a login goes on with a password that was changed meanwhile",
            ScramExchange._finish, "self._credential(self._user, self._mechanism) != self._expected", "False",
-           (Test("broker.kafka.auth"),)),
+           (Test("broker.security.clients"),)),
 )
 # fmt: on
 

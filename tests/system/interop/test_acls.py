@@ -41,7 +41,7 @@ from tests.support.shared_clusters import fresh
 from tests.system.interop.test_python_logins import PASSWORD, the_node
 
 TIER = "full"
-ALSO_TESTS = ("broker/kafka/auth",)
+ALSO_TESTS = ("broker/security/clients",)
 
 PAGE = ROOT / "docs/permissions.md"
 

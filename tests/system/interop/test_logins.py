@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import NebulaClient
 from nebula.testing.processes import ProcessCluster
-from tests.broker.kafka.auth.test_tls_logins import files, token
+from tests.broker.security.clients.test_tls_logins import files, token
 from tests.support.shared_clusters import fresh, shared
 from tests.support.tools import run
 from tests.system.interop.java_logins import by_certificate, by_password, by_token, written
@@ -20,7 +20,7 @@ from tests.system.interop.test_kafkajs import packages
 
 TIER = "full"
 NEEDS = ("java", "node")
-ALSO_TESTS = ("broker/kafka/auth",)
+ALSO_TESTS = ("broker/security/clients",)
 
 CONFIGS = "ConfigCommand"
 LOGIN = Path(__file__).parent / "node" / "login.js"

@@ -20,7 +20,7 @@ from kafka.net.sasl.oauth import AbstractTokenProvider as Tokens
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing.processes import ProcessCluster
-from tests.broker.kafka.auth.test_tls_logins import files, token
+from tests.broker.security.clients.test_tls_logins import files, token
 from tests.support.shared_clusters import shared
 from tests.support.tiers import in_tier
 from tests.support.tools import run
@@ -29,7 +29,7 @@ from tests.system.interop.test_kafkajs import packages
 
 TIER = "full"
 NEEDS = ("go", "node")
-ALSO_TESTS = ("broker/kafka/auth",)
+ALSO_TESTS = ("broker/security/clients",)
 
 PASSWORDS = ("SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN")
 BEARER, CERTIFICATE = "OAUTHBEARER", "certificate"

@@ -21,7 +21,7 @@ from tests.cli.running import nebula
 from tests.support.shared_clusters import shared
 
 TIER = "full"
-ALSO_TESTS = ("broker/kafka/auth",)
+ALSO_TESTS = ("broker/security/clients",)
 
 PASSWORD = "correct horse, battery=staple"
 

@@ -19,7 +19,7 @@ import kafka
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from nebula import NebulaClient
-from nebula.client.core.shares.dead_letter_topic import QueueDeadLetters
+from nebula.client.core.jobs.queue.dead_letter_topic import QueueDeadLetters
 
 PATIENT_S = 20
 Order = SimpleNamespace

@@ -14,7 +14,7 @@ from tests.system.manual.manual import blocks
 from tests.system.manual.pages import DOCS
 
 TIER = "gate"
-ALSO_TESTS = ("broker/kafka/auth",)
+ALSO_TESTS = ("broker/security/clients",)
 
 
 class AclFileTests(SecuredClusterCase):

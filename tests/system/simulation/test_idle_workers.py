@@ -6,7 +6,7 @@ from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.queues.share_fetch import ShareApi
+from nebula.broker.kafka.shares.share_fetch import ShareApi
 from nebula.client.core.jobs.queue.prefetch import PrefetchWindow
 from tests.support.simulator.cluster.jobs import QUEUES, START_S, JobCluster, JobWorker, PrefetchingWorker, RunWorker
 

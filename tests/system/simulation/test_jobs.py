@@ -7,8 +7,8 @@ from __future__ import annotations
 from twisted.logger import globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.kafka.shares.share_fetch import ShareApi
 from nebula.broker.queues.led_partition import LATE_ACCEPT_S
-from nebula.broker.queues.share_fetch import ShareApi
 from nebula.client import Retry
 from nebula.client.core.jobs.queue import scheduler as job_scheduler
 from tests.support.simulator.cluster.jobs import (

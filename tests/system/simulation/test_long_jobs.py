@@ -5,8 +5,8 @@ from __future__ import annotations
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.coordinators.share_states import ShareStates
 from nebula.broker.queues.led_partition import LATE_ACCEPT_S, MAX_WITHHOLD_S
-from nebula.broker.queues.states import ShareStates
 from nebula.client import GiveUp
 from nebula.model import TopicPartition
 from nebula.wire.queue_restrictions import MAX_RUNNING

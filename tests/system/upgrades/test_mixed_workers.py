@@ -16,7 +16,7 @@ from tests.system.upgrades.releases import RELEASES, MixedCluster, Release
 from tests.system.upgrades.upgrade_case import LONG_S, UpgradeCase
 
 TIER = "full"
-ALSO_TESTS = ("client", "broker/queues/retries")
+ALSO_TESTS = ("client", "broker/retries")
 
 WORKER = """
 import os, sys, time

@@ -22,7 +22,7 @@ from tests.system.upgrades.upgrade_case import LONG_S, UpgradeCase
 
 TIER = "full"
 NEEDS = ("s3",)
-ALSO_TESTS = ("backup", "broker/queues/retries")
+ALSO_TESTS = ("backup", "broker/retries")
 
 BACKUPS, DELAYED_RELEASES, SHARE_SPANS, TIER_METADATA, RETRY_TOPICS, MOVES_WITHOUT_OFFSETS = 3, 4, 5, 6, 7, 9
 """The levels of the first releases with these features."""

@@ -15,7 +15,7 @@ from tests.cli.running import nebula
 from tests.system.upgrades.releases import MixedCluster, of_level, run
 
 TIER = "full"
-ALSO_TESTS = ("broker/queues/retries",)
+ALSO_TESTS = ("broker/retries",)
 
 RELEASE = of_level(8)
 POSTPONE = """

@@ -20,10 +20,10 @@ from nebula.broker.admin.user_clients import TIMEOUT_S, UserClients
 from nebula.broker.control.view import ClusterView
 from nebula.broker.health.failures.service import FailureCounts
 from nebula.broker.health.monitoring.report_types import DetailedGroupReport
-from nebula.broker.kafka.auth.audit import Audit
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.schedules.steering import ask_for_step
 from nebula.broker.schedules.types import RetryAction, SteeringStep
+from nebula.broker.security.clients.audit import Audit
 from nebula.client.core.administration.jobs import JobCalls, skip_jobs
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.admission import TopicNotWritable

@@ -24,9 +24,9 @@ from nebula.broker.admin.responses.jobs import JobRow, JobsResponse, JobTotals, 
 from nebula.broker.admin.source import Query
 from nebula.broker.admin.tables import MAX_PAGE_ROWS, ROWS, BadRequest, number, query_text
 from nebula.broker.control.view import ClusterView
-from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.process.clock import Clock, with_timeout
+from nebula.broker.security.clients.authorizer import Authorizer
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.errors.words import format_count
 from nebula.levels import JOB_KEYS

@@ -32,12 +32,12 @@ from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.creation import TopicCreation
 from nebula.broker.control.view import ClusterView
 from nebula.broker.http.rest.calls import change_schema_registry
-from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.schema_topic import AGAIN_S, SchemaTopic
 from nebula.broker.lifecycle.service import NodeService
 from nebula.broker.process.clock import DatedClock, Timer, pause, with_timeout
 from nebula.broker.process.turns import Turns
+from nebula.broker.security.clients.authorizer import Authorizer
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.configs import FENCED, effective_config, is_being_promoted
 from nebula.model import NebulaError, NodeName, NotLeading

@@ -23,12 +23,12 @@ from nebula.broker.http.rest.cores import CorePool
 from nebula.broker.http.rest.records import HttpRecords
 from nebula.broker.http.rest.registry import SchemaRegistry
 from nebula.broker.http.rest.schedules import HttpSchedules
-from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.lifecycle.service import NodeService
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.jobs import REST_S, Job, JobRunner
 from nebula.broker.schedules.service import Schedules
+from nebula.broker.security.clients.authorizer import Authorizer
 from nebula.broker.settings import NodeSettings
 from nebula.model import NebulaError
 from nebula.schemas import RegistryRefusal

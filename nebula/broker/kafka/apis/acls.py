@@ -10,12 +10,12 @@ from typing import Any
 from nebula.addresses import plain_address, plain_if_address
 from nebula.broker.control.change_refusals import ClusterChangeRefused, result_or_raise
 from nebula.broker.control.view import ClusterView
-from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.refusals import CallRefused, code_of, error_fields
 from nebula.broker.kafka.rows import Rows, echoing_row, encode_list
 from nebula.broker.process.turns import Pace, Turns
+from nebula.broker.security.clients.authorizer import Authorizer
 from nebula.cluster.access.acls import (
     ANYWHERE,
     CLUSTER_NAME,

@@ -15,13 +15,13 @@ from nebula.assignors import SERVER_ASSIGNORS
 from nebula.broker.control.creation import TopicCreation
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumer_groups import Coordinators, GroupShard
-from nebula.broker.kafka.auth.authorizer import NOT_ASKED, Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.pattern_topics import PatternTopics, compile_pattern
 from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.refusals import CallRefused, code_of, message_of
 from nebula.broker.process.clock import Clock
 from nebula.broker.queues.partition_manager import LedSharePartitions
+from nebula.broker.security.clients.authorizer import NOT_ASKED, Authorizer
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.assigned import AssignedGroup, MembershipResult

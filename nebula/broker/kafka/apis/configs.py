@@ -44,11 +44,11 @@ from nebula.broker.kafka.apis.config_tunnel import (
     report_rows,
 )
 from nebula.broker.kafka.apis.static_configs import StaticConfig, read_only_reason, static_configs
-from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.operations import AdminOperations
 from nebula.broker.kafka.refusals import CallRefused
 from nebula.broker.kafka.rows import Rows, echoing_row
+from nebula.broker.security.clients.authorizer import Authorizer
 from nebula.broker.settings import NodeSettings
 from nebula.cluster.access.acls import Operation
 from nebula.cluster.access.acls import Resource as Resource

@@ -9,7 +9,6 @@ from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from nebula.broker.control.view import ClusterView
-from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller, requests_paused
 from nebula.broker.kafka.fetch_sessions import FetchedPartition, FetchedTopic, Session, Sessions
 from nebula.broker.kafka.long_poll import LongPoll
@@ -23,6 +22,7 @@ from nebula.broker.replicas.commit_budget import CommitBudget
 from nebula.broker.replicas.read_ahead import ReadAhead, find_cold_range
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replica_manager import Replicas
+from nebula.broker.security.clients.authorizer import Authorizer
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.topics import Topic
 from nebula.model import Offset, TopicPartition

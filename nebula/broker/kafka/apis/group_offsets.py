@@ -19,12 +19,12 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators, GroupShard, offset_row
 from nebula.broker.coordinators.shard import KeyedRow
 from nebula.broker.coordinators.transaction_coordinators import TransactionCoordinators
-from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller, requests_paused
 from nebula.broker.kafka.partition_servers import NO_ID, PartitionServers
 from nebula.broker.kafka.refusals import code_of, known_code
 from nebula.broker.kafka.rows import each_row, echoing_row, partition_errors
 from nebula.broker.process.turns import TimedPace, Turns
+from nebula.broker.security.clients.authorizer import Authorizer
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.groups import Committed, Group, GroupError
 from nebula.cluster.groups.assigned import AssignedGroup

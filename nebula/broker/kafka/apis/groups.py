@@ -9,11 +9,11 @@ from typing import Any
 from twisted.internet.defer import Deferred
 
 from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators, deferred_reply
-from nebula.broker.kafka.auth.authorizer import NOT_ASKED, Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.refusals import code_of
 from nebula.broker.kafka.rows import Rows
 from nebula.broker.process.turns import Pace, Turns
+from nebula.broker.security.clients.authorizer import NOT_ASKED, Authorizer
 from nebula.cluster.access.acls import Resource
 from nebula.cluster.groups import Group, GroupError, JoinRequest, JoinResult
 from nebula.cluster.groups.consumer import ConsumerGroup

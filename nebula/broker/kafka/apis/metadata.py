@@ -16,13 +16,13 @@ from nebula.broker.control.cluster_listener import ClusterListener
 from nebula.broker.control.creation import TopicCreation
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.view import ClusterView
-from nebula.broker.kafka.auth.authorizer import NOT_ASKED, Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.partition_servers import NO_ID, PartitionServers
 from nebula.broker.kafka.refusals import CloseConnection
 from nebula.broker.kafka.rows import MAX_BYTES
 from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.replica_manager import Replicas
+from nebula.broker.security.clients.authorizer import NOT_ASKED, Authorizer
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.topics import BadTopicName, Topic, validate_name
 from nebula.model import Buffer, GroupID, TopicPartition

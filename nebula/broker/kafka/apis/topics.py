@@ -26,7 +26,6 @@ from nebula.broker.control.creation import (
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.apis.configs import check_mirror_unchanged, topic_configs
-from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.calls import elect_preferred_leaders
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.partition_servers import NO_ID
@@ -35,6 +34,7 @@ from nebula.broker.kafka.refusals import CallRefused, code_of
 from nebula.broker.kafka.rows import Rows, echoing_row, partition_errors
 from nebula.broker.process.turns import Turns
 from nebula.broker.replicas.replica_manager import Replicas
+from nebula.broker.security.clients.authorizer import Authorizer
 from nebula.broker.settings import NodeSettings
 from nebula.cluster import moves
 from nebula.cluster.access.acls import Operation, Resource

@@ -17,11 +17,11 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.calls import MarkerRow
 from nebula.broker.coordinators.consumer_groups import Coordinators
 from nebula.broker.coordinators.transaction_coordinators import TransactionCoordinators
-from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.partition_servers import PartitionServers
 from nebula.broker.kafka.pattern_topics import compile_pattern
 from nebula.broker.kafka.refusals import code_of
+from nebula.broker.security.clients.authorizer import Authorizer
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.records import TOPIC as GROUPS_TOPIC

@@ -19,12 +19,12 @@ from twisted.internet.defer import DeferredList
 
 from nebula.broker.control.change_refusals import result_or_raise
 from nebula.broker.control.view import ClusterView
-from nebula.broker.kafka.auth.authorizer import Authorizer
-from nebula.broker.kafka.auth.tokens import TokenKeys
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.refusals import CallRefused, code_of
 from nebula.broker.kafka.rows import Rows, each_row, encode_list
 from nebula.broker.process.turns import Pace, Turns
+from nebula.broker.security.clients.authorizer import Authorizer
+from nebula.broker.security.clients.tokens import TokenKeys
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.access.tokens import DelegationToken, EndToken, MakeToken
 from nebula.cluster.access.users import DropCredential, SetCredential, UserCommand, user_name_error
@@ -47,7 +47,7 @@ may create tokens.
 
 @dataclass(eq=False, repr=False)
 class UserApi:
-    """Handles user management and authentication requests (`nebula.broker.kafka.auth`)."""
+    """Handles user management and authentication requests (`nebula.broker.security.clients`)."""
 
     cluster: ClusterView
     turns: Turns

@@ -13,7 +13,6 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.disk.system import StoppableJobRunner
 from nebula.broker.health.monitoring.restricted_queues import RestrictedQueuesReport, restricted_queues
 from nebula.broker.health.problems import HealthProblem
-from nebula.broker.kafka.auth.cluster_auth import ClusterAuth
 from nebula.broker.kafka.connection import ANONYMOUS
 from nebula.broker.kafka.connection_limits import close_connections
 from nebula.broker.kafka.host import ServiceHost
@@ -24,6 +23,7 @@ from nebula.broker.network.listeners import Listeners
 from nebula.broker.network.peers import Peers
 from nebula.broker.process.counters import Sample
 from nebula.broker.replicas.replica_manager import Replicas
+from nebula.broker.security.clients.cluster_auth import ClusterAuth
 from nebula.broker.security.trust.node_trust import NodeTrust
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.groups import Rebalance

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from time import monotonic
 
-from nebula.broker.kafka.auth.authentication import Authenticator
+from nebula.broker.security.clients.authentication import Authenticator
 from nebula.broker.security.trust.secret import Secret, admin_password
 
 

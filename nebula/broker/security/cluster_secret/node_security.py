@@ -16,7 +16,6 @@ from nebula.broker.control.change_refusals import ConfigRefused
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.securing import beyond_loopback, find_secrets, open_to, secret_path, takes_local_plaintext
 from nebula.broker.control.view import ClusterView
-from nebula.broker.kafka.auth.authentication import Authenticator
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.server import NodeServer
 from nebula.broker.lifecycle.operations import (
@@ -32,6 +31,7 @@ from nebula.broker.network.listeners import Listeners
 from nebula.broker.network.peers import Peers
 from nebula.broker.process.limited_warnings import LimitedWarnings
 from nebula.broker.replicas.environment import CONTROLLER
+from nebula.broker.security.clients.authentication import Authenticator
 from nebula.broker.security.cluster_secret.distrust_check import DistrustCheck
 from nebula.broker.security.cluster_secret.first_credentials import FirstCredentials
 from nebula.broker.security.cluster_secret.invitations import Invitations

@@ -7,14 +7,14 @@ from twisted.internet.defer import fail
 from nebula.broker.control.calls import ControllerUnreachable
 from nebula.broker.control.controller import OLDER_NODES
 from nebula.broker.kafka.apis import acls
-from nebula.broker.kafka.auth.exchange import CredentialsRejected
+from nebula.broker.security.clients.exchange import CredentialsRejected
 from nebula.broker.security.trust.secret import Secret
 from nebula.cluster.access.acls import Operation, Pattern, Resource
 from nebula.wire import errors
 from nebula.wire.scram import ITERATIONS, MAX_ITERATIONS
 from tests.broker.kafka.api_case import ADMIN, ALICE, BOB, ApiTestCase, values
 from tests.broker.kafka.apis.test_config_changes import resource
-from tests.broker.kafka.auth.test_tokens import SECRET
+from tests.broker.security.clients.test_tokens import SECRET
 
 TIER = "quick"
 

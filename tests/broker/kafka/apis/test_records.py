@@ -17,7 +17,7 @@ from nebula.records.batch import CONTROL, TRANSACTIONAL, read_header
 from nebula.records.record import build_batch
 from nebula.wire import errors
 from tests.broker.kafka.api_case import ApiTestCase, values
-from tests.broker.kafka.auth.client import LoginClient
+from tests.broker.security.clients.client import LoginClient
 
 TIER = "quick"
 

@@ -13,9 +13,9 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.calls.errors import PeerGone
 from nebula.broker.control.change_refusals import ConfigRefused
 from nebula.broker.control.identity import Identity
-from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import ANONYMOUS
 from nebula.broker.lifecycle.operations import OrderRequest
+from nebula.broker.security.clients.authorizer import Authorizer
 from nebula.broker.security.cluster_secret import calls, node_security
 from nebula.broker.security.cluster_secret.distrust_check import GRACE_PERIOD_S
 from nebula.broker.security.cluster_secret.node_security import NodeSecurity, secure_start

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from nebula.broker.coordinators.calls import allocate_tenant_tickets
-from nebula.client.core.shares.session import WORK_S
+from nebula.client.core.jobs.queue.session import WORK_S
 from nebula.wire.queue_restrictions import FAIR_KEYS, MAX_RUNNING_PER_KEY
 from tests.support.simulator.cluster.faults import heal
 from tests.support.simulator.cluster.job_limits import most_running

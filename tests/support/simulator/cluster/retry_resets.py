@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
-from nebula.broker.queues.retries.calls import give_up_due, give_up_scheduled
+from nebula.broker.retries.calls import give_up_due, give_up_scheduled
 from nebula.cluster.groups.records import TOPIC as OFFSETS_TOPIC
 from nebula.errors.client import ClientError, InvalidGroup
 from nebula.records.retries import retry_topic

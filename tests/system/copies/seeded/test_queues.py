@@ -5,7 +5,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.system.copies.queue_machine import WAYS, QueueCopies
 
 TIER = "full"
-ALSO_TESTS = ("backup", "broker/mirrors", "broker/queues/retries")
+ALSO_TESTS = ("backup", "broker/mirrors", "broker/retries")
 
 
 class QueueTests(SynchronousTestCase):

@@ -1,5 +1,8 @@
-"""The jobs of a share group's member, for workers and for Celery.
+"""The members of share groups (KIP-932), which consume topics as a queue: loops, workers and Celery.
 
+- `member`: a member, and the loop over its records.
+- `session`: the requests to each leader: fetches, acknowledgements and renewals of locks.
+- `dead_letter_topic`: sets up the topic for the jobs that the broker stops delivering.
 - `source`: the `JobSource`. It turns fetched records into jobs, and lets the failed ones wait.
 - `retry_topic`: stores a failed job as a schedule, and restores it.
 - `fetcher`: the requests to the leaders, which acquire jobs, renew their locks and acknowledge them.

@@ -7,9 +7,9 @@ from operator import countOf
 from typing import TYPE_CHECKING
 
 from nebula.client.core.jobs.job import FetchedJob, JobOutcome
+from nebula.client.core.jobs.queue.session import ACCEPT, REJECT, RELEASE, SharePosition
 from nebula.client.core.loop import HostLock
 from nebula.client.core.membership.coordinated_group import IdentifiedPartition
-from nebula.client.core.shares.session import ACCEPT, REJECT, RELEASE, SharePosition
 from nebula.model import Offset, TopicPartition
 from nebula.wire.next_jobs import AcceptedRange
 

@@ -25,13 +25,11 @@ from nebula.client.core.jobs.queue.acknowledgements import (
     joined,
     unfinished_acknowledgement,
 )
+from nebula.client.core.jobs.queue.member import ShareGroupConsumer
 from nebula.client.core.jobs.queue.next_jobs import MAX_UNSTORED_S, NextJobsSender
 from nebula.client.core.jobs.queue.running_locks import LEADER_CHECK_S, RunningJobs, RunningLocks, running_rows
 from nebula.client.core.jobs.queue.scheduler import PROBE_S, JobReceiver, JobScheduler, JobSession
-from nebula.client.core.membership.coordinated_group import IdentifiedPartition
-from nebula.client.core.records.building import Message, SharedMessage, delivered, read
-from nebula.client.core.shares.member import ShareGroupConsumer
-from nebula.client.core.shares.session import (
+from nebula.client.core.jobs.queue.session import (
     ACCEPT,
     ALONE,
     MAX_RECORDS_AT_ONCE,
@@ -44,6 +42,8 @@ from nebula.client.core.shares.session import (
     SharePosition,
     acknowledgement_rows,
 )
+from nebula.client.core.membership.coordinated_group import IdentifiedPartition
+from nebula.client.core.records.building import Message, SharedMessage, delivered, read
 from nebula.errors.client import CancelledByCaller, ClientClosed, ClientError, CorruptRecords, from_kafka
 from nebula.errors.words import format_count
 from nebula.model import Buffer, InvalidBatch, Offset, TopicPartition

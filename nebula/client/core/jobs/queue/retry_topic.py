@@ -17,11 +17,11 @@ from nebula.client.core.connections.apis import METADATA
 from nebula.client.core.connections.cluster import Cluster
 from nebula.client.core.jobs.job import AttemptHistory, NextAttempt, RetryReason
 from nebula.client.core.jobs.queue.acknowledgements import QueueJob
+from nebula.client.core.jobs.queue.member import ShareGroupConsumer
 from nebula.client.core.loop import Task
 from nebula.client.core.producing.producer import Publisher
 from nebula.client.core.producing.schedules import UNSUPPORTED, cluster_level, find_schedule_topic, schedule_record
 from nebula.client.core.records.building import Message, counted_deliveries, delivered
-from nebula.client.core.shares.member import ShareGroupConsumer
 from nebula.errors.client import (
     CancelledByCaller,
     ClientClosed,

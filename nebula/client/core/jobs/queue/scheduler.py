@@ -16,10 +16,10 @@ from typing import Protocol
 from nebula.client.core.connections.cluster import Cluster
 from nebula.client.core.connections.connection import Connection
 from nebula.client.core.jobs.queue.acknowledgements import JobPosition, QueueJob
+from nebula.client.core.jobs.queue.session import ALONE, SKIPS_LAST_TRIES, WITH_OTHERS, LeaderSession
 from nebula.client.core.loop import Alarm
 from nebula.client.core.membership.coordinated_group import IdentifiedPartition
 from nebula.client.core.records.building import Message
-from nebula.client.core.shares.session import ALONE, SKIPS_LAST_TRIES, WITH_OTHERS, LeaderSession
 from nebula.model import Offset
 
 PROBE_S = 0.1

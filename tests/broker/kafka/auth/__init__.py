@@ -1,1 +1,0 @@
-"""Tests of `nebula.broker.kafka.auth`."""
